@@ -13,8 +13,8 @@ from tests.support.load.loop import LoadError
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 from twistedkv.protocols.http2.client import ClientConnection
 from twistedkv.protocols.http2.hpack import Fields, encode_block
-from twistedkv.protocols.http2.limits import Limits
-from twistedkv.protocols.http2.streams import Stream
+from twistedkv.protocols.http2.limits import HTTP2Limits
+from twistedkv.protocols.http2.streams import HTTP2Stream
 
 Next = Iterator[bytes]
 """Serialised requests; when it ends, the connection sends no more."""
@@ -140,7 +140,7 @@ class Http2Load:
         self._least_bytes = least_bytes
         self._streams = streams
         self._done = done
-        self._connection = _Http2Client(Limits())
+        self._connection = _Http2Client(HTTP2Limits())
         self.in_flight = 0
 
     def start(self) -> bytes:
@@ -187,12 +187,12 @@ class _Http2Client(ClientConnection[bytes]):
     def _parse_head(self, stream_id: int, fields: Fields) -> bytes:
         return dict(fields)[b":status"]
 
-    def _on_answer(self, stream: Stream, head: bytes) -> None:
+    def _on_answer(self, stream: HTTP2Stream, head: bytes) -> None:
         assert isinstance(stream, _Http2Request)
         stream.status = head
 
 
-class _Http2Request(Stream):
+class _Http2Request(HTTP2Stream):
     """A request without a response so far."""
 
     status = b""

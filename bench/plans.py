@@ -22,10 +22,10 @@ from tests.support.servers.processes import Etcd37Process, EtcdProcess, Twistedk
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
-from twistedkv.keyspace.plans.applying import Application, Receipt
+from twistedkv.keyspace.plans.applying import PlanExecutor, PlanReceipt
 from twistedkv.keyspace.plans.kinds import plan_bring_back, plan_delete, plan_revert, plan_undo
 from twistedkv.keyspace.plans.plan import Plan
-from twistedkv.keyspace.plans.planner import Leases, Planner
+from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end
 from twistedkv.scheduling.reactor import Reactor
@@ -70,7 +70,7 @@ class Measurement:
         await self._time("revert", plan_revert(self._planner(), _FOLDER, revision))
 
     def _planner(self) -> Planner:
-        return Planner(channel=self._channel, leases=Leases(), limit_bytes=1 << 30)
+        return Planner(channel=self._channel, leases=LeasePolicy(), limit_bytes=1 << 30)
 
     async def _fill(self, prefix: bytes) -> int:
         """Write the keys, and return the revision."""
@@ -81,10 +81,10 @@ class Measurement:
             response = await self._channel.unary(methods.TXN, request)
         return response.header.revision
 
-    async def _time(self, name: str, planning: Coroutine[Any, Any, Plan]) -> Receipt:
+    async def _time(self, name: str, planning: Coroutine[Any, Any, Plan]) -> PlanReceipt:
         start_s, client_s, server_s = time.monotonic(), time.process_time(), self._server_cpu_s()
         plan = await planning
-        application = Application(self._channel, plan)
+        application = PlanExecutor(self._channel, plan)
         async for _ in application.transactions():
             pass
         if application.done != self._keys:

@@ -16,7 +16,7 @@ from playwright.sync_api import Browser, ConsoleMessage, Error, Locator, Page, e
 from tests.support.console import ConsoleCase, start_console
 from tests.support.programs import require
 from tests.support.servers.processes import ServerProcess, TLSFiles, TwistedkvProcess
-from twistedkv.app.pki.files.directory import Pair
+from twistedkv.app.pki.files.directory import KeyPairFiles
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY
 
@@ -111,7 +111,7 @@ class BrowserCase(ConsoleCase):
         BrowserCase.loop = _get_running_loop()
         _set_running_loop(None)
 
-    def open_page(self, address: str, size: tuple[int, int] = WIDE, certificate: Pair | None = None) -> Page:
+    def open_page(self, address: str, size: tuple[int, int] = WIDE, certificate: KeyPairFiles | None = None) -> Page:
         """Open an address in the shared tab, or in a new one that has a client certificate."""
         if certificate is None:
             page = shared_page()

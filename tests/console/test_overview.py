@@ -12,7 +12,7 @@ from playwright.sync_api import Locator, expect
 from tests.console.browser import NARROW, BrowserCase, SharedServerCase, browser
 from tests.support.console import PASSWORD
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.statuses import CheckResult, Report, maintenance_key, report_key
+from twistedkv.client.discovery.statuses import CheckResult, HealthReport, maintenance_key, report_key
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 
@@ -92,7 +92,7 @@ class OverviewTests(SharedServerCase):
         well, sick = Instance("web", "10.0.0.5:80", meta={"zone": MARKUP}), Instance("web", "10.0.0.6:80")
         failed = CheckResult("http", False, MARKUP, datetime.now(UTC) - timedelta(minutes=5))
         self.put(well.key.decode(), well.encoded().decode())
-        self.put(report_key(sick).decode(), Report(sick, (failed,)).encoded().decode())
+        self.put(report_key(sick).decode(), HealthReport(sick, (failed,)).encoded().decode())
         web = page.get_by_role("region", name="web")
         expect(web.locator("tbody tr")).to_contain_text([sick.address, f"zone={MARKUP}"])
         expect(web.locator(".failing")).to_contain_text("5 min")
@@ -110,7 +110,7 @@ class OverviewTests(SharedServerCase):
         failed = CheckResult("http", False, "a line of output\n" * 30)
         for number in range(7):
             instance = Instance(f"my_shop{number}", "10.0.0.5:8080", ["middlewares=login,compress" * 5, "v2"])
-            self.put(report_key(instance).decode(), Report(instance, (failed,)).encoded().decode())
+            self.put(report_key(instance).decode(), HealthReport(instance, (failed,)).encoded().decode())
         page = self.open_page(f"{self.address}#/services", size=(1366, 650))  # without the browser's own bars
         expect(page.locator(".service tbody tr")).to_have_count(7)
         expect(page.locator(".service").last).to_be_in_viewport(ratio=1)

@@ -19,8 +19,8 @@ from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from tests.support.servers.s3 import PLACE, start_s3
 from tests.support.storage.databases import sqlite_at
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.bucket import Bucket
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.bucket import S3Store
 from twistedkv.storage.backend import MAX_MAIN, last_of
 
 MAX_LOSS_S = 15
@@ -99,7 +99,7 @@ class DrillTests(ClusterCase):
         options = ("--backup-dir", PLACE, "--backup-every", "30s", *SHORT_LOG)
         cluster = self.cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=options)
         cluster.start()
-        until("there is a snapshot", lambda: bool(Archive(Bucket(PLACE), None).backups()))
+        until("there is a snapshot", lambda: bool(BackupArchive(S3Store(PLACE), None).backups()))
         self.sent_s, self.acknowledged_s, stop = [0.0], [0.0], Event()
         with ThreadPoolExecutor(1) as thread:
             writing = thread.submit(self.write, stop)
@@ -136,4 +136,7 @@ class DrillTests(ClusterCase):
             self.restore("--name", member.name, "--initial-cluster", member.initial_cluster, *places)
         cluster.start()
         self.assertEqual(self.value_at(cluster.members[0], "count"), str(newest))
-        until("a new series begins", lambda: len({each.series for each in Archive(Bucket(PLACE), None).backups()}) > 1)
+        until(
+            "a new series begins",
+            lambda: len({each.series for each in BackupArchive(S3Store(PLACE), None).backups()}) > 1,
+        )

@@ -18,7 +18,7 @@ from tests.support.pki import ensure_certificates
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.processes import ServerFailed
 from tests.support.servers.s3 import PLACE, start_s3
-from twistedkv.app.pki.files.directory import Certificates, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.certificates import is_good_for
 
 FIRST_CHART = "27f6853e"
@@ -52,7 +52,7 @@ class ReleaseTests(ChartCase):
             before.stop()
             after.start()
             self.assert_greeting([after], "hello")
-            server = read_certificate(Certificates.at(after.working_directory / "pki").server)
+            server = read_certificate(CertificateFiles.at(after.working_directory / "pki").server)
             self.assertTrue(is_good_for(server, "kv-client.shop.svc.cluster.local"))
 
     def test_growth_and_lost_quorum(self) -> None:

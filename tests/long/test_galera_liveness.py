@@ -20,7 +20,7 @@ from twistedkv.storage.mysql.driver import Error
 from twistedkv.storage.mysql.url import parse
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.remote import liveness
-from twistedkv.storage.sql.remote.liveness import Finding
+from twistedkv.storage.sql.remote.liveness import SessionStatus
 
 
 class FindingTests(SynchronousTestCase):
@@ -33,18 +33,18 @@ class FindingTests(SynchronousTestCase):
             session, idle = dialect.connect(), dialect.connect()
             self.addCleanup(session.close)
             self.addCleanup(idle.close)
-            self.assertIs(idle.ask_server(None), Finding.IDLE)
+            self.assertIs(idle.ask_server(None), SessionStatus.IDLE)
 
             other.process.send_signal(signal.SIGSTOP)
             os.waitpid(other.process.pid, os.WUNTRACED)
             commit = threads.submit(session.execute, "INSERT INTO numbers VALUES (1)")
-            until("the commit waits", lambda: session.ask_server(None) is Finding.WORKING, WAIT_S)
-            until("the quorum is lost", lambda: idle.ask_server(None) is Finding.NO_QUORUM, WAIT_S)
+            until("the commit waits", lambda: session.ask_server(None) is SessionStatus.WORKING, WAIT_S)
+            until("the quorum is lost", lambda: idle.ask_server(None) is SessionStatus.NO_QUORUM, WAIT_S)
             self.assertRaises(Error, commit.result, WAIT_S)
 
             ours.process.send_signal(signal.SIGSTOP)
             os.waitpid(ours.process.pid, os.WUNTRACED)
-            self.assertIs(idle.ask_server(None), Finding.SILENT)
+            self.assertIs(idle.ask_server(None), SessionStatus.SILENT)
 
 
 class LateCommitTests(SynchronousTestCase):
@@ -58,7 +58,7 @@ class LateCommitTests(SynchronousTestCase):
                 backend.open()
                 batch = Batch([put(1, b"key")])
                 relay.freeze_connections(at=b"COMMIT")
-                with impatient(Finding.IDLE):
+                with impatient(SessionStatus.IDLE):
                     self.assertRaises(DatabaseUnavailableError, backend.write, batch)
                 relay.target = ("127.0.0.1", other.port)
                 backend.size()

@@ -8,7 +8,7 @@ from tests.mysql.logcase import Place
 from tests.support.mysql import galera
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql.log.table import WALDatabase
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 
 class GaleraTests(SynchronousTestCase):
@@ -16,5 +16,5 @@ class GaleraTests(SynchronousTestCase):
         """A node of a Galera cluster gets no log, and the error says why."""
         with galera(1) as (node,):
             location = WALDatabase(Place(node.url).dialect(), keyring=None)
-            self.assertIn("Galera", str(self.assertRaises(BackendError, location.create, Recovered(b"meta"))))
+            self.assertIn("Galera", str(self.assertRaises(BackendError, location.create, RecoveredLog(b"meta"))))
             self.assertFalse(location.exists())

@@ -16,7 +16,7 @@ from tests.support.servers.drill import DrillCase, Machine, documented
 from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import HANG_S
 from tests.support.servers.s3 import PLACE, start_s3
-from twistedkv.server.backup.archive import Archive, place_at
+from twistedkv.server.backup.archive import BackupArchive, open_store
 
 MAX_LOSS_S = 15
 KEYS = "--encryption-key-file=keys"
@@ -173,7 +173,7 @@ class WorstDayTests(DrillCase):
         self.check_shut_out("thief")
         self.check_shut_out("late")
         self.assertEqual((self.is_peer(self.first.pki), self.is_peer(self.directory / "second-ca")), (True, False))
-        archive = Archive(place_at(PLACE), None)
+        archive = BackupArchive(open_store(PLACE), None)
         until("a second series has a backup", lambda: len({each.series for each in archive.backups()}) > 1, HANG_S)
 
         self.command_variables = self.member_variables

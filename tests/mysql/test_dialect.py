@@ -129,7 +129,7 @@ class DialectTests(OnMySQL, SynchronousTestCase):
         """The row is refused to a second process until its owner releases it, or its heartbeat stops."""
         self.patch(owner, "SILENCE_S", 0)
         dialect = MySQL(parse(self.storage))
-        first, second, third = (owner.Owner(dialect.connect) for _ in range(3))
+        first, second, third = (owner.OwnerLock(dialect.connect) for _ in range(3))
         for each in (first, second, third):
             self.addCleanup(each.release)
         with closing(dialect.connect()) as session:

@@ -20,7 +20,7 @@ from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.remote import patience
 from twistedkv.storage.sql.schema import STATE
 from twistedkv.storage.wal.base import WALUnavailableError
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 PACKET_BYTES = 16 << 20
 LARGEST = PACKET_BYTES - OVERHEAD_BYTES
@@ -77,7 +77,7 @@ class PacketTests(SynchronousTestCase):
     def test_entry_from_elsewhere(self) -> None:
         """The WAL takes the largest entry, and a larger one as soon as the setting is raised."""
         location = WALDatabase(self.place.dialect(), None)
-        location.create(Recovered(b"member"))
+        location.create(RecoveredLog(b"member"))
         entries = [Entry(1, index, _value(size)) for index, size in ((1, LARGEST), (2, PACKET_BYTES))]
         wal, _ = location.open()
         with closing(wal):
@@ -106,7 +106,7 @@ class ReaderTests(OnMySQL, SynchronousTestCase):
     def test_open_transaction(self) -> None:
         """Steps beside a reader return without the table, give up later, and succeed when the reader is gone."""
         self.backend = self.open_backend()
-        self.patch(patience, "PATIENCE_S", 3600.0)
+        self.patch(patience, "TIMEOUT_S", 3600.0)
         self.patch(patience, "PAUSE_S", 0.0)
         with closing(connect(self.storage)) as reader:
             reader.begin()
@@ -119,7 +119,7 @@ class ReaderTests(OnMySQL, SynchronousTestCase):
             self.assertFalse(self.backend.erase(bytes))
             self.assertEqual(attempts.count("revisions"), 1 if MYSQLD else 0)  # MySQL has to try, for a second
             self.backend.write(Batch([put(2, b"a")]))
-            self.patch(patience, "PATIENCE_S", 0.0)
+            self.patch(patience, "TIMEOUT_S", 0.0)
             self.assertIn("revisions", str(self.assertRaises(BackendError, self.backend.erase, bytes)))
         while not self.backend.erase(bytes):
             pass

@@ -14,7 +14,7 @@ from tests.support.servers.liveness import WAIT_S, LivenessMixin, impatient
 from tests.support.servers.relay import Relay
 from twistedkv.storage.mysql.log import MySQLWithLog
 from twistedkv.storage.mysql.url import parse
-from twistedkv.storage.sql.remote.liveness import Finding
+from twistedkv.storage.sql.remote.liveness import SessionStatus
 
 
 class LivenessTests(LivenessMixin, SynchronousTestCase):
@@ -44,9 +44,9 @@ class LivenessTests(LivenessMixin, SynchronousTestCase):
         other = parse(server_url()).servers[0]
         connection = MySQLWithLog(parse(f"mysql://root@127.0.0.1:{self.relay.port}/mysql")).connect(writes=False)
         self.addCleanup(connection.close)
-        self.assertIs(connection.ask_server(None), Finding.IDLE)
+        self.assertIs(connection.ask_server(None), SessionStatus.IDLE)
         self.relay.target = other
-        self.assertIs(connection.ask_server(None), Finding.HIDDEN)
+        self.assertIs(connection.ask_server(None), SessionStatus.HIDDEN)
 
     def test_local_socket(self) -> None:
         """The server is also asked through a Unix socket, and knows when the session has ended."""
@@ -54,7 +54,7 @@ class LivenessTests(LivenessMixin, SynchronousTestCase):
         connection = MySQLWithLog(parse(f"mysql://root@/{self.name}?unix-socket={path}")).connect()
         self.addCleanup(connection.close)
         self.execute(f"KILL {connection.thread_id()}")
-        until("the session is gone", lambda: connection.ask_server(None) is Finding.GONE)
+        until("the session is gone", lambda: connection.ask_server(None) is SessionStatus.GONE)
 
     def test_expired_password(self) -> None:
         """When the session's password has expired, the password command gives the one for the second connection."""
@@ -67,5 +67,5 @@ class LivenessTests(LivenessMixin, SynchronousTestCase):
         file.write_text("second")
         self.execute(f"ALTER USER {self.user}@'%' IDENTIFIED BY 'second'")
         self.assert_goes_on(sleeping)
-        with impatient(Finding.WORKING):
-            self.assertIn(Finding.WORKING.value, str(sleeping.exception(WAIT_S)))
+        with impatient(SessionStatus.WORKING):
+            self.assertIn(SessionStatus.WORKING.value, str(sleeping.exception(WAIT_S)))

@@ -25,7 +25,7 @@ from twistedkv.storage.mysql.log import WAL_LOCK
 from twistedkv.storage.sql.log import session
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.base import WALUnavailableError
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 SOURCE, REPLICA = ("source", "replica") if MYSQLD else ("master", "slave")
 PREFIX = f"rpl_semi_sync_{SOURCE}"
@@ -61,7 +61,7 @@ class SemiSyncTests(SynchronousTestCase):
         self.addCleanup(self.threads.shutdown)
         self.place = Place(self.primary.url)
         self.location = WALDatabase(self.place.dialect(), keyring=None)
-        self.location.create(Recovered(b"meta"))
+        self.location.create(RecoveredLog(b"meta"))
         self.wal, _ = self.location.open()
         self.addCleanup(self.wal.close)
         self.addCleanup(self.configure, enabled="OFF")

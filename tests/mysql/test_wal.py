@@ -9,7 +9,7 @@ from tests.support.replayed import fill
 from tests.support.servers import waltable
 from tests.support.walcase import entries
 from twistedkv.server.integrity.check import check_database
-from twistedkv.server.integrity.faults import Faults
+from twistedkv.server.integrity.faults import FaultCollector
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.contract.log import LogContract
 from twistedkv.storage.contract.log.case import persist
@@ -18,7 +18,7 @@ from twistedkv.storage.mysql.url import parse
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.base import WALUnavailableError
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 
 class WALTableContractTests(waltable.ContractMixin, OnServer):
@@ -33,7 +33,7 @@ class LocationTests(waltable.WALTableCase, OnServer):
         self.create().close()
         self.execute("DELETE FROM raft_log")
         self.assertFalse(self.location.exists())
-        self.location.create(Recovered(b"again"))
+        self.location.create(RecoveredLog(b"again"))
         self.assertEqual(self.open()[1].metadata, b"again")
 
     def test_check_of_an_empty_table(self) -> None:
@@ -44,7 +44,7 @@ class LocationTests(waltable.WALTableCase, OnServer):
         self.create().close()
         for emptied, count in (("raft_log", 1), ("raft_log_owner", 0)):
             self.execute(f"DELETE FROM {emptied}")
-            faults = Faults()
+            faults = FaultCollector()
             check_database("kv", SQLBackend(self.place.dialect()), faults, lambda *_: None, keyring=None)
             self.assertEqual(faults.count, count, faults.lines())
 
@@ -62,7 +62,7 @@ class LocationTests(waltable.WALTableCase, OnServer):
         name = self.place.name.upper()
         self.execute(f"CREATE DATABASE {name}")
         namesake = WALDatabase(MySQLWithLog(parse(self.place.storage.replace(self.place.name, name))), keyring=None)
-        self.assertIn(self.place.name, str(self.assertRaises(BackendError, namesake.create, Recovered(b"meta"))))
+        self.assertIn(self.place.name, str(self.assertRaises(BackendError, namesake.create, RecoveredLog(b"meta"))))
 
 
 class SessionTests(waltable.WALTableCase, OnServer):

@@ -12,7 +12,7 @@ from tests.support.storage.checksums import ChecksumCases
 from tests.support.walcase import log_for
 from tests.unit.server.integrity.damage import FaultCase, SQLDamage
 from twistedkv.server.ids import META_MEMBER, owner_records
-from twistedkv.server.integrity.faults import Repair
+from twistedkv.server.integrity.faults import RepairAction
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED
 from twistedkv.storage.backend import BackendError, Batch, Bucket, DamagedError
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
@@ -50,12 +50,12 @@ class PostgreSQLCheckTests(SQLDamage, FaultCase):
             self.create_wal(last)
             self.assertEqual(self.check(self.make_backend())[1].lines(), [])
         self.run_sql("DELETE FROM raft_log WHERE number = 4")
-        self.assert_found(Repair.REPLACE, "raft_log: row 5: it follows row 3")
+        self.assert_found(RepairAction.REPLACE, "raft_log: row 5: it follows row 3")
         self.create_wal(applied - 1)
         text = "raft_log: it has entries {} to {}, but the other tables are at {}"
-        self.assert_found(Repair.REPLACE, text.format(1, applied - 1, applied))
+        self.assert_found(RepairAction.REPLACE, text.format(1, applied - 1, applied))
         self.create_wal(applied + 9, applied + 1)
-        self.assert_found(Repair.REPLACE, text.format(applied + 2, applied + 9, applied))
+        self.assert_found(RepairAction.REPLACE, text.format(applied + 2, applied + 9, applied))
 
     def test_log_of_another_history(self) -> None:
         """A log that has the applied index may still be that of another member, or of another copy of this one."""

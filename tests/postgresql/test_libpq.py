@@ -27,7 +27,7 @@ from twistedkv.storage.postgresql.url import parse
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.base import WALUnavailableError
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 WAITING = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
@@ -58,7 +58,7 @@ class AnswerTests(SynchronousTestCase):
         self.addCleanup(self.other.close)
         self.other.execute("ALTER ROLE twistedkv SET client_min_messages = error")  # must not hide the warnings
         self.location = WALDatabase(PostgreSQLWithLog(self.server.url), keyring=None)
-        self.location.create(Recovered(b"meta"))
+        self.location.create(RecoveredLog(b"meta"))
         self.wal, _ = self.location.open()
         self.addCleanup(self.wal.close)
 

@@ -19,7 +19,7 @@ from twistedkv.storage.backend import Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
-from twistedkv.storage.sql.remote.liveness import Finding
+from twistedkv.storage.sql.remote.liveness import SessionStatus
 
 
 @cache
@@ -76,7 +76,7 @@ class LivenessTests(LivenessMixin, SynchronousTestCase):
         batch = Batch([put(1, b"key")])
         os.kill(process, signal.SIGSTOP)
         try:
-            self.assert_given_up(Finding.IDLE, DatabaseUnavailableError, lambda: backend.write(batch))
+            self.assert_given_up(SessionStatus.IDLE, DatabaseUnavailableError, lambda: backend.write(batch))
         finally:
             os.kill(process, signal.SIGCONT)
         until("the batch is written", lambda: succeeds(lambda: backend.write(batch)), WAIT_S)
@@ -89,6 +89,6 @@ class LivenessTests(LivenessMixin, SynchronousTestCase):
         self.user = "twistedkv"
         with self.dialect(self.relay).reading_engine().connect() as connection:
             session = connection.connection.driver_connection
-            until("the session is idle", lambda: session.ask_server(None) is Finding.IDLE)
+            until("the session is idle", lambda: session.ask_server(None) is SessionStatus.IDLE)
             self.relay.target = _socket_of(other)
-            self.assertIs(session.ask_server(None), Finding.HIDDEN)
+            self.assertIs(session.ask_server(None), SessionStatus.HIDDEN)

@@ -18,14 +18,14 @@ from twistedkv.storage.sql.log import session
 from twistedkv.storage.sql.log.dialect import MemberLock
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 from twistedkv.storage.sql.log.table import WALDatabase, WALTable
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 
 class SchemaTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(session, "LOCK_WAIT_S", 0.01)
         self.place = Place()
-        WALDatabase(self.place.dialect(), keyring=None).create(Recovered(b"meta"))
+        WALDatabase(self.place.dialect(), keyring=None).create(RecoveredLog(b"meta"))
 
     def open_state(self, place: Place) -> SQLBackend:
         backend = SQLBackend(PostgreSQLWithLog(place.url, lock_wait_s=0.5))
@@ -50,7 +50,7 @@ class SchemaTests(SynchronousTestCase):
     def test_other_schemas(self) -> None:
         """Members of this and of an earlier release run side by side, and a takeover ends no session of the others."""
         other = Place()
-        WALDatabase(other.dialect(), keyring=None).create(Recovered(b"meta"))
+        WALDatabase(other.dialect(), keyring=None).create(RecoveredLog(b"meta"))
         self.open_wal(other)
         state, earlier = self.open_state(other), self.earlier_release(Place())
         self.place.execute("INSERT INTO raft_log_owner VALUES ('killed')")

@@ -10,10 +10,10 @@ from tests.support.storage.databases import run_python
 # Copies a database, and is killed when all data is in the copy, but not yet the log.
 KILLED = """
 import os, signal, sys
-from twistedkv.app.data.storagecopy import Storage, copy_storage
+from twistedkv.app.data.storagecopy import StorageLocation, copy_storage
 from twistedkv.storage.sql.log.table import WALDatabase
 WALDatabase.create = lambda *arguments: os.kill(os.getpid(), signal.SIGKILL)
-copy_storage(*map(Storage, sys.argv[1:]), data_dir=None, keyring=None, progress=lambda done, last: None)
+copy_storage(*map(StorageLocation, sys.argv[1:]), data_dir=None, keyring=None, progress=lambda done, last: None)
 """
 
 

@@ -20,7 +20,7 @@ from twistedkv.storage.sql.checks.tables import recreate_tables
 from twistedkv.storage.sql.log.dialect import MemberLock
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 from twistedkv.storage.sql.log.table import WALDatabase
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 
 class SearchPathTests(SynchronousTestCase):
@@ -29,7 +29,7 @@ class SearchPathTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.own, self.other = Place(), Place()
         self.other_authority = self.authority(self.other.dialect())
-        WALDatabase(self.other.dialect(), keyring=None).create(Recovered(b"other"))
+        WALDatabase(self.other.dialect(), keyring=None).create(RecoveredLog(b"other"))
         self.other_state = self.open_state(self.other.dialect())
         self.other_state.write(Batch(records={(Bucket.META, b"name"): b"other"}))
 

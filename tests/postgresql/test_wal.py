@@ -11,7 +11,7 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.contract.log import LogContract
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 from twistedkv.storage.sql.log.table import WALDatabase
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 
 class WALTableContractTests(waltable.ContractMixin, OnServer):
@@ -25,7 +25,7 @@ class LocationTests(waltable.WALTableCase, OnServer):
         """The error names the server but not the password."""
         url = self.place.url.set(host="127.0.0.1", port=refusing_port(self), password="secret", query={})
         location = WALDatabase(PostgreSQLWithLog(url), keyring=None)
-        for call in (location.exists, location.open, lambda: location.create(Recovered(b"meta"))):
+        for call in (location.exists, location.open, lambda: location.create(RecoveredLog(b"meta"))):
             error = str(self.assertRaises(BackendError, call))
             self.assertIn("refused", error)
             self.assertNotIn("secret", error)

@@ -25,9 +25,9 @@ from twistedkv.storage.backend import BackendError, Batch, Bucket
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
-CONTENTS = Recovered(b"member 1", hard_state=HardState(1, 1, 3), entries=entries(1, 3))
+CONTENTS = RecoveredLog(b"member 1", hard_state=HardState(1, 1, 3), entries=entries(1, 3))
 
 
 class WALLocationTests(SynchronousTestCase):

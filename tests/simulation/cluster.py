@@ -11,12 +11,12 @@ from tests.simulation.machines.machine import Machine
 from tests.support.encryption import write_keys
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.signing import date_of
-from twistedkv.config.invitations import Token
+from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
 from twistedkv.config.urls import InitialCluster, parse_url
 from twistedkv.raft.messages import HardState
-from twistedkv.server.bootstrap.founding import BootstrapError, Founding, new_cluster
+from twistedkv.server.bootstrap.founding import BootstrapError, BootstrapPlan, new_cluster
 from twistedkv.state.cluster.members import MemberInfo
 
 ELECTION_S = 0.5
@@ -41,7 +41,7 @@ class SimulatedCluster:
         self._world = world
         self._plan = world.plan
         self._directory = directory
-        self._foundings: dict[int, Founding] = {}  # of the first members
+        self._foundings: dict[int, BootstrapPlan] = {}  # of the first members
         self._invited: dict[str, Machine] = {}  # by peer URL, until they are members
         self._names = self._urls = 0
         self._free_urls: list[str] = []  # of removed members
@@ -63,7 +63,7 @@ class SimulatedCluster:
             self._start(config, founding.member_id)
             world.checks.persists(founding.entries, 0)
 
-    def founding_of(self, machine: Machine) -> Founding:
+    def founding_of(self, machine: Machine) -> BootstrapPlan:
         """What a member without a log learns from its options, or from the other members."""
         self.add_machines()
         if machine.member_id in self._foundings:
@@ -72,7 +72,7 @@ class SimulatedCluster:
         if machine.member_id not in members:
             raise BootstrapError("simulated: the cluster does not have this member")
         others = {each.id: each.peer_urls for each in members.values() if each.id != machine.member_id}
-        return Founding(machine.member_id, self.cluster_id, (), HardState(), others)
+        return BootstrapPlan(machine.member_id, self.cluster_id, (), HardState(), others)
 
     def belonging(self) -> list[Machine]:
         """The machines of the current members."""
@@ -107,7 +107,7 @@ class SimulatedCluster:
             if info.id not in self.machines:
                 self._add_machine(info)
 
-    def start_invited(self, token: Token) -> None:
+    def start_invited(self, token: InvitationToken) -> None:
         """Start a machine that joins by itself."""
         url = self.new_url()
         options = {"join": token.text, "address": parse_url(url).host, "replica": _flag(self.lacks_replicas)}

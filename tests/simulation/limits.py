@@ -9,7 +9,7 @@ from twisted.python.monkey import MonkeyPatcher
 from twistedkv.api.rest.watching import polls, streams
 from twistedkv.api.services import reader
 from twistedkv.app.member import ports
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.sockets import loopback
 from twistedkv.raft import state as raft
 from twistedkv.server.backup import backlog as shipping_backlog
@@ -30,7 +30,7 @@ def lowered_limits() -> MonkeyPatcher:
     return MonkeyPatcher(
         # A client that does not read is noticed at once.
         (loopback, "MAX_UNREAD_BYTES", 200),
-        (ports, "Limits", partial(Limits, send_buffer_bytes=200)),
+        (ports, "HTTP2Limits", partial(HTTP2Limits, send_buffer_bytes=200)),
         # Reads and watches.
         (readmemory, "SMALL_READ_BYTES", 5_000),
         (readmemory, "SMALL_READS_BYTES", 25_000),

@@ -15,41 +15,41 @@ from twisted.python.monkey import MonkeyPatcher
 from tests.simulation.machines.observed import ObservedLog, ObservedReactions, Parts
 from twistedkv.api.access import AccessControl
 from twistedkv.api.opencalls import OpenCalls
-from twistedkv.api.rest.leases import Leases
-from twistedkv.api.services.reader import Reader
-from twistedkv.app.healing.examination import Finding, Verdict
-from twistedkv.app.healing.healer import Healer
+from twistedkv.api.rest.leases import KeyLeases
+from twistedkv.api.services.reader import ReadRunner
+from twistedkv.app.healing.examination import IntegrityResult, IntegrityStatus
+from twistedkv.app.healing.healer import DatabaseRepairer
 from twistedkv.app.pki.cluster import ownfiles
-from twistedkv.app.pki.cluster.revoking import Revocations
+from twistedkv.app.pki.cluster.revoking import KeyRevoker
 from twistedkv.app.pki.files.clock import _History
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.errors import KVError
-from twistedkv.protocols.tls.refusals import Enforcement
+from twistedkv.protocols.tls.refusals import RevocationEnforcer
 from twistedkv.protocols.tls.revocation import RevocationWatch
 from twistedkv.quotas import growth
-from twistedkv.quotas.accounts import Account, limits_from
+from twistedkv.quotas.accounts import UserAccount, limits_from
 from twistedkv.quotas.inflight import InFlight
 from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.quotas.users import UserLimits
 from twistedkv.raft.messages import Entry, HardState, Role, SnapshotMeta
 from twistedkv.raft.node import RaftNode
-from twistedkv.raft.state import RaftState, Stuck
+from twistedkv.raft.state import RaftState, StuckReason
 from twistedkv.server.backup import retention
 from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.core.leaseclock import LeaseClock
-from twistedkv.server.core.readmemory import Ledger
+from twistedkv.server.core.readmemory import MemoryAccount
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.membership.address import PeerAddress
 from twistedkv.server.snapshot import load
 from twistedkv.server.watch.hub import WatchHub
-from twistedkv.state.apply import Loaded
-from twistedkv.state.cluster.quotas import Quotas
+from twistedkv.state.apply import LoadedState
+from twistedkv.state.cluster.quotas import QuotaStore
 from twistedkv.state.lease import Lessor
 from twistedkv.state.v2.history import V2History
 from twistedkv.storage.backend import BackendError, DamagedError
 from twistedkv.storage.sql.backend import SQLBackend
-from twistedkv.storage.wal.files import WAL, Recovered
+from twistedkv.storage.wal.files import WAL, RecoveredLog
 
 
 class ForgetfulLog(ObservedLog):
@@ -77,7 +77,7 @@ class VotelessLog(ObservedLog):
 class CarelessLog(ObservedLog):
     """Takes a damaged last record for a torn one."""
 
-    def _recover(self, skip_damaged_end: bool) -> Recovered:
+    def _recover(self, skip_damaged_end: bool) -> RecoveredLog:
         return super()._recover(True)
 
 
@@ -120,7 +120,7 @@ class SilentHub(WatchHub):
 class SilentMember(ObservedReactions):
     """Uses a :class:`SilentHub`."""
 
-    def restored(self, loaded: Loaded) -> None:
+    def restored(self, loaded: LoadedState) -> None:
         self.hub.__class__ = SilentHub
         super().restored(loaded)
 
@@ -154,10 +154,10 @@ RENEWS_WITHOUT_ASKING = Parts(reactions=CertainMember)
 
 # --- members that lack one safeguard; any plan may show that ---------------------------------------------------------
 
-_check, _read, _renew = Reader.check, Reader.read, Leases.renew
+_check, _read, _renew = ReadRunner.check, ReadRunner.read, KeyLeases.renew
 
 
-def _read_as_checked_on_arrival(reader: Reader, call: Any, ranges: Any, begin: Any) -> Any:
+def _read_as_checked_on_arrival(reader: ReadRunner, call: Any, ranges: Any, begin: Any) -> Any:
     _check(reader, call, ranges)
     careless = copy(reader)
     careless.check = lambda *_: None
@@ -170,11 +170,11 @@ def _enforce_until_a_browser(watch: RevocationWatch, rules: Any) -> Any:
         yield
 
 
-async def _believe_the_first_error(healer: Healer) -> None:
-    healer._finding = Finding(Verdict.DAMAGED, error=DamagedError(healer.healing.reason))
+async def _believe_the_first_error(healer: DatabaseRepairer) -> None:
+    healer._finding = IntegrityResult(IntegrityStatus.DAMAGED, error=DamagedError(healer.healing.reason))
 
 
-async def _renew_unconfirmed(leases: Leases, exchange: Any, key: bytes, lease_id: int, ttl_s: int) -> bool:
+async def _renew_unconfirmed(leases: KeyLeases, exchange: Any, key: bytes, lease_id: int, ttl_s: int) -> bool:
     """Takes each heartbeat of the key's own lease for a success, even if the leader has not renewed the lease."""
     with suppress(KVError):
         await _renew(leases, exchange, key, lease_id, ttl_s)
@@ -217,31 +217,36 @@ def _nothing(*_: object) -> None:
 LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
     name: partial(MonkeyPatcher, *patches)
     for name, patches in {
-        "late-permission-check": [(Reader, "read", _read_as_checked_on_arrival), (OpenCalls, "check_all", _nothing)],
+        "late-permission-check": [
+            (ReadRunner, "read", _read_as_checked_on_arrival),
+            (OpenCalls, "check_all", _nothing),
+        ],
         "revocation-beside-browsers": [(RevocationWatch, "_enforce", _enforce_until_a_browser)],
         "cross-certificates": [(ownfiles, "links_of", lambda _: [])],
-        "closing-before-confirming": [(Enforcement, "run", lambda _: succeed(None))],
-        "revocation-of-deleted-users": [(Revocations, "_of_user", lambda *_: [])],
+        "closing-before-confirming": [(RevocationEnforcer, "run", lambda _: succeed(None))],
+        "revocation-of-deleted-users": [(KeyRevoker, "_of_user", lambda *_: [])],
         "revocation-of-open-connections": [(AccessControl, "is_revoked", lambda *_: False)],
-        "doubt-of-the-clock": [(_History, "span", lambda _, now: Span.of(now))],
+        "doubt-of-the-clock": [(_History, "span", lambda _, now: ClockRange.of(now))],
         "new-address": [(PeerAddress, "_differs", lambda _: False)],
-        "handover": [(Watchdog, "_judge", lambda _: Stuck.NO)],
-        "limit-of-reads": [(Ledger, "has_room", lambda *_: True)],
+        "handover": [(Watchdog, "_judge", lambda _: StuckReason.NO)],
+        "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
         "limit-of-the-log": [(RaftState, "is_full", False)],
         "limit-of-v2-events": [(V2History, "_trim", _nothing)],
         "backup-of-trust": [(TrustBackup, "check", _nothing)],
-        "second-look": [(Healer, "_examine", _believe_the_first_error)],
+        "second-look": [(DatabaseRepairer, "_examine", _believe_the_first_error)],
         "retention-by-the-log": [(retention, "positions_of", _positions_by_time)],
         "check-of-the-moment": [(load, "check_store", _nothing), (SQLBackend, "quick_check", _nothing)],
-        "confirmed-heartbeat": [(Leases, "renew", _renew_unconfirmed)],
+        "confirmed-heartbeat": [(KeyLeases, "renew", _renew_unconfirmed)],
         "recount-of-prefixes": [(PrefixLimits, "_count", _count_once), (PrefixLimits, "_has_room", lambda *_: True)],
         "check-of-prefixes": [(PrefixLimits, "_has_room", lambda *_: True)],
         "room-for-writes-in-flight": [(InFlight, "_count", _nothing)],
-        "room-of-replaced-keys": [(growth, "growth_of_key", lambda _, key, size: growth.Size(len(key) + size, 1))],
+        "room-of-replaced-keys": [
+            (growth, "growth_of_key", lambda _, key, size: growth.PrefixSize(len(key) + size, 1))
+        ],
         "refusal-before-proposal": [(PrefixLimits, "admit", _propose_even_if_refused)],
-        "check-of-leases": [(Account, "check_lease", _nothing)],
+        "check-of-leases": [(UserAccount, "check_lease", _nothing)],
         "exemption-of-root": [(UserLimits, "_limits_of", _limits_even_of_root)],
-        "quotas-of-snapshots": [(Quotas, "restore", _nothing)],
+        "quotas-of-snapshots": [(QuotaStore, "restore", _nothing)],
         "counts-of-snapshots": [(Lessor, "restore", _restore_without_counts)],
     }.items()
 }

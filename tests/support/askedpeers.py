@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from twisted.internet.defer import Deferred, fail
 
 from tests.support.nopeers import NoPeers
-from twistedkv.protocols.http import Answer
-from twistedkv.protocols.peer.interfaces import HeaderFields, Reply, Version
+from twistedkv.protocols.http import CompleteResponse
+from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply, PeerVersion
 
 
 @dataclass
@@ -22,11 +22,11 @@ class Asked:
     body: bytes
     fields: HeaderFields
     timeout_s: float
-    reply: Deferred[Reply] = field(default_factory=Deferred)
+    reply: Deferred[PeerReply] = field(default_factory=Deferred)
 
     def answer(self, status: int, body: bytes = b"") -> None:
         """Respond as the member."""
-        self.reply.callback(Reply(status, {}, body))
+        self.reply.callback(PeerReply(status, {}, body))
 
     @property
     def cancelled(self) -> bool:
@@ -34,11 +34,11 @@ class Asked:
         return self.reply.called
 
 
-Site = Callable[[str, str, bytes], Deferred[Answer]]
+Site = Callable[[str, str, bytes], Deferred[CompleteResponse]]
 
 
 class AskedPeers(NoPeers):
-    """A :class:`twistedkv.protocols.peer.interfaces.Transport` that records requests, or passes them to a site."""
+    """A :class:`twistedkv.protocols.peer.interfaces.PeerTransport` that records requests, or passes them to a site."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -54,14 +54,14 @@ class AskedPeers(NoPeers):
         body: bytes = b"",
         fields: HeaderFields = (),
         timeout_s: float = 5.0,
-    ) -> Deferred[Reply]:
+    ) -> Deferred[PeerReply]:
         """Send a request to the member's site; without one, wait for :meth:`Asked.answer`."""
         if member_id in self.missing:
             return fail(LookupError(f"{member_id:x} is no peer of ours"))
         site = self.sites.get(member_id)
         if site is not None:
             return site(method, path, body).addCallback(
-                lambda answer: Reply(answer.status, {}, answer.body or b"".join(answer.parts))
+                lambda answer: PeerReply(answer.status, {}, answer.body or b"".join(answer.parts))
             )
         asked = Asked(member_id, method, path, body, fields, timeout_s)
         self.asked.append(asked)
@@ -72,6 +72,6 @@ class AskedPeers(NoPeers):
         asked, self.asked = self.asked, []
         return asked
 
-    def version(self, member_id: int) -> Version | None:
+    def version(self, member_id: int) -> PeerVersion | None:
         """Only members in ``versions`` have one."""
         return self.versions.get(member_id)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from twistedkv.errors import KVError
-from twistedkv.protocols.rpc import Call, Head, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, CallHeaders, CallPeer, ServerMethod
 
 
 class RecordedCall(Call):
@@ -15,7 +15,9 @@ class RecordedCall(Call):
     """
 
     def __init__(self, method: ServerMethod, message: bytes = b"", metadata: dict[str, str] | None = None) -> None:
-        super().__init__(method, Head.of(method.path, metadata or {}), Peer("192.0.2.7", 4711, None, True), message)
+        super().__init__(
+            method, CallHeaders.of(method.path, metadata or {}), CallPeer("192.0.2.7", 4711, None, True), message
+        )
         self.sent: list[bytes] = []
         self.error: BaseException | None = None
         self.room = True

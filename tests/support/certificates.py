@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import NameOID
 
-from twistedkv.app.pki.files.directory import Pair
+from twistedkv.app.pki.files.directory import KeyPairFiles
 
 
 def certificate(*names: str, common_name: str = "peer") -> x509.Certificate:
@@ -28,18 +28,20 @@ def certificate(*names: str, common_name: str = "peer") -> x509.Certificate:
 
 
 def signed_pair(
-    authority: Pair,
+    authority: KeyPairFiles,
     directory: Path,
     *names: str,
     common_name: str = "peer",
     lifetime: timedelta = timedelta(days=1),
-) -> Pair:
+) -> KeyPairFiles:
     """Files with a certificate for these names and addresses, from the authority, and its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     return _write(_signed(_builder(key, names, common_name, lifetime), authority), key, directory, "peer")
 
 
-def authority(directory: Path, issuer: Pair | None = None, key: CertificateIssuerPrivateKeyTypes | None = None) -> Pair:
+def authority(
+    directory: Path, issuer: KeyPairFiles | None = None, key: CertificateIssuerPrivateKeyTypes | None = None
+) -> KeyPairFiles:
     """Files ``ca.crt`` and ``ca.key`` of an authority: an intermediate one of ``issuer``, or a root."""
     key = key or ec.generate_private_key(ec.SECP256R1())
     name = "Root CA" if issuer is None else "Intermediate CA"
@@ -51,16 +53,16 @@ def authority(directory: Path, issuer: Pair | None = None, key: CertificateIssue
     return _write(builder.issuer_name(_named(name)).sign(key, digest), key, directory, "ca")
 
 
-def _signed(builder: x509.CertificateBuilder, authority: Pair) -> x509.Certificate:
+def _signed(builder: x509.CertificateBuilder, authority: KeyPairFiles) -> x509.Certificate:
     issuer = x509.load_pem_x509_certificate(authority.certificate.read_bytes()).subject
     signing = load_pem_private_key(authority.key.read_bytes(), None)
     assert isinstance(signing, ec.EllipticCurvePrivateKey)
     return builder.issuer_name(issuer).sign(signing, hashes.SHA256())
 
 
-def _write(made: x509.Certificate, key: CertificateIssuerPrivateKeyTypes, directory: Path, name: str) -> Pair:
+def _write(made: x509.Certificate, key: CertificateIssuerPrivateKeyTypes, directory: Path, name: str) -> KeyPairFiles:
     directory.mkdir(parents=True)
-    pair = Pair(directory / f"{name}.crt", directory / f"{name}.key")
+    pair = KeyPairFiles(directory / f"{name}.crt", directory / f"{name}.key")
     pair.certificate.write_bytes(made.public_bytes(Encoding.PEM))
     pair.key.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     return pair

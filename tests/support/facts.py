@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import Any
 
 from twistedkv.admin.facts import MemberFacts
-from twistedkv.admin.probe import Metrics, Probe
+from twistedkv.admin.probe import MetricsResponse, ScrapedMetrics
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.pb.rpc_pb2 import StatusResponse
 
 
-def probe_of(metrics: dict[str, float]) -> Probe:
+def probe_of(metrics: dict[str, float]) -> MetricsResponse:
     """The response of a server with these values, by name and labels."""
-    return Probe(Metrics("".join(f"{name} {value}\n" for name, value in metrics.items())))
+    return MetricsResponse(ScrapedMetrics("".join(f"{name} {value}\n" for name, value in metrics.items())))
 
 
-def member(number: int, probe: Probe | None = None, **status: Any) -> MemberFacts:
+def member(number: int, probe: MetricsResponse | None = None, **status: Any) -> MemberFacts:
     """A healthy member of a cluster that the first one leads."""
     answer = StatusResponse(**{"version": "3.5.33", "leader": 1, "dbSize": 1000, "dbSizeInUse": 900, **status})
     endpoints = [Endpoint.parse("https://10.0.0.1:2379")]

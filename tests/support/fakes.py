@@ -15,7 +15,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.scheduling.turns import Slicer
 
 
@@ -174,7 +174,7 @@ class Recorder(Protocol):
         self.stopped = True
 
 
-def record_http1(peer: Peer) -> Any:
+def record_http1(peer: CallPeer) -> Any:
     """Creates a recorder in place of an HTTP/1.1 connection."""
     return Recorder()
 
@@ -191,7 +191,7 @@ class FakeGrpc:
 
     request_bytes = blocked_bytes = sent_bytes = 0
 
-    def __init__(self, peer: Peer) -> None:
+    def __init__(self, peer: CallPeer) -> None:
         self.peer = peer
         self.closing = False
         self.held = False

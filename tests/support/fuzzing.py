@@ -24,8 +24,8 @@ from tests.support.rest import STREAM, Connection, RestMember
 from tests.support.services import ServingMember
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.config.invitations import Token
-from twistedkv.config.urls import Url
+from twistedkv.config.invitations import InvitationToken
+from twistedkv.config.urls import MemberURL
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.keyspace.timeparse import parse_time, time_text
@@ -33,7 +33,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.certificates_pb2 import Invitation
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, InvalidDataError, chunk
 from twistedkv.protocols.http2 import frames
-from twistedkv.protocols.peer.identity import Identity
+from twistedkv.protocols.peer.identity import PeerIdentity
 from twistedkv.protocols.peer.msgappv2 import AppendDecoder, AppendEncoder, MessageDecoder, MessageEncoder, StreamKind
 from twistedkv.raft.messages import Entry, HardState, MessageType, SnapshotMeta
 from twistedkv.raft.messages import Message as RaftMessage
@@ -46,9 +46,9 @@ from twistedkv.storage.wal.format import (
     APPEND,
     ENTRY,
     RecordType,
-    Recovery,
     SegmentName,
     WALError,
+    WALRecovery,
     encode_prologue,
     encode_record,
     encode_segment_header,
@@ -235,7 +235,7 @@ def _read_peer(data: bytes) -> None:
 
 
 def _peer_port_seeds() -> list[bytes]:
-    identity, url = Identity(2, CLUSTER, "3.5.1", ("http://x",)), Url("http", "x", 1)
+    identity, url = PeerIdentity(2, CLUSTER, "3.5.1", ("http://x",)), MemberURL("http", "x", 1)
     message = RaftMessage(MessageType.SNAPSHOT, 1, 2, 3, snapshot=RaftSnapshot(SnapshotMeta(7, 3), b"{}"))
     return [
         identity.post_request(encode_message(RaftMessage(MessageType.APPEND, 1, 2, 3), EntryEncoder()), url) * 2,
@@ -287,7 +287,7 @@ def _log_seeds() -> list[bytes]:
 def _read_wal(data: bytes) -> None:
     """The input as a whole segment, and as records whose checksums are valid."""
     for segment in (data, _segment((RecordType.APPEND, data)), _segment((RecordType.SNAPSHOT, data))):
-        recovery = Recovery(keyring=None)
+        recovery = WALRecovery(keyring=None)
         with suppress(WALError):
             recovery.read(_SEGMENT, segment, True)
             recovery.finish()
@@ -339,7 +339,7 @@ def _read_time(data: bytes) -> None:
 
 def _token_seeds() -> list[bytes]:
     invitation = Invitation(name="b", is_member=True, endpoints=["https://a:1"], pins=[bytes(32)], secret=bytes(32))
-    text = Token(invitation).text.removeprefix("tkv1")
+    text = InvitationToken(invitation).text.removeprefix("tkv1")
     return [invitation.SerializeToString(), f"{text[:60]}\r\n{text[60:]} --replica\n".encode()]
 
 
@@ -347,7 +347,7 @@ def _read_token(data: bytes) -> None:
     """The input as the text after the prefix, and as content whose checksum is valid."""
     for text in (data, urlsafe_b64encode(data + crc32(data).to_bytes(4, "big"))):
         with suppress(ValueError):
-            Token.read(f"twistedkv --join tkv1{text.decode('utf-8', 'surrogateescape')}")
+            InvitationToken.read(f"twistedkv --join tkv1{text.decode('utf-8', 'surrogateescape')}")
 
 
 # --- the HTTP API ----------------------------------------------------------------------------------------------------

@@ -13,11 +13,11 @@ import h2.settings
 
 from twistedkv.errors import KeyNotFoundError
 from twistedkv.pb import rpc_pb2
-from twistedkv.pb.methods import KEYS, Kind, Method
+from twistedkv.pb.methods import KEYS, Method, StreamingKind
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, Keepalive
-from twistedkv.protocols.http2.limits import Limits
-from twistedkv.protocols.rpc import Call, CallObserver, MethodTable, Peer, ServerMethod
+from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings
+from twistedkv.protocols.http2.limits import HTTP2Limits
+from twistedkv.protocols.rpc import Call, CallObserver, CallPeer, MethodTable, ServerMethod
 
 PUT = "/etcdserverpb.KV/Put"
 BROKEN = "/etcdserverpb.KV/Broken"
@@ -25,7 +25,7 @@ LATER = "/etcdserverpb.KV/Later"
 SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 COLLECT = "/etcdserverpb.KV/Collect"
 WATCH = "/etcdserverpb.Watch/Watch"
-PEER = Peer("192.0.2.1", 4711, "client", True)
+PEER = CallPeer("192.0.2.1", 4711, "client", True)
 
 Headers = list[tuple[str, str]]
 
@@ -54,13 +54,13 @@ class ToyService:
     def table(self) -> MethodTable:
         """A table of the methods."""
         put, range_ = rpc_pb2.PutRequest, rpc_pb2.RangeResponse
-        kinds: list[tuple[str, Kind, Callable[[Call], None]]] = [
-            (PUT, Kind.UNARY, self.put),
-            (BROKEN, Kind.UNARY, self.broken),
-            (LATER, Kind.UNARY, self.later),
-            (SNAPSHOT, Kind.SERVER_STREAM, self.snapshot),
-            (COLLECT, Kind.CLIENT_STREAM, self.collect),
-            (WATCH, Kind.BIDI, self.watch),
+        kinds: list[tuple[str, StreamingKind, Callable[[Call], None]]] = [
+            (PUT, StreamingKind.UNARY, self.put),
+            (BROKEN, StreamingKind.UNARY, self.broken),
+            (LATER, StreamingKind.UNARY, self.later),
+            (SNAPSHOT, StreamingKind.SERVER_STREAM, self.snapshot),
+            (COLLECT, StreamingKind.CLIENT_STREAM, self.collect),
+            (WATCH, StreamingKind.BIDI, self.watch),
         ]
         return MethodTable(
             ServerMethod(Method(path, put, range_, access=KEYS, kind=kind), handler) for path, kind, handler in kinds
@@ -157,18 +157,18 @@ class H2Client:
 
     def __init__(
         self,
-        limits: Limits | None = None,
+        limits: HTTP2Limits | None = None,
         max_message_bytes: int = 2097152,
         observer: CallObserver | None = None,
         cut: Callable[[bytes], Iterable[bytes]] = lambda data: (data,),
         settings: dict[int, int] | None = None,
-        keepalive: Keepalive = DEFAULT_KEEPALIVE,
+        keepalive: KeepaliveSettings = DEFAULT_KEEPALIVE,
     ) -> None:
         self.service = ToyService()
         self.server = GrpcServerConnection(
             self.service.table(),
             PEER,
-            limits or Limits(),
+            limits or HTTP2Limits(),
             max_message_bytes,
             self.service.log_failure,
             observer,

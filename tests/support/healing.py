@@ -30,10 +30,10 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.messages import HardState, Message, Role
 from twistedkv.server.auth.tokens import open_tokens
 from twistedkv.server.bootstrap.firststart import create_wal
-from twistedkv.server.bootstrap.founding import Founding, new_cluster
+from twistedkv.server.bootstrap.founding import BootstrapPlan, new_cluster
 from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.parts import Host
+from twistedkv.server.parts import HostEnvironment
 from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.contract import EVERYTHING
@@ -155,7 +155,7 @@ class Machine(Platform):
         storage = StorageService(config, self, healing, None, None, None, nullcontext)
         tree.add("storage", storage)
         await tree.start_children()
-        host = Host(
+        host = HostEnvironment(
             config=config,
             reactor=self.reactor,
             write_batch=WriteBatch(self.reactor),
@@ -237,11 +237,11 @@ class HealingCase(SynchronousTestCase):
         leader.member.wal.node.propose_conf_change(change)
         cluster_id = new_cluster(leader.config.initial_cluster, leader.config.name, "token").cluster_id
         config = replace(leader.config, name="learner", data_dir=Path(self.mktemp()))
-        self._start(config, Founding(info.id, cluster_id, (), HardState(), {}), in_memory=True)
+        self._start(config, BootstrapPlan(info.id, cluster_id, (), HardState(), {}), in_memory=True)
         self.assert_whole()
         return self.machines[-1]
 
-    def _start(self, config: Config, founding: Founding, *, in_memory: bool) -> None:
+    def _start(self, config: Config, founding: BootstrapPlan, *, in_memory: bool) -> None:
         machine = Machine(self._network, config, in_memory=in_memory)
         config.data_dir.mkdir(mode=0o700)
         create_wal(machine.wal_directory(config, None), founding)

@@ -15,8 +15,8 @@ from twisted.python.failure import Failure
 
 from tests.support.fakes import slicer_on
 from tests.support.services import QUICK, Threads
-from twistedkv.api.http.endpoints import Endpoints
-from twistedkv.api.http.gateway import Gateway
+from twistedkv.api.http.endpoints import ClientEndpoints
+from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.v2.access import V2AccessControl
 from twistedkv.api.v2.interfaces import V2Request
@@ -27,12 +27,12 @@ from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.pb import rpc_pb2
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.methods import PUT, RANGE, SNAPSHOT, TXN, WATCH
-from twistedkv.protocols.http import Answer, Fields
+from twistedkv.protocols.http import CompleteResponse, HeaderFields
 from twistedkv.protocols.httpserver import REFUSAL_DELAY_S, HTTP1Server
-from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.auth.passwords import Passwords
+from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.state.v2.errors import V2Error
@@ -40,7 +40,7 @@ from twistedkv.state.v2.requests import ValueSet, apply_request
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
 
-PEER = Peer("127.0.0.1", 4711, None, False)
+PEER = CallPeer("127.0.0.1", 4711, None, False)
 MAX_MESSAGE_BYTES = 4096
 
 
@@ -145,8 +145,8 @@ class RecordingOutlet:
     """Records what is sent."""
 
     def __init__(self) -> None:
-        self.answers: list[Answer] = []
-        self.begun: list[Fields] = []
+        self.answers: list[CompleteResponse] = []
+        self.begun: list[HeaderFields] = []
         self.pieces: list[bytes] = []
         self.ended = False
         self.aborted = False
@@ -154,10 +154,10 @@ class RecordingOutlet:
         self.unsent_bytes = 0
         self.on_writable: Callable[[], None] | None = None
 
-    def respond(self, answer: Answer) -> None:
+    def respond(self, answer: CompleteResponse) -> None:
         self.answers.append(answer)
 
-    def begin(self, fields: Fields) -> None:
+    def begin(self, fields: HeaderFields) -> None:
         self.begun.append(fields)
 
     def write(self, data: bytes) -> None:
@@ -189,7 +189,7 @@ class InstantLog:
 
     def endpoint(self, wall_s: Callable[[], float]) -> KeysEndpoint:
         """The real endpoint for keys, on this log."""
-        access = V2AccessControl(self.store, Passwords(Threads(), QUICK), by_certificate=False)
+        access = V2AccessControl(self.store, PasswordHasher(Threads(), QUICK), by_certificate=False)
         return KeysEndpoint(
             access=access,
             cluster_id=0xABCDEF,
@@ -232,7 +232,7 @@ class Wire:
 
     def __init__(
         self,
-        peer: Peer = PEER,
+        peer: CallPeer = PEER,
         rules: AccessRules | None = None,
         *,
         v2: bool = True,
@@ -244,7 +244,7 @@ class Wire:
         self.metrics = Metrics()
         self.metrics.count_calls_of(self.member.methods.by_path.values())
         self.failures: list[tuple[BaseException, str]] = []
-        self.gateway = Gateway(
+        self.gateway = JSONGateway(
             self.member.methods,
             self.clock,
             MAX_MESSAGE_BYTES,
@@ -252,7 +252,7 @@ class Wire:
             self.metrics,
             slicer(self.clock),
         )
-        endpoints = Endpoints(self.view, self.metrics.exposition, self.metrics)
+        endpoints = ClientEndpoints(self.view, self.metrics.exposition, self.metrics)
         self.keys = InstantLog()
         self.answered: list[tuple[str, int]] = []  # method and status of each answer of the v2 API
         self.v2 = V2Site(self.keys.endpoint(self.clock.seconds), on_answered=self._record) if v2 else None
@@ -269,7 +269,7 @@ class Wire:
         self.transport = FakeTransport()
         self.protocol.makeConnection(self.transport)
 
-    def _record(self, request: V2Request, answer: Answer) -> None:
+    def _record(self, request: V2Request, answer: CompleteResponse) -> None:
         self.answered.append((request.method, answer.status))
 
     def send(self, data: bytes) -> bytes:

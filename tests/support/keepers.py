@@ -25,17 +25,17 @@ from twistedkv.api.services.auth import DeleteUser
 from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.pki.cluster.builder import build_certificates
 from twistedkv.app.pki.cluster.clients import SeenClients
-from twistedkv.app.pki.cluster.keeper import Keeper
+from twistedkv.app.pki.cluster.keeper import CertificateReconciler
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
-from twistedkv.app.pki.cluster.records import RegisterWriter
+from twistedkv.app.pki.cluster.records import RegistryWriter
 from twistedkv.app.pki.files.authority import existing_issuer
 from twistedkv.app.pki.files.issuing import ensure_certificates, issue_certificates
 from twistedkv.app.pki.files.options import tls_for_clients
 from twistedkv.app.platform import Platform
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import certificates_pb2 as pb
-from twistedkv.protocols.peer.interfaces import Reply
-from twistedkv.protocols.rpc import Peer, ServerMethod
+from twistedkv.protocols.peer.interfaces import PeerReply
+from twistedkv.protocols.rpc import CallPeer, ServerMethod
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import DER, PEER_NAME, Key, new_key, signing_request
 from twistedkv.protocols.tls.layer import ServerContext
@@ -43,7 +43,7 @@ from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.peersite import PeerSite
 from twistedkv.state.cluster.members import MemberInfo
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 
 BEGIN = datetime(2030, 1, 1, tzinfo=UTC)
 NEW_URL = "https://192.0.2.9:2380"  # of an invited member
@@ -61,9 +61,9 @@ def own_options(directory: Path, host: str) -> dict[str, str]:
     return options
 
 
-def peer_with(certificate: x509.Certificate) -> Peer:
+def peer_with(certificate: x509.Certificate) -> CallPeer:
     """A client that has connected with this certificate."""
-    return Peer("192.0.2.7", 4711, common_name(certificate), True, certificate=certificate.public_bytes(DER))
+    return CallPeer("192.0.2.7", 4711, common_name(certificate), True, certificate=certificate.public_bytes(DER))
 
 
 def redemption(keys: Sequence[Key], url: str = NEW_URL) -> pb.RedeemRequest:
@@ -105,7 +105,7 @@ class KeeperCase(WiredCase):
         super().setUp()
         self.skipped = timedelta()
         self.ahead: dict[int, timedelta] = {}
-        self.keepers: dict[int, Keeper] = {}
+        self.keepers: dict[int, CertificateReconciler] = {}
         self.files: dict[int, OwnFiles] = {}
         self.seen: dict[int, SeenClients] = {}
         self.contexts: dict[int, ServerContext] = {}
@@ -156,12 +156,14 @@ class KeeperCase(WiredCase):
         member.host = replace(member.host, wall_s=platform.wall_s)
         end = self.wires.ends[me]
 
-        def ask(other: int, method: str, path: str, body: bytes = b"", **_: Any) -> Deferred[Reply]:
+        def ask(other: int, method: str, path: str, body: bytes = b"", **_: Any) -> Deferred[PeerReply]:
             if other not in self.wires.ends:
                 return fail(ConnectionRefusedError())
             if not self.wires.reaches(me, other):
                 return fail(ConnectionError("nobody answers"))
-            return self.sites[other].answer(method, path, body).addCallback(lambda it: Reply(it.status, {}, it.body))
+            return (
+                self.sites[other].answer(method, path, body).addCallback(lambda it: PeerReply(it.status, {}, it.body))
+            )
 
         self.patch(end, "ask", ask)
         self.files[me] = OwnFiles(member.config)
@@ -203,14 +205,14 @@ class KeeperCase(WiredCase):
     # --- what members have -------------------------------------------------------------------------------
 
     @property
-    def register(self) -> Register:
+    def register(self) -> CertificateRegistry:
         """The leader's register."""
         return self.leader().member.state.applier.register
 
-    def writer(self, member_id: int) -> RegisterWriter:
+    def writer(self, member_id: int) -> RegistryWriter:
         """Changes the register through a member, behind its keeper's back."""
         member = self.stations[member_id].member
-        return RegisterWriter(
+        return RegistryWriter(
             applier=member.state.applier, proposer=member.requests.proposer, random=member.host.random
         )
 
@@ -231,15 +233,15 @@ class KeeperCase(WiredCase):
     # --- calls -------------------------------------------------------------------------------------------
 
     def begin(
-        self, name: str, request: Message, by: x509.Certificate | Peer | None = None, at: int = 1
+        self, name: str, request: Message, by: x509.Certificate | CallPeer | None = None, at: int = 1
     ) -> RecordedCall:
         """Begin a call, such as "Invite"; by default with the member's own ``client.crt``."""
         by = by or self.files[at].certificates()[-1]
         call = RecordedCall(self.methods[at][name], request.SerializeToString())
-        call.peer = by if isinstance(by, Peer) else peer_with(by)
+        call.peer = by if isinstance(by, CallPeer) else peer_with(by)
         return call.run()
 
-    def answer(self, name: str, request: Message, by: x509.Certificate | Peer | None = None, at: int = 1) -> Any:
+    def answer(self, name: str, request: Message, by: x509.Certificate | CallPeer | None = None, at: int = 1) -> Any:
         """The response to a call that must succeed."""
         self.done(call := self.begin(name, request, by, at))
         self.assertIsNone(call.error)
@@ -250,7 +252,7 @@ class KeeperCase(WiredCase):
         self,
         name: str,
         request: Message,
-        by: x509.Certificate | Peer | None = None,
+        by: x509.Certificate | CallPeer | None = None,
         at: int = 1,
         code: Code = Code.FAILED_PRECONDITION,
     ) -> str:

@@ -17,8 +17,8 @@ from tests.support.station import Station
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest
-from twistedkv.protocols.peer.interfaces import Version
-from twistedkv.protocols.peer.receiver import Receiver
+from twistedkv.protocols.peer.interfaces import PeerVersion
+from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType
 from twistedkv.server.member import Member
 from twistedkv.state.cluster.members import MemberInfo
@@ -82,19 +82,19 @@ class PlayedPeers(AskedPeers):
         version: of the members that have none in ``versions``.
     """
 
-    def __init__(self, clock: Clock, version: Version) -> None:
+    def __init__(self, clock: Clock, version: PeerVersion) -> None:
         super().__init__()
         self.silent = False
         self._clock = clock
         self._version = version
         self.unanswered: list[Message] = []
 
-    def connect(self, receiver: Receiver) -> PlayedPeers:
+    def connect(self, receiver: PeerReceiver) -> PlayedPeers:
         """Pass this to :meth:`Station.open`."""
         self.receiver = receiver
         return self
 
-    def version(self, member_id: int) -> Version:
+    def version(self, member_id: int) -> PeerVersion:
         return self.versions.get(member_id, self._version)
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -127,7 +127,7 @@ class PlayedCase(SynchronousTestCase):
         """Start the first of these members as the leader. It is stopped after the test, and must leave no timer."""
         self.clock = Clock()
         self.clock.advance(START_S)
-        self.peers = PlayedPeers(self.clock, Version(3, 5, is_ours=True))
+        self.peers = PlayedPeers(self.clock, PeerVersion(3, 5, is_ours=True))
         voters = [each for each in members if not each.is_learner]
         self.station = Station(members[0].id, Path(self.mktemp()), voters, options)
         self.member = self.station.open(self.clock, self.peers.connect)

@@ -19,10 +19,10 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import NotForLearnerError
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ServerContext
 
@@ -111,11 +111,11 @@ class MemoryCluster:
         return dialled
 
     def _serve(self, port: int) -> Any:
-        def make_grpc(peer: Peer) -> GrpcServerConnection:
+        def make_grpc(peer: CallPeer) -> GrpcServerConnection:
             methods = list(self.methods.values())
             if port in self.learners:
                 methods = [ServerMethod(each, _refuse_as_learner) for each in methods]
-            return GrpcServerConnection(MethodTable(methods), peer, Limits(), 1 << 20, self._failed)
+            return GrpcServerConnection(MethodTable(methods), peer, HTTP2Limits(), 1 << 20, self._failed)
 
         if port not in self._ports:
             write_batch = WriteBatch(self.reactor)

@@ -13,7 +13,7 @@ from tests.support.clirunner import CliRunner, Result
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.cli import session
 from twistedkv.cli.main import main
-from twistedkv.cli.options import Settings
+from twistedkv.cli.options import GlobalSettings
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
 from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, TIMES, Method, Q, R
@@ -50,7 +50,7 @@ class MemoryCommandCase(MemoryClusterCase):
 
     def run_command(self, *arguments: str, stdin: IO[Any] | None = None) -> Result:
         """Run a command, which must not fail. ``return_value`` is its exit status."""
-        result = CliRunner().invoke(main, arguments, input=stdin, obj=Settings(), standalone_mode=False)
+        result = CliRunner().invoke(main, arguments, input=stdin, obj=GlobalSettings(), standalone_mode=False)
         if result.exception is not None:
             raise result.exception
         return result

@@ -6,20 +6,20 @@ from collections.abc import Callable, Iterator, Sequence
 
 from twisted.internet.defer import Deferred, fail
 
-from twistedkv.protocols.peer.interfaces import HeaderFields, Reply, Version
-from twistedkv.protocols.peer.receiver import Receiver
+from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply, PeerVersion
+from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft.messages import Message
 
 
 class NoPeers:
-    """A :class:`twistedkv.protocols.peer.interfaces.Transport` that only records messages, in ``sent``."""
+    """A :class:`twistedkv.protocols.peer.interfaces.PeerTransport` that only records messages, in ``sent``."""
 
-    def __init__(self, receiver: Receiver | None = None) -> None:
+    def __init__(self, receiver: PeerReceiver | None = None) -> None:
         self.receiver = receiver
         self.sent: list[Message] = []
         self.urls: dict[int, Sequence[str]] = {}
         self.active: dict[int, float] = {}  # results of active_since()
-        self.versions: dict[int, Version] = {}  # of members that do not have ours
+        self.versions: dict[int, PeerVersion] = {}  # of members that do not have ours
 
     def set_peer(self, member_id: int, urls: Sequence[str]) -> None:
         self.urls[member_id] = urls
@@ -30,8 +30,8 @@ class NoPeers:
     def active_since(self, member_id: int) -> float | None:
         return self.active.get(member_id)
 
-    def version(self, member_id: int) -> Version | None:
-        return self.versions.get(member_id, Version(3, 5))
+    def version(self, member_id: int) -> PeerVersion | None:
+        return self.versions.get(member_id, PeerVersion(3, 5))
 
     def send(self, messages: Sequence[Message]) -> None:
         self.sent += messages
@@ -47,5 +47,5 @@ class NoPeers:
         body: bytes = b"",
         fields: HeaderFields = (),
         timeout_s: float = 5.0,
-    ) -> Deferred[Reply]:
+    ) -> Deferred[PeerReply]:
         return fail(ConnectionError("nobody is reached"))

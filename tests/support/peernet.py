@@ -12,7 +12,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 
 from tests.support.fakes import Wire
-from twistedkv.protocols.http import Answer
+from twistedkv.protocols.http import CompleteResponse
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
@@ -261,11 +261,11 @@ class Network:
         self.wires.clear()
 
 
-def answer_later(answers: list[tuple[str, str, bytes, Deferred[Answer]]]) -> Any:
+def answer_later(answers: list[tuple[str, str, bytes, Deferred[CompleteResponse]]]) -> Any:
     """A handler for additional paths that appends its requests to ``answers``, where the test can respond to them."""
 
-    def answer_one(method: str, path: str, body: bytes) -> Deferred[Answer]:
-        answer: Deferred[Answer] = Deferred()
+    def answer_one(method: str, path: str, body: bytes) -> Deferred[CompleteResponse]:
+        answer: Deferred[CompleteResponse] = Deferred()
         answers.append((method, path, body, answer))
         return answer
 

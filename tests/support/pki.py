@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives import hashes
 from twisted.internet.testing import MemoryReactorClock
 
 from twistedkv.app.pki.files import automatic, issuing
-from twistedkv.app.pki.files.directory import Certificates, Pair, read_certificate, read_keys
+from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles, read_certificate, read_keys
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.protocols.tls.issued import PEM
@@ -23,22 +23,24 @@ def real_now() -> datetime:
     return datetime.now(UTC)
 
 
-def ensure_certificates(directory: str | Path, hosts: Sequence[str] = (), now: datetime | None = None) -> Certificates:
+def ensure_certificates(
+    directory: str | Path, hosts: Sequence[str] = (), now: datetime | None = None
+) -> CertificateFiles:
     """What ``tkv certs create DIRECTORY`` does."""
     return issuing.ensure_certificates(directory, (socket.gethostname(), *hosts), now=now or real_now())
 
 
-def issue_certificates(directory: str | Path, authority: str | Path, hosts: Sequence[str] = ()) -> Certificates:
+def issue_certificates(directory: str | Path, authority: str | Path, hosts: Sequence[str] = ()) -> CertificateFiles:
     """What ``tkv certs create DIRECTORY --ca AUTHORITY`` does."""
     return issuing.issue_certificates(directory, authority, hosts, now=real_now())
 
 
-def issue_user_certificate(directory: str | Path, user: str) -> Pair:
+def issue_user_certificate(directory: str | Path, user: str) -> KeyPairFiles:
     """What ``tkv certs create DIRECTORY --user USER`` does."""
     return issuing.issue_user_certificate(directory, user, None, now=real_now())
 
 
-def renew_certificates(directory: str | Path) -> Certificates:
+def renew_certificates(directory: str | Path) -> CertificateFiles:
     """What ``tkv certs renew DIRECTORY`` does."""
     return issuing.renew_certificates(directory, None, (), now=real_now())
 
@@ -48,7 +50,7 @@ def with_own_certificates(config: Config) -> Config:
     return automatic.with_own_certificates(config, Platform(MemoryReactorClock()))
 
 
-def limit_path_length(ca: Pair, path_length: int) -> None:
+def limit_path_length(ca: KeyPairFiles, path_length: int) -> None:
     """Give a CA a limit. Earlier releases have created CAs with a path length of 0."""
     old, (key,) = read_certificate(ca), read_keys(ca)
     builder = x509.CertificateBuilder(

@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.plans.applying import Application
-from twistedkv.keyspace.plans.plan import Expiring, Plan, Reason
-from twistedkv.keyspace.plans.planner import Leases, Planner
+from twistedkv.keyspace.plans.applying import PlanExecutor
+from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan
+from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -24,19 +24,19 @@ class Content(NamedTuple):
     lease: int = 0
 
 
-async def batches(*records: KeyValue | Expiring) -> AsyncIterator[Sequence[KeyValue | Expiring]]:
+async def batches(*records: KeyValue | ExpiringKey) -> AsyncIterator[Sequence[KeyValue | ExpiringKey]]:
     """A file with these records."""
     yield records
 
 
-async def apply_all(application: Application) -> Application:
+async def apply_all(application: PlanExecutor) -> PlanExecutor:
     """Send all transactions."""
     async for _ in application.transactions():
         pass
     return application
 
 
-def omitted(plan: Plan) -> dict[Reason, list[bytes]]:
+def omitted(plan: Plan) -> dict[OmissionReason, list[bytes]]:
     """The names of the keys that a plan leaves out."""
     return {reason: each.keys for reason, each in plan.omitted.items()}
 
@@ -67,11 +67,11 @@ class PlanCase(MemoryClusterCase):
 
     def planner(self, *, live: bool = False, ended: bool = False, **options: Any) -> Planner:
         """A planner without a limit, unless the options have one."""
-        return Planner(channel=self.client, leases=Leases(live, ended), **{"limit_bytes": None, **options})
+        return Planner(channel=self.client, leases=LeasePolicy(live, ended), **{"limit_bytes": None, **options})
 
-    def apply(self, plan: Plan) -> Application:
+    def apply(self, plan: Plan) -> PlanExecutor:
         """Apply a plan that nothing stops."""
-        return self.run_now(apply_all(Application(self.client, plan)))
+        return self.run_now(apply_all(PlanExecutor(self.client, plan)))
 
     def put(self, key: bytes, value: bytes = b"v", lease: int = 0) -> int:
         """Write a key, and return the revision."""

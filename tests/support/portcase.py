@@ -11,7 +11,7 @@ from tests.support.fakes import FakeGrpc, Recorder, Wire
 from twistedkv.protocols.port import (
     HTTPPort,
 )
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 
 
@@ -21,16 +21,16 @@ class PortCase(SynchronousTestCase):
         self.write_batch = WriteBatch(self.reactor)
         self.grpc: list[FakeGrpc] = []
         self.http1: list[Recorder] = []
-        self.peers: list[Peer] = []
+        self.peers: list[CallPeer] = []
         self.http1_kind: type[Recorder] = Recorder
         self.port = HTTPPort(self.reactor, self.make_grpc, self.make_http1, self.write_batch)
         self.client = Recorder()
 
-    def make_grpc(self, peer: Peer) -> FakeGrpc:
+    def make_grpc(self, peer: CallPeer) -> FakeGrpc:
         self.grpc.append(FakeGrpc(peer))
         return self.grpc[-1]
 
-    def make_http1(self, peer: Peer) -> Any:
+    def make_http1(self, peer: CallPeer) -> Any:
         self.peers.append(peer)
         self.http1.append(self.http1_kind())
         return self.http1[-1]

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from tests.support.memorycommands import MemoryCommandCase
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.statuses import CheckResult, Report, maintenance_key, report_key
+from twistedkv.client.discovery.statuses import CheckResult, HealthReport, maintenance_key, report_key
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_REVOKE, TXN
 from twistedkv.pb.rpc_pb2 import (
     DeleteRangeRequest,
@@ -42,29 +42,31 @@ class ReaderCase(MemoryCommandCase):
         for port in numbers:
             lease = self._leases[port] = self.call(LEASE_GRANT, LeaseGrantRequest(TTL=100_000)).ID
             key = RequestOp(request_put=PutRequest(key=web(port).key, value=web(port).encoded(), lease=lease))
-            self.call(TXN, TxnRequest(success=[key, *([self._put(Report(web(port), PASSING))] if reports else [])]))
+            self.call(
+                TXN, TxnRequest(success=[key, *([self._put(HealthReport(web(port), PASSING))] if reports else [])])
+            )
 
     def expire(self, *numbers: int) -> None:
         for port in numbers:
             self.call(LEASE_REVOKE, LeaseRevokeRequest(ID=self._leases[port]))
 
     def leave(self, port: int) -> None:
-        self._withdraw(Report(web(port), PASSING, is_leaving=True))
+        self._withdraw(HealthReport(web(port), PASSING, is_leaving=True))
 
     def sicken(self, port: int) -> None:
-        self._withdraw(Report(web(port), FAILING))
+        self._withdraw(HealthReport(web(port), FAILING))
 
     def report(self, port: int, output: str) -> None:
         """The check of an instance still passes, with another output."""
-        self.call(TXN, TxnRequest(success=[self._put(Report(web(port), (CheckResult("http", True, output),)))]))
+        self.call(TXN, TxnRequest(success=[self._put(HealthReport(web(port), (CheckResult("http", True, output),)))]))
 
     def disable(self, port: int) -> None:
         self.put(maintenance_key(web(port)).decode(), "new disk")
 
-    def _withdraw(self, report: Report) -> None:
+    def _withdraw(self, report: HealthReport) -> None:
         deletion = RequestOp(request_delete_range=DeleteRangeRequest(key=report.instance.key))
         self.call(TXN, TxnRequest(success=[deletion, self._put(report)]))
 
-    def _put(self, report: Report) -> RequestOp:
+    def _put(self, report: HealthReport) -> RequestOp:
         lease = self._leases[report.instance.port or 0]
         return RequestOp(request_put=PutRequest(key=report_key(report.instance), value=report.encoded(), lease=lease))

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.httpfakes import PEER, FakeTransport, request
 from tests.support.services import ServingMember
-from twistedkv.api.audit import Audit
+from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.rest.builder import RestAPI
 from twistedkv.protocols.httpserver import HTTP1Server
@@ -136,7 +136,7 @@ class RestMember(ServingMember):
         self.rest = RestAPI(
             member,
             table=self.table,
-            observer=Audit(member.metrics, self.applier, self._audit, wall_s),
+            observer=AuditRecorder(member.metrics, self.applier, self._audit, wall_s),
             access=self.access,
             passwords=self.passwords,
             users=self.quotas.users,

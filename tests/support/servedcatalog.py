@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.memorycommands import MemoryCommandCase
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.statuses import CheckResult, Report, report_key
+from twistedkv.client.discovery.statuses import CheckResult, HealthReport, report_key
 
 
 class ServedCatalogCase(MemoryCommandCase):
@@ -30,11 +30,11 @@ class ServedCatalogCase(MemoryCommandCase):
 
     def sicken(self, instance: Instance, output: str = "refused") -> None:
         """Let the check of an instance fail."""
-        self.put(report_key(instance).decode(), Report(instance, (CheckResult("tcp", False, output),)).encoded())
+        self.put(report_key(instance).decode(), HealthReport(instance, (CheckResult("tcp", False, output),)).encoded())
         self.delete(instance.key.decode())
 
     def remove(self, instance: Instance) -> None:
         """End the registration of a passing instance on purpose."""
-        self.put(report_key(instance).decode(), Report(instance, is_leaving=True).encoded())
+        self.put(report_key(instance).decode(), HealthReport(instance, is_leaving=True).encoded())
         self.delete(instance.key.decode())
         self.delete(report_key(instance).decode())

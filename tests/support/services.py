@@ -29,11 +29,11 @@ from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode
-from twistedkv.protocols.peer.interfaces import Version
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.raft import messages as raft
-from twistedkv.server.auth.passwords import Passwords
+from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.server.auth.tokens import SimpleTokens
 from twistedkv.server.builder import connect_tokens
 from twistedkv.server.member import Member
@@ -110,7 +110,7 @@ class ServingMember:
         members = members or (started(ME),)
         self.member_id = members[0].id
         self.clock = clock or Clock()
-        self.peers = PlayedPeers(self.clock, Version(3, 5))
+        self.peers = PlayedPeers(self.clock, PeerVersion(3, 5))
         self.peers.active.update({each.id: float("-inf") for each in members[1:]})
         self._directory = TemporaryDirectory()
         voters = [each for each in members if not each.is_learner]
@@ -134,7 +134,7 @@ class ServingMember:
     def _build_services(self, on_denied: OnDenied | None, find_authors: FindAuthors | None) -> None:
         member, clock = self.member, self.member.reactor
         self.threads = Threads()
-        self.passwords = Passwords(self.threads, QUICK)
+        self.passwords = PasswordHasher(self.threads, QUICK)
         self.tokens = SimpleTokens(clock.seconds)
         connect_tokens(self.applier, self.tokens)
         self.access = AccessControl(

@@ -26,20 +26,20 @@ from twistedkv.config.load import load_config
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest, PutResponse
-from twistedkv.protocols.peer.interfaces import Transport
-from twistedkv.protocols.peer.receiver import Receiver
+from twistedkv.protocols.peer.interfaces import PeerTransport
+from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import NO_LIMIT
 from twistedkv.raft.messages import Entry, EntryType, HardState, Message, MessageType
-from twistedkv.scheduling.fairness import Contention
+from twistedkv.scheduling.fairness import ContentionDetector
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.auth.tokens import SimpleTokens
 from twistedkv.server.builder import MemberStorage, build_member
 from twistedkv.server.core.installer import finish_installation
 from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.parts import Host
+from twistedkv.server.parts import HostEnvironment
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.cluster.members import MemberInfo, bootstrap_changes
 from twistedkv.state.v2.events import V2Event
@@ -226,7 +226,7 @@ class Station:
         self.clock: ProcessClock
         self.member: Member
 
-    def open(self, clock: Any, connect: Callable[[Receiver], Transport]) -> Member:
+    def open(self, clock: Any, connect: Callable[[PeerReceiver], PeerTransport]) -> Member:
         """Create a new process with the existing data. The caller must start the returned member."""
         self.clock = ProcessClock(clock)
         config = load_config(
@@ -238,7 +238,7 @@ class Station:
         wal, recovered = self.wal_type.open(self.directory, segment_bytes=SEGMENT_BYTES, disk=self.disk, keyring=None)
         recovered = finish_installation(wal, recovered, loaded.installed, loaded.applied_meta)
         storage = MemberStorage(self.member_id, CLUSTER, self.backend, loaded, wal, recovered, keyring=None)
-        host = Host(
+        host = HostEnvironment(
             config,
             self.clock,
             WriteBatch(self.clock),
@@ -249,7 +249,9 @@ class Station:
             self.failures.append,
             self.clock.seconds,
             self.clock.seconds,
-            Slicer(self.clock, timer=self.clock.seconds, contention=Contention(self.clock.seconds), **self.slicing),
+            Slicer(
+                self.clock, timer=self.clock.seconds, contention=ContentionDetector(self.clock.seconds), **self.slicing
+            ),
             Random(f"{self.directory} {self.clock.seconds()}"),  # differs between members and between starts
         )
         self.member = build_member(

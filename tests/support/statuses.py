@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.statuses import CheckResult, Maintenance, Report, maintenance_key, report_key
+from twistedkv.client.discovery.statuses import (
+    CheckResult,
+    HealthReport,
+    Maintenance,
+    maintenance_key,
+    report_key,
+)
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 
 
@@ -16,7 +22,7 @@ def registered(
     return _setting(
         {
             instance.key: instance.encoded() if is_usable else None,
-            report_key(instance): Report(instance, checks, is_leaving).encoded(),
+            report_key(instance): HealthReport(instance, checks, is_leaving).encoded(),
             maintenance_key(instance): disabled,
         }
     )

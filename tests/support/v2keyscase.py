@@ -13,7 +13,7 @@ from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.gocompat.forms import FORM_TYPE
-from twistedkv.protocols.http import Answer
+from twistedkv.protocols.http import CompleteResponse
 from twistedkv.state.cluster.members import MemberInfo
 
 NOW_S = 1_795_634_000.5
@@ -42,10 +42,10 @@ class KeysCase(SynchronousTestCase):
         self.member.turn()
         return outlet, cancel
 
-    def answer(self, method: str, target: str, body: str | None = None) -> Answer:
+    def answer(self, method: str, target: str, body: str | None = None) -> CompleteResponse:
         """The answer, which comes at once."""
         outlet, _ = self.send(method, target, body)
-        answer: Answer
+        answer: CompleteResponse
         (answer,) = outlet.answers
         return answer
 

@@ -9,7 +9,7 @@ from twistedkv.state.v2.clusternodes import create_nodes
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import PERMANENT, NodeView, V2Event
 from twistedkv.state.v2.history import V2History
-from twistedkv.state.v2.nodes import Node
+from twistedkv.state.v2.nodes import V2Node
 from twistedkv.state.v2.text import encode
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
@@ -71,7 +71,7 @@ def told(history: V2History) -> list[tuple[str, NodeView, NodeView | None, int, 
     return [_told(event) for event in history.events]
 
 
-def _value(node: Node) -> str | None:
+def _value(node: V2Node) -> str | None:
     return node.value if node.children is None else None
 
 

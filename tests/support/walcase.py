@@ -19,7 +19,7 @@ from twistedkv.storage.contract.log.case import SMALL as SMALL
 from twistedkv.storage.contract.log.case import entries as entries
 from twistedkv.storage.contract.log.case import fill as fill
 from twistedkv.storage.wal.disk import Disk
-from twistedkv.storage.wal.files import WAL, Recovered
+from twistedkv.storage.wal.files import WAL, RecoveredLog
 
 
 class FaultyDisk(Disk):
@@ -82,14 +82,14 @@ class WALCase(SynchronousTestCase):
         self.opened.append(wal)
         return wal
 
-    def open(self, **options: Any) -> tuple[WAL, Recovered]:
+    def open(self, **options: Any) -> tuple[WAL, RecoveredLog]:
         wal, recovered = WAL.open(
             self.directory, segment_bytes=options.pop("segment_bytes", SMALL), **options, keyring=None
         )
         self.opened.append(wal)
         return wal, recovered
 
-    def crash(self) -> Recovered:
+    def crash(self) -> RecoveredLog:
         """What a restart would find if the process crashed now. Opens a copy of the files; the log stays usable."""
         copy = Path(self.mktemp())
         shutil.copytree(self.directory, copy)
@@ -101,11 +101,11 @@ class WALCase(SynchronousTestCase):
         return sorted(self.directory.iterdir())
 
 
-def log_for(meta: Mapping[bytes, bytes], last: int, snapshot: int = 0) -> Recovered:
+def log_for(meta: Mapping[bytes, bytes], last: int, snapshot: int = 0) -> RecoveredLog:
     """A log up to ``last`` that has the member, the history and the term of a database with these records."""
     member, cluster = (int(meta.get(name, b"0"), 16) for name in (META_MEMBER, META_CLUSTER))
     identity = Metadata(NodeID=member, ClusterID=cluster, History=meta.get(META_HISTORY))
     term = int(meta.get(META_APPLIED_TERM, b"1"))
     logged = [each._replace(term=term) for each in entries(snapshot + 1, last - snapshot)]
     begin = SnapshotMeta(snapshot, term) if snapshot else SnapshotMeta()
-    return Recovered(identity.SerializeToString(), begin, HardState(term, 1, last), logged)
+    return RecoveredLog(identity.SerializeToString(), begin, HardState(term, 1, last), logged)

@@ -11,7 +11,7 @@ from tests.support.walcase import SMALL, entries, fill
 from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, SnapshotMeta
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.base import WALFailedError
-from twistedkv.storage.wal.format import Recovered, WALError
+from twistedkv.storage.wal.format import RecoveredLog, WALError
 
 if TYPE_CHECKING:
     _Base = SynchronousTestCase
@@ -28,11 +28,11 @@ class WALContract(_Base):
         """Create and open an empty log with the metadata ``b"meta"``, which replaces the last one."""
         raise NotImplementedError
 
-    def open(self, *, segment_bytes: int = SMALL) -> tuple[Any, Recovered]:
+    def open(self, *, segment_bytes: int = SMALL) -> tuple[Any, RecoveredLog]:
         """Open the log again."""
         raise NotImplementedError
 
-    def crash(self) -> Recovered:
+    def crash(self) -> RecoveredLog:
         """What a restart would find if the process crashed now. The log stays usable."""
         raise NotImplementedError
 
@@ -130,7 +130,7 @@ class WALContract(_Base):
         wal.close()
         wal, recovered = self.open()
         wal.close()
-        self.assertEqual(recovered, Recovered(b"meta", snapshot, state, [log[index] for index in sorted(log)], 0))
+        self.assertEqual(recovered, RecoveredLog(b"meta", snapshot, state, [log[index] for index in sorted(log)], 0))
 
     def test_large_record_gets_a_larger_segment(self) -> None:
         """A batch larger than a segment is still a single record."""

@@ -15,10 +15,10 @@ from twisted.python.failure import Failure
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
-from twistedkv.scheduling.fairness import Client, Contention
+from twistedkv.scheduling.fairness import Client, ContentionDetector
 from twistedkv.scheduling.slices import SLICE, SliceSize
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.watch.delivery import Delivery
+from twistedkv.server.watch.delivery import EventDelivery
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.stream import WatchStream
 from twistedkv.state.watch.events import ResponseEncoder
@@ -136,10 +136,10 @@ class WatchWorld:
             slice_size or SLICE,
             0 if slice_size else inf,
             self.turn_s,
-            contention=Contention(self.clock.seconds),
+            contention=ContentionDetector(self.clock.seconds),
         )
         self.failures: list[Failure] = []
-        delivery = Delivery(
+        delivery = EventDelivery(
             ResponseEncoder(HeaderEncoder(7, 9), fragment_bytes), lambda: 3, slicer, self.failures.append
         )
         changes = partial(RecentChanges, recent, pending_bytes=pending_bytes)

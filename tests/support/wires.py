@@ -17,8 +17,8 @@ from tests.support.station import HeldWorker, Station
 from twistedkv.errors import KVError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode
 from twistedkv.protocols.peer.identity import VERSION_PATH
-from twistedkv.protocols.peer.interfaces import HeaderFields, Reply, Version
-from twistedkv.protocols.peer.receiver import Receiver
+from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply, PeerVersion
+from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft.messages import Message
 from twistedkv.raft.wire import decode_message, encode_message
 from twistedkv.server.member import Member
@@ -38,11 +38,11 @@ class Wires:
         self.cut: dict[frozenset[int], float] = {}  # disconnected pairs, and since when
         self.spoil: Callable[[bytes], bytes] = lambda piece: piece  # may damage parts of snapshots
         self.snapshots: list[tuple[int, bool]] = []  # receiver, and whether it was accepted
-        self.versions: dict[int, Version] = {}  # of members that do not have ours
+        self.versions: dict[int, PeerVersion] = {}  # of members that do not have ours
         self.change_version: Callable[[int, bytes], bytes] = lambda _, answer: answer  # of a member, as others see it
         self.tell_removed = True  # notify removed members that send messages
 
-    def connect(self, me: int, receiver: Receiver) -> WireEnd:
+    def connect(self, me: int, receiver: PeerReceiver) -> WireEnd:
         """Connect a new process."""
         end = self.ends[me] = WireEnd(self, me, receiver)
         return end
@@ -67,9 +67,9 @@ class Wires:
 
 
 class WireEnd:
-    """The :class:`~twistedkv.protocols.peer.interfaces.Transport` of one process."""
+    """The :class:`~twistedkv.protocols.peer.interfaces.PeerTransport` of one process."""
 
-    def __init__(self, wires: Wires, me: int, receiver: Receiver) -> None:
+    def __init__(self, wires: Wires, me: int, receiver: PeerReceiver) -> None:
         self.receiver = receiver
         self.urls: dict[int, Sequence[str]] = {}
         self._remotes: set[int] = set()
@@ -92,9 +92,9 @@ class WireEnd:
         reached = member_id in self.urls and self._wires.reaches(self._me, member_id)
         return max(self._since_s, self._wires.ends[member_id]._since_s) if reached else None
 
-    def version(self, member_id: int) -> Version | None:
+    def version(self, member_id: int) -> PeerVersion | None:
         return (
-            self._wires.versions.get(member_id, Version(3, 5, is_ours=True))
+            self._wires.versions.get(member_id, PeerVersion(3, 5, is_ours=True))
             if self.active_since(member_id) is not None
             else None
         )
@@ -163,12 +163,12 @@ class WireEnd:
         body: bytes = b"",
         fields: HeaderFields = (),
         timeout_s: float = 5.0,
-    ) -> Deferred[Reply]:
+    ) -> Deferred[PeerReply]:
         """Only questions for the version are answered."""
         if path != VERSION_PATH or not self._wires.reaches(self._me, member_id):
             return fail(ConnectionError("nobody answers"))
         answer = self._wires.ends[member_id].receiver.version_json()
-        return self._way().addCallback(lambda _: Reply(200, {}, self._wires.change_version(member_id, answer)))
+        return self._way().addCallback(lambda _: PeerReply(200, {}, self._wires.change_version(member_id, answer)))
 
 
 def founder(member_id: int) -> MemberInfo:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from tools.openapi import description
 from tools.reference._markdown import table
-from twistedkv.api.rest.problems import Kind
+from twistedkv.api.rest.problems import ProblemKind
 
 Node = dict[str, Any]  # an object of the OpenAPI document
 
@@ -147,7 +147,7 @@ def _type(member: Node, schemas: Node) -> str:
 def _errors(responses: Iterable[Node]) -> Iterator[str]:
     """Each code that a member can send. A code that no response explains raises a KeyError."""
     causes = {code: cause for response in responses for code, cause in _CAUSE.findall(response["description"])}
-    rows = [(str(kind.status), f"`{kind.code}`", _capitalized(causes[kind.code])) for kind in Kind]
+    rows = [(str(kind.status), f"`{kind.code}`", _capitalized(causes[kind.code])) for kind in ProblemKind]
     yield from ("## Errors", "", f"The body is a {_link('Problem')}. Statuses 429 and 503 have `Retry-After`.", "")
     yield from table(("Status", "Code", "Cause"), rows)
 

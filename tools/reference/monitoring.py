@@ -19,17 +19,17 @@ from prometheus_client.parser import text_string_to_metric_families
 from tools.reference._markdown import from_plain, table
 from twistedkv.api import standby
 from twistedkv.app.member.standby import StandbyState
-from twistedkv.app.pki.cluster.keeper import Keeper
+from twistedkv.app.pki.cluster.keeper import CertificateReconciler
 from twistedkv.app.pki.files.expiry import CertificateDates
 from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.config.gates import GATES
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.peer.msgappv2 import StreamKind
-from twistedkv.protocols.rpc import Head
+from twistedkv.protocols.rpc import CallHeaders
 from twistedkv.quotas import metrics as quotas
 from twistedkv.server.backup.automatic import AutoBackup
-from twistedkv.server.backup.shipping import Shipper
-from twistedkv.server.metrics.metrics import Applied, Distribution, Metrics
+from twistedkv.server.backup.shipping import LogShipper
+from twistedkv.server.metrics.metrics import ApplyLabels, Histogram, Metrics
 from twistedkv.server.metrics.peers import PeerMetrics
 from twistedkv.server.metrics.v2 import V2Metrics
 from twistedkv.server.metrics.watch import WatchMetrics
@@ -108,7 +108,7 @@ def _groups() -> Iterator[tuple[str, str, Iterable[Metric]]]:
         "Backups",
         "These exist with [automatic backups](../backup.md). The interval is that of `--backup-every`.\n"
         "A member reports the newest backup in its directory or bucket, even if another member wrote it.",
-        [*AutoBackup.collect(_stand_in()), *Shipper.collect(_stand_in())],
+        [*AutoBackup.collect(_stand_in()), *LogShipper.collect(_stand_in())],
     )
     yield (
         "Encryption",
@@ -182,17 +182,17 @@ def _requests() -> Iterable[Metric]:
     """Includes the metrics of the process, which are in the same registry."""
     registry = CollectorRegistry()
     metrics = Metrics(registry, extensive=True)
-    call = _stand_in(head=Head.of(RANGE.path, {}), readonly_txn=False)
+    call = _stand_in(head=CallHeaders.of(RANGE.path, {}), readonly_txn=False)
     metrics.count_calls_of([_stand_in(path=RANGE.path, kind=RANGE.kind)])
     metrics.started(call)
     metrics.handled(call, 0)
-    metrics.applied(Applied("v3", "Put", success=True), 1, 0.0)
+    metrics.applied(ApplyLabels("v3", "Put", success=True), 1, 0.0)
     metrics.check_done("readyz", "progress", passed=True)
     return registry.collect()
 
 
 def _turns() -> Any:
-    return _stand_in(_slow={"cpu": 1}, _durations=Distribution([]))
+    return _stand_in(_slow={"cpu": 1}, _durations=Histogram([]))
 
 
 def _peers() -> Iterator[Metric]:
@@ -213,7 +213,7 @@ def _peers() -> Iterator[Metric]:
 
 
 def _certificates() -> Iterator[Metric]:
-    yield from Keeper.collect(_stand_in(_trust=_stand_in(why_not_manageable=lambda: "")))
+    yield from CertificateReconciler.collect(_stand_in(_trust=_stand_in(why_not_manageable=lambda: "")))
     for metric in CertificateDates([], _stand_in(), lambda: 0.0).collect():
         assert isinstance(metric, GaugeMetricFamily)
         metric.add_metric([""], 0)  # it knows its labels, so no certificate is needed

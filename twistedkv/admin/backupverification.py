@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from twistedkv.admin.ages import age_text
-from twistedkv.admin.facts import NO_DIAGNOSIS, Finding, Level, MemberFacts, names_of
+from twistedkv.admin.facts import NO_DIAGNOSIS, Finding, MemberFacts, Severity, names_of
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.fanout import ask_all
@@ -39,7 +39,7 @@ async def rehearse_restores(channel: Channel, members: Sequence[MemberFacts], pa
     chosen = {each.endpoints[0]: each for each in choose_members(with_backups)}
     if with_backups and not chosen:
         text = f"no restore was tested, because there is no backup on {names_of(with_backups)} yet"
-        return [Finding(Level.WARNING, text, "Run this again in a minute. If the warning remains, the logs say why")]
+        return [Finding(Severity.WARNING, text, "Run this again in a minute. If the warning remains, the logs say why")]
     request = RehearseRequest(patience_seconds=patience_s)
     timeout_s = patience_s + _REPLY_S if patience_s else _LONGEST_S
     answers, errors = await ask_all(channel, chosen, lambda server: server.unary(methods.REHEARSE, request, timeout_s))
@@ -73,7 +73,7 @@ def examine_rehearsal(member: MemberFacts, response: RehearseResponse) -> Iterat
     if response.is_running:
         text = f"{member.name} is still testing whether {backup} can be restored"
         yield Finding(
-            Level.WARNING, text, "Run this again later for the result. `tkv doctor --production` waits for it"
+            Severity.WARNING, text, "Run this again later for the result. `tkv doctor --production` waits for it"
         )
 
 
@@ -84,17 +84,17 @@ def _last_result(member: MemberFacts, response: RehearseResponse, backup: str) -
     if last.outcome == Rehearsal.FAILED:
         text = f"{name} failed to restore {backup}{when}: {last.reason}"
         advice = "Until this is repaired, keep a copy of the data elsewhere: `tkv snapshot save FILE`"
-        return Finding(Level.PROBLEM, text, advice + again)
+        return Finding(Severity.PROBLEM, text, advice + again)
     if last.outcome != Rehearsal.RESTORED:
         text = f"{name} could not test a restore of {backup}{when}: {last.reason}"
-        return Finding(Level.WARNING, text, f"Instead, {_VERIFY}{again}")
+        return Finding(Severity.WARNING, text, f"Instead, {_VERIFY}{again}")
     shipped = _shipped_revision(member)
     if not when and last.revision < shipped:
         text = f"a restore of {backup} ends at revision {last.revision}, but {name} has reached {shipped}"
         advice = "The newest changes are missing there until the next backup. Check what else deletes files there"
-        return Finding(Level.WARNING, text, advice)
+        return Finding(Severity.WARNING, text, advice)
     took = age_text(math.ceil(last.took_seconds))
-    return Finding(Level.OK, f"{name} restored {backup} as a test{when}, up to revision {last.revision}, in {took}")
+    return Finding(Severity.OK, f"{name} restored {backup} as a test{when}, up to revision {last.revision}, in {took}")
 
 
 def _shipped_revision(member: MemberFacts) -> int:
@@ -109,4 +109,4 @@ def _refused(member: MemberFacts, error: KVError) -> Finding:
         reason, advice = NO_DIAGNOSIS, "Upgrade the member"
     elif error.code is Code.PERMISSION_DENIED or error.text == UserEmptyError.text:
         advice = "Run this as a user with the role root"
-    return Finding(Level.WARNING, f"no restore was tested on {member.name}: {reason}", f"{advice}, or {_VERIFY}")
+    return Finding(Severity.WARNING, f"no restore was tested on {member.name}: {reason}", f"{advice}, or {_VERIFY}")

@@ -12,7 +12,7 @@ from typing import Final
 
 from twistedkv.admin.ages import age_text
 from twistedkv.admin.encryption import check_keys
-from twistedkv.admin.facts import CERTIFICATE_ENDS, ClusterFacts, Finding, Level, MemberFacts, count_votes, names_of
+from twistedkv.admin.facts import CERTIFICATE_ENDS, ClusterFacts, Finding, MemberFacts, Severity, count_votes, names_of
 from twistedkv.admin.links import as_peers_see, check_links
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.stuck import check_stuck
@@ -21,7 +21,7 @@ from twistedkv.config.joining import REPLICA_SUFFIX
 from twistedkv.errors import MEMBER_WAITS
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.quotas.admin import HIGH, Kind
+from twistedkv.quotas.admin import HIGH, QuotaKind
 
 _MIN_SKEW_S: Final = 1.0  # smaller differences cannot be measured
 _EXPIRES_SOON: Final = timedelta(days=30)
@@ -64,36 +64,36 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
             continue  # the cluster does not depend on it; see _check_learners
         if each.is_up and each.status is None:
             advice = "Check the permissions of the user, and the member's log"
-            yield Finding(Level.PROBLEM, f"{each.name} does not return its status: {each.error}", advice)
+            yield Finding(Severity.PROBLEM, f"{each.name} does not return its status: {each.error}", advice)
         elif not each.is_up and not facts.standbys.keys().isdisjoint(each.endpoints):
             advice = "Add the URL of the process that serves to --endpoints, and to --advertise-client-urls"
-            yield Finding(Level.PROBLEM, f"only a standby of {each.name} responds", advice)
+            yield Finding(Severity.PROBLEM, f"only a standby of {each.name} responds", advice)
         elif not each.is_up and not waits_for_v2(each.member_id, statuses):
             advice = as_peers_see(each, facts) + _advice_to_start(each, can_change_members=up >= quorum)
-            yield Finding(Level.PROBLEM, f"{each.name} does not respond: {each.error}", advice)
+            yield Finding(Severity.PROBLEM, f"{each.name} does not respond: {each.error}", advice)
     if up < quorum:
         text = f"no quorum: only {up} of {voters} voting members respond, so writes are impossible"
         advice = (
             f"Start members until {quorum} are running. If their data is lost, start a remaining member once with "
             "--force-new-cluster, or restore a snapshot: see tkv help clustering quorum"
         )
-        yield Finding(Level.PROBLEM, text, advice)
+        yield Finding(Severity.PROBLEM, text, advice)
     elif voters == 1 and STANDBY_WAITS in facts.standbys.values():
-        yield Finding(Level.OK, "the only member responds, and has a standby")
+        yield Finding(Severity.OK, "the only member responds, and has a standby")
     elif voters == 1:
         text = "the cluster has only one member, so it does not survive a failure"
         standby = "" if facts.standbys or facts.unreachable else ". If there is a standby, add it to --endpoints"
         yield Finding(
-            Level.WARNING, text, f"Add two members with `tkv member invite NAME`, unless this is a test{standby}"
+            Severity.WARNING, text, f"Add two members with `tkv member invite NAME`, unless this is a test{standby}"
         )
     elif up == quorum and up < voters:
-        yield Finding(Level.WARNING, "the cluster does not survive another failure", "Start the other members first")
+        yield Finding(Severity.WARNING, "the cluster does not survive another failure", "Start the other members first")
     elif voters % 2 == 0:
         survived = (voters - 1) // 2
         text = f"{voters} voting members survive {_failure_count(survived)}, just like {voters - 1}"
-        yield Finding(Level.WARNING, text, f"Add a member to survive {_failure_count(survived + 1)}")
+        yield Finding(Severity.WARNING, text, f"Add a member to survive {_failure_count(survived + 1)}")
     elif up == voters:
-        yield Finding(Level.OK, f"all {voters} voting members respond")
+        yield Finding(Severity.OK, f"all {voters} voting members respond")
 
 
 def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
@@ -101,38 +101,42 @@ def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
     for each in facts.members:
         name, remove = each.name.removesuffix(REPLICA_SUFFIX), f"`tkv member remove {each.member_id:x}`"
         if each.is_plain_learner and each.is_up:
-            yield Finding(Level.OK, f"{name} is a learner, which serves no writes or watches until it is promoted")
+            yield Finding(Severity.OK, f"{name} is a learner, which serves no writes or watches until it is promoted")
         elif not each.is_learner and name != each.name:
             advice = f"Run {remove} and add it again with --replica, or restart it without --replica"
-            yield Finding(Level.WARNING, f"the replica {name} has been promoted, so the quorum depends on it", advice)
+            yield Finding(
+                Severity.WARNING, f"the replica {name} has been promoted, so the quorum depends on it", advice
+            )
         elif not each.is_replica:
             continue
         elif any(other is not each and set(other.endpoints) & set(each.endpoints) for other in facts.members):
             advice = "Let it also listen on a port of its own, and put only that into --advertise-client-urls"
-            yield Finding(Level.WARNING, f"the replica {name} shares its client URL, so it cannot be examined", advice)
+            yield Finding(
+                Severity.WARNING, f"the replica {name} shares its client URL, so it cannot be examined", advice
+            )
         elif not each.is_up:
             advice = f"The other members do not need it. Start it, or run {remove}"
-            yield Finding(Level.WARNING, f"the replica {name} does not respond: {each.error}", advice)
+            yield Finding(Severity.WARNING, f"the replica {name} does not respond: {each.error}", advice)
         elif each.is_stuck or each.write_error:
             continue  # see check_stuck
         elif each.status is not None and each.status.leader:
-            yield Finding(Level.OK, f"{name} is a replica, which serves all requests and does not vote")
+            yield Finding(Severity.OK, f"{name} is a replica, which serves all requests and does not vote")
         elif each.status is not None and has_leader:
             advice = "Check that it and the leader can reach each other at their peer URLs"
-            yield Finding(Level.WARNING, f"the replica {name} is cut off from the leader", advice)
+            yield Finding(Severity.WARNING, f"the replica {name} is cut off from the leader", advice)
 
 
 def _check_standbys(facts: ClusterFacts) -> Iterator[Finding]:
     for endpoint, state in facts.standbys.items():
         if state == STANDBY_WAITS:
-            yield Finding(Level.OK, f"{endpoint} is a standby: {state}")
+            yield Finding(Severity.OK, f"{endpoint} is a standby: {state}")
         else:
             advice = "Run this again. If the warning remains, the standby's log says why it cannot take over"
-            yield Finding(Level.WARNING, f"{endpoint} is a standby that is not ready: {state}", advice)
+            yield Finding(Severity.WARNING, f"{endpoint} is a standby that is not ready: {state}", advice)
     if all(each.is_up for each in facts.members):  # otherwise, these may be other names of the missing members
         for endpoint, reason in facts.unreachable.items():
             advice = "If it is a standby, start it. Otherwise, remove it from --endpoints"
-            yield Finding(Level.WARNING, f"all members respond, but {endpoint} does not: {reason}", advice)
+            yield Finding(Severity.WARNING, f"all members respond, but {endpoint} does not: {reason}", advice)
 
 
 def _advice_to_start(member: MemberFacts, *, can_change_members: bool) -> str:
@@ -165,20 +169,20 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
         return  # reported already, and the reason why there is no leader
     if leaders == {0} or not leaders:
         advice = "Check that the members can reach each other at their peer URLs, and check their logs"
-        yield Finding(Level.PROBLEM, "there is no leader", advice)
+        yield Finding(Severity.PROBLEM, "there is no leader", advice)
     elif len(leaders) > 1:
         text = f"the members disagree about the leader: {', '.join(names.get(each, 'none') for each in leaders)}"
-        yield Finding(Level.WARNING, text, "Run this again. If the warning remains, check the network between them")
+        yield Finding(Severity.WARNING, text, "Run this again. If the warning remains, check the network between them")
     else:
         leader = leaders.pop()
         is_stuck = any(each.member_id == leader and each.is_stuck for each in facts.members)
         if not is_stuck:
             has_confirmed = any(each.member_id == leader for each, _ in views)
             source = "" if has_confirmed else ", according to the other members"
-            yield Finding(Level.OK, f"{names.get(leader, 'an unknown member')} is the leader{source}")
+            yield Finding(Severity.OK, f"{names.get(leader, 'an unknown member')} is the leader{source}")
         elif quorum > 1:
             advice = "It hands over automatically as soon as another member can take over"
-            yield Finding(Level.WARNING, f"{names[leader]} is the leader, although it is stuck", advice)
+            yield Finding(Severity.WARNING, f"{names[leader]} is the leader, although it is stuck", advice)
     for each, _ in _with_status(facts):
         changes = each.metrics.get("etcd_server_leader_changes_seen_total", 0)
         started_s = each.metrics.get("process_start_time_seconds", 0)
@@ -189,7 +193,7 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
                 "Unless members were restarted or the leadership was moved, check for slow disks or networks, or "
                 "increase --heartbeat-interval and --election-timeout"
             )
-            yield Finding(Level.WARNING, text, advice)
+            yield Finding(Severity.WARNING, text, advice)
 
 
 def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
@@ -202,19 +206,19 @@ def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
         newer = [each.name for each, status in _with_status(facts) if status.storageVersion not in ("", target)]
         if newer:  # the older etcd would refuse to start
             advice = f"Do not install it yet. Start all members, and wait for the storage version of {', '.join(newer)}"
-        yield Finding(Level.WARNING, f"the cluster is being downgraded to {target}: {listed}", advice)
+        yield Finding(Severity.WARNING, f"the cluster is being downgraded to {target}: {listed}", advice)
     elif len(set(releases.values())) > 1:
         advice = "Install the same release on all of them: see tkv help upgrading"
         if {"etcd", "twistedkv"} <= {each.partition(" ")[0] for each in releases.values()}:
             advice = "Finish replacing the members: see tkv help from-etcd"
-        yield Finding(Level.WARNING, f"the members run different releases: {listed}", advice)
+        yield Finding(Severity.WARNING, f"the members run different releases: {listed}", advice)
     elif releases:
         release = next(iter(releases.values()))
         known = [each for each, _ in _with_status(facts) if each.probe is not None]  # a status has only etcd's version
         if len(known) == len(facts.members):
-            yield Finding(Level.OK, f"all members run {release}")
+            yield Finding(Severity.OK, f"all members run {release}")
         elif known:
-            yield Finding(Level.OK, f"the release is {release}{_only_on(known, facts)}")
+            yield Finding(Severity.OK, f"the release is {release}{_only_on(known, facts)}")
 
 
 def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
@@ -222,11 +226,11 @@ def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
     waiting = next((each for each in errors if each.startswith(MEMBER_WAITS)), "")
     if waiting:
         advice = "Copy the keys to the v3 API with `tkv v2 export`, and then run `tkv v2 delete`"
-        yield Finding(Level.PROBLEM, waiting.removeprefix("twistedkv: "), advice)
+        yield Finding(Severity.PROBLEM, waiting.removeprefix("twistedkv: "), advice)
     elif facts.has_v2_keys:
         text = "there are keys of the v2 API, which etcd 3.6 and later do not have"
         advice = "Before you add such a member, copy the keys to v3 with `tkv v2 export`, and run `tkv v2 delete`"
-        yield Finding(Level.OK, text, advice)
+        yield Finding(Severity.OK, text, advice)
 
 
 def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
@@ -239,12 +243,12 @@ def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
                 f"Run `tkv compaction {_revision(facts)}`, `tkv defrag --cluster` and `tkv alarm disarm`. If that is "
                 "not enough, first delete keys, or increase --quota-backend-bytes"
             )
-            yield Finding(Level.PROBLEM, text, advice)
+            yield Finding(Severity.PROBLEM, text, advice)
         elif alarm.alarm == pb.CORRUPT:
             text = f"the data of {name} differs from that of the other members"
-            yield Finding(Level.PROBLEM, text, f"Stop it, and run `tkv member replace {alarm.memberID:x}`")
+            yield Finding(Severity.PROBLEM, text, f"Stop it, and run `tkv member replace {alarm.memberID:x}`")
     if facts.alarms is not None and not facts.alarms:
-        yield Finding(Level.OK, "no alarms")
+        yield Finding(Severity.OK, "no alarms")
 
 
 def _revision(facts: ClusterFacts) -> int:
@@ -266,42 +270,46 @@ def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
             advice = (
                 f"Run `tkv compaction {_revision(facts)}` and `tkv defrag --cluster`, or increase --quota-backend-bytes"
             )
-            yield Finding(Level.WARNING, text, advice)
+            yield Finding(Severity.WARNING, text, advice)
         wasted = status.dbSize - status.dbSizeInUse
         if wasted > _WASTED_BYTES and wasted > _WASTED * status.dbSize:
             text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {each.name} are unused"
-            yield Finding(Level.WARNING, text, "Run `tkv defrag --cluster`")
+            yield Finding(Severity.WARNING, text, "Run `tkv defrag --cluster`")
     if measured and highest < _FULL:
-        yield Finding(Level.OK, f"at most {highest:.0%} of the database's quota is used{_only_on(measured, facts)}")
+        yield Finding(Severity.OK, f"at most {highest:.0%} of the database's quota is used{_only_on(measured, facts)}")
 
 
 def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
     report = facts.quotas
     if facts.quotas_error:
-        yield Finding(Level.WARNING, f"the quotas of prefixes and users are unknown: {facts.quotas_error}")
+        yield Finding(Severity.WARNING, f"the quotas of prefixes and users are unknown: {facts.quotas_error}")
     if not report.has_limits:
         return
     for note in report.notes:
-        yield Finding(Level.WARNING, note.removesuffix("."), "See tkv help limits quotas")
+        yield Finding(Severity.WARNING, note.removesuffix("."), "See tkv help limits quotas")
     for name, why in report.unanswered.items():
         text = f"the use of quotas at {name} is unknown: {why}"
-        yield Finding(Level.WARNING, text, "Run this again, or check that member's log")
-    meters = [(each, meter) for each in report.subjects if each.kind is not Kind.EVERY_USER for meter in each.limited]
+        yield Finding(Severity.WARNING, text, "Run this again, or check that member's log")
+    meters = [
+        (each, meter) for each in report.subjects if each.kind is not QuotaKind.EVERY_USER for meter in each.limited
+    ]
     high = sorted((pair for pair in meters if pair[1].is_high), key=lambda pair: -pair[1].share)
     for subject, meter in high[:_MAX_QUOTA_WARNINGS]:
         amounts = f"{meter.amount_text(meter.used)} of {meter.amount_text(meter.limit or 0)}"
         where = f" at {meter.member}" if meter.member else ""
         text = f"{subject.text} has used {meter.percent}% of its limit of {meter.label}{where}: {amounts}"
-        remedy = "Delete keys" if subject.kind is Kind.PREFIX else "Check that user's clients"
+        remedy = "Delete keys" if subject.kind is QuotaKind.PREFIX else "Check that user's clients"
         advice = f"{remedy}, or raise the limit with `tkv quota set`"
-        yield Finding(Level.WARNING, f"{text}; the quota only warns" if meter.only_warns else text, advice)
+        yield Finding(Severity.WARNING, f"{text}; the quota only warns" if meter.only_warns else text, advice)
     if len(high) > _MAX_QUOTA_WARNINGS:
         text = f"{HIGH:.0%} or more is also used of {len(high) - _MAX_QUOTA_WARNINGS:,} other limits"
-        yield Finding(Level.WARNING, text, "Run `tkv quota list`")
+        yield Finding(Severity.WARNING, text, "Run `tkv quota list`")
     if meters and not high:
         # Without the role root, the members show only some quotas.
         text = f"all prefixes and users that you may see are below {HIGH:.0%} of their limits"
-        yield Finding(Level.OK, text + _only_on([each for each in facts.members if each.name in report.members], facts))
+        yield Finding(
+            Severity.OK, text + _only_on([each for each in facts.members if each.name in report.members], facts)
+        )
 
 
 def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
@@ -316,9 +324,9 @@ def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
             is_skewed = True
             side = "ahead of" if skew_s > 0 else "behind"
             text = f"the clock of {each.name} is {abs(skew_s):.0f} s {side} the clock of this machine"
-            yield Finding(Level.WARNING, text, "Synchronize both with NTP, for example with chrony")
+            yield Finding(Severity.WARNING, text, "Synchronize both with NTP, for example with chrony")
     if measured and not is_skewed:
-        yield Finding(Level.OK, f"the clocks are synchronized{_only_on(measured, facts)}")
+        yield Finding(Severity.OK, f"the clocks are synchronized{_only_on(measured, facts)}")
 
 
 def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
@@ -328,23 +336,23 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
     for name, end in facts.certificates.items():
         left = end - facts.now
         if left <= timedelta():
-            yield Finding(Level.PROBLEM, f"{name} expired on {end:%Y-%m-%d}", advice)
+            yield Finding(Severity.PROBLEM, f"{name} expired on {end:%Y-%m-%d}", advice)
         elif left < _EXPIRES_SOON:
-            yield Finding(Level.WARNING, f"{name} expires in {left.days} days", advice)
+            yield Finding(Severity.WARNING, f"{name} expires in {left.days} days", advice)
     expiring = sorted((end, name) for name, end in facts.clients.items() if end - facts.now < _EXPIRES_SOON)
     advice = "Renew or replace its files, and restart it, or revoke it if it is unused: see tkv help certificates"
     for end, name in expiring[:_MAX_CLIENT_WARNINGS]:
         when = f"expires in {(end - facts.now).days} days" if end > facts.now else f"expired on {end:%Y-%m-%d}"
-        yield Finding(Level.WARNING, f"the certificate of {name} {when}", advice)
+        yield Finding(Severity.WARNING, f"the certificate of {name} {when}", advice)
     if len(expiring) > _MAX_CLIENT_WARNINGS:
         text = f"the certificates of {len(expiring) - _MAX_CLIENT_WARNINGS:,} other clients expire soon, too"
-        yield Finding(Level.WARNING, text, "Run `tkv certs list`")
+        yield Finding(Severity.WARNING, text, "Run `tkv certs list`")
     soonest = min(facts.certificates.values(), default=None)
     if soonest is not None and soonest - facts.now >= _EXPIRES_SOON and not expiring:
         soonest = min([soonest, *facts.clients.values()])
         unseen = names_of(each for each in facts.members if _has_unseen_certificates(each))
         exception = f", except perhaps some of {unseen}, which could not be read" if unseen else ""
-        yield Finding(Level.OK, f"all certificates are valid until {soonest:%Y-%m-%d}{exception}")
+        yield Finding(Severity.OK, f"all certificates are valid until {soonest:%Y-%m-%d}{exception}")
     plain = [
         each.name
         for each, _ in _with_status(facts)
@@ -352,7 +360,7 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
     ]
     if plain:
         text = f"{', '.join(plain)} accepts connections without TLS, so others on the network can read all keys"
-        yield Finding(Level.WARNING, text, "Create certificates for the members: see `tkv certs --help`")
+        yield Finding(Severity.WARNING, text, "Create certificates for the members: see `tkv certs --help`")
 
 
 def _has_unseen_certificates(member: MemberFacts) -> bool:
@@ -369,7 +377,7 @@ def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
                 "--advertise-client-urls has one of these URLs, too"
             )
             yield Finding(
-                Level.WARNING, f"the load and disk latency of {each.name} are unknown: {each.probe_error}", advice
+                Severity.WARNING, f"the load and disk latency of {each.name} are unknown: {each.probe_error}", advice
             )
     is_slow = False
     for operation, name, limit_s in (
@@ -383,10 +391,10 @@ def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
             is_slow = True
             text = f"{operation} are slow: {', '.join(slow)}; they should take at most {limit_s * 1000:.0f} ms"
             advice = "Give each member a fast SSD of its own, and check what else uses its disk and CPU"
-            yield Finding(Level.WARNING, text, advice)
+            yield Finding(Severity.WARNING, text, advice)
         elif took_s and not is_slow:
             text = f"99 % of the {operation} take at most {max(took_s.values()) * 1000:.0f} ms"
-            yield Finding(Level.OK, text + _only_on(measured, facts))
+            yield Finding(Severity.OK, text + _only_on(measured, facts))
 
 
 def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
@@ -395,11 +403,11 @@ def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
         lag = newest - status.raftAppliedIndex
         if lag > _MAX_LAG:
             advice = "It may still be catching up. Otherwise, check its disk, CPU and network"
-            yield Finding(Level.WARNING, f"{each.name} is {lag:,} entries behind", advice)
+            yield Finding(Severity.WARNING, f"{each.name} is {lag:,} entries behind", advice)
         files, limit = each.metrics.get("process_open_fds", 0), each.metrics.get("process_max_fds", 0)
         if limit and files > _FULL * limit:
             text = f"{each.name} has {files:.0f} open files and connections; the limit is {limit:.0f}"
-            yield Finding(Level.WARNING, text, "Increase the limit (LimitNOFILE in systemd), or close clients")
+            yield Finding(Severity.WARNING, text, "Increase the limit (LimitNOFILE in systemd), or close clients")
 
 
 def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:
@@ -410,7 +418,7 @@ def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:
                 f"The log of {each.name} names them, and the one that it uses. Stop the others, or make them "
                 "read-only: see tkv help reference/databases several servers"
             )
-            yield Finding(Level.PROBLEM, text, advice)
+            yield Finding(Severity.PROBLEM, text, advice)
 
 
 def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
@@ -418,7 +426,7 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
     for each in facts.members:
         if (waiting_s := each.metrics.get("twistedkv_backup_changes_waiting_seconds", 0)) > _MAX_CHANGES_WAIT_S:
             text = f"the changes of {each.name} have not reached the backups for {age_text(waiting_s)}"
-            yield Finding(Level.WARNING, text, f"The log of {each.name} says why")
+            yield Finding(Severity.WARNING, text, f"The log of {each.name} says why")
         every_s = each.metrics.get("twistedkv_backup_interval_seconds", 0)
         if not every_s:
             continue
@@ -427,11 +435,11 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
         if age_s > _MAX_BACKUP_INTERVALS * every_s:
             found = f"is {age_text(age_s)} old" if newest_s else "does not exist"
             text = f"the newest automatic backup of {each.name} {found}; --backup-every is {age_text(every_s)}"
-            yield Finding(Level.WARNING, text, f"The log of {each.name} says why")
+            yield Finding(Severity.WARNING, text, f"The log of {each.name} says why")
         elif newest_s:
             ages_s.append(age_s)
     if ages_s:
-        yield Finding(Level.OK, f"the newest automatic backup is {age_text(max(min(ages_s), 0))} old")
+        yield Finding(Severity.OK, f"the newest automatic backup is {age_text(max(min(ages_s), 0))} old")
 
 
 def _only_on(checked: Sequence[MemberFacts], facts: ClusterFacts) -> str:

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, names_of
+from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, names_of
 
 _SAME_FILE: Final = (
     "Give all members the same file, with the key that is to stay in the first line and all other keys below it. Keep "
@@ -24,11 +24,11 @@ def check_keys(facts: ClusterFacts) -> Iterator[Finding]:
     if plain:
         text = f"there is an encryption key on {names_of(encrypted)}, but none on {names_of(plain)}"
         advice = f"Copy the key of {encrypted[0].name} there, and restart with --encryption-key-file. Make no new key"
-        yield Finding(Level.PROBLEM, text, advice)
+        yield Finding(Severity.PROBLEM, text, advice)
     unknown = [each for each in asked if each.inspection is None and _is_encrypted(each) is not False]
     if unknown:
         text = f"the encryption key of {names_of(unknown)} was not compared: {unknown[0].inspection_error}"
-        yield Finding(Level.WARNING, text, 'Compare the IDs in the lines "all data is encrypted" of the logs')
+        yield Finding(Severity.WARNING, text, 'Compare the IDs in the lines "all data is encrypted" of the logs')
 
     by_key: dict[str, list[MemberFacts]] = defaultdict(list)
     for each in encrypted:
@@ -56,9 +56,9 @@ def _different_keys(by_key: dict[str, list[MemberFacts]]) -> Finding:
     # During a change, a member that has read the new file has both keys.
     if any(by_key.keys() <= set(each.keys) for each in inspections):
         advice = f"Members read a file every two seconds, and run a command once a minute. {_SAME_FILE}"
-        return Finding(Level.WARNING, f"a change of the encryption key is in progress: {listed}", advice)
+        return Finding(Severity.WARNING, f"a change of the encryption key is in progress: {listed}", advice)
     text = f"the members have different encryption keys, so they cannot restore each other's backups: {listed}"
-    return Finding(Level.PROBLEM, text, _SAME_FILE)
+    return Finding(Severity.PROBLEM, text, _SAME_FILE)
 
 
 def _same_key(key: str, members: Sequence[MemberFacts], *, is_all: bool) -> Finding:
@@ -66,5 +66,5 @@ def _same_key(key: str, members: Sequence[MemberFacts], *, is_all: bool) -> Find
     pending = names_of(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0))
     if pending:
         advice = "Keep the former keys until that is done"
-        return Finding(Level.OK, f"{text}; the change to that key is still in progress on {pending}", advice)
-    return Finding(Level.OK, text)
+        return Finding(Severity.OK, f"{text}; the change to that key is still in progress on {pending}", advice)
+    return Finding(Severity.OK, text)

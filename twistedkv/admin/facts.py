@@ -12,7 +12,7 @@ from typing import Final
 
 from cryptography import x509
 
-from twistedkv.admin.probe import Metrics, Probe, probe, standby_state
+from twistedkv.admin.probe import MetricsResponse, ScrapedMetrics, probe, standby_state
 from twistedkv.admin.servers import ClusterStatus, get_cluster_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
@@ -38,7 +38,7 @@ _INSPECT_S: Final = 15.0  # a member waits up to 5 s for each of two responses f
 _WRITE_FAILED: Final = (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
 
 
-class Level(Enum):
+class Severity(Enum):
     """The severity of a finding."""
 
     OK = "ok"
@@ -50,7 +50,7 @@ class Level(Enum):
 class Finding:
     """The result of a check."""
 
-    level: Level
+    level: Severity
     text: str
     advice: str = ""  # what to do about it
 
@@ -85,7 +85,7 @@ class MemberFacts:
     status: pb.StatusResponse | None = None
     error: str = ""
     refuses: bool = False
-    probe: Probe | None = None
+    probe: MetricsResponse | None = None
     probe_error: str = ""
     has_started: bool = True
     write_error: str = ""
@@ -131,9 +131,9 @@ class MemberFacts:
         return ""
 
     @property
-    def metrics(self) -> Metrics:
+    def metrics(self) -> ScrapedMetrics:
         """Its metrics, if they are known."""
-        return self.probe.metrics if self.probe is not None else Metrics()
+        return self.probe.metrics if self.probe is not None else ScrapedMetrics()
 
     @property
     def release(self) -> str:
@@ -308,7 +308,7 @@ async def _try_writes(channel: Channel, members: Sequence[MemberFacts], timeout_
 def _member_facts(
     member: pb.Member,
     cluster: ClusterStatus,
-    probes: Mapping[Endpoint, Probe],
+    probes: Mapping[Endpoint, MetricsResponse],
     probe_errors: Mapping[Endpoint, KVError],
 ) -> MemberFacts:
     name = member.name or f"{member.ID:x}"

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar
 
-from twistedkv.admin.facts import Finding, Level, MemberFacts
+from twistedkv.admin.facts import Finding, MemberFacts, Severity
 from twistedkv.admin.servers import get_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
@@ -96,12 +96,12 @@ def examine_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Findi
     """Report which members have different data than the majority. ``names`` has all members by ID."""
     for member_id, error in found.errors.items():
         advice = "Run this again. If authentication is enabled, use a user with the role root"
-        yield Finding(Level.WARNING, f"cannot compare the data of {names[member_id]}: {error.text}", advice)
+        yield Finding(Severity.WARNING, f"cannot compare the data of {names[member_id]}: {error.text}", advice)
     if len(found.hashes) < 2:
         return
     if not found.is_comparable:
         text = "cannot compare the members' data, because it changes all the time"
-        yield Finding(Level.WARNING, text, "Run this again in a minute")
+        yield Finding(Severity.WARNING, text, "Run this again in a minute")
         return
     revision = max(map(found.revision_of, found.hashes))
     groups = _split_by_majority({member_id: each.hash for member_id, each in found.hashes.items()})
@@ -109,7 +109,7 @@ def examine_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Findi
         revision = max((each.header.revision for each in found.after.values()), default=0)
         groups = _split_by_majority(_settled_revisions(found))
     if groups is None:
-        yield Finding(Level.OK, f"{len(found.hashes)} members have the same data")
+        yield Finding(Severity.OK, f"{len(found.hashes)} members have the same data")
         return
     others, majority = groups
     differing, usual = (_joined_names([names[each] for each in members]) for members in groups)
@@ -118,7 +118,7 @@ def examine_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Findi
         advice = "Stop and replace " + " and ".join(f"{names[each]} (`tkv member replace {each:x}`)" for each in others)
     else:
         advice = "Compare their keys to find out which are correct, and replace the others: `tkv member replace NAME`"
-    yield Finding(Level.PROBLEM, text, advice)
+    yield Finding(Severity.PROBLEM, text, advice)
 
 
 def _settled_revisions(found: HashRound) -> dict[int, int]:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import permutations
 from typing import NamedTuple
 
-from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, names_of
+from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, names_of
 from twistedkv.pb.diagnosis_pb2 import Link
 
 
@@ -58,10 +58,10 @@ def check_links(facts: ClusterFacts) -> Iterator[Finding]:
         return
     if untested:
         sources = names_of(each.source for each in tested)
-        yield Finding(Level.OK, f"{len(tested)} of {len(directions)} links were tested, from {sources}, and work")
+        yield Finding(Severity.OK, f"{len(tested)} of {len(directions)} links were tested, from {sources}, and work")
     else:
         who = "all members" if len(responding) == len(facts.members) else names_of(responding)
-        yield Finding(Level.OK, f"the links between {who} work in both directions")
+        yield Finding(Severity.OK, f"the links between {who} work in both directions")
 
 
 def as_peers_see(silent: MemberFacts, facts: ClusterFacts) -> str:
@@ -91,7 +91,7 @@ def _failures(tested: Sequence[_Direction]) -> Iterator[Finding]:
         elif all(_Direction(target, each.source).works for each in directions):
             text += "; the other direction works"
         is_needed = any(not (each.works or each.source.is_replica or target.is_replica) for each in directions)
-        yield Finding(Level.PROBLEM if is_needed else Level.WARNING, text, _advice(target, failure.url))
+        yield Finding(Severity.PROBLEM if is_needed else Severity.WARNING, text, _advice(target, failure.url))
 
 
 def _advice(target: MemberFacts, url: str) -> str:
@@ -110,13 +110,13 @@ def _not_tested(untested: Sequence[_Direction]) -> Iterator[Finding]:
     for each in untested:
         if each.is_connected is False:
             text = f"{each.source.name} is not connected to {each.target.name}, according to its metrics"
-            yield Finding(Level.WARNING, text, f"The log of {each.source.name} says why")
+            yield Finding(Severity.WARNING, text, f"The log of {each.source.name} says why")
     by_reason: dict[str, list[_Direction]] = defaultdict(list)
     for each in untested:
         by_reason[each.source.inspection_error or "it does not know all members yet"].append(each)
     for reason, directions in by_reason.items():
         text = f"links from {names_of(each.source for each in directions)} were not tested: {reason}"
         if all(each.is_connected and each.source.lacks_diagnosis for each in directions):
-            yield Finding(Level.OK, f"{text}; the metrics show open connections")
+            yield Finding(Severity.OK, f"{text}; the metrics show open connections")
         else:
-            yield Finding(Level.WARNING, text, "Run this again, and look for errors about peers in the logs")
+            yield Finding(Severity.WARNING, text, "Run this again, and look for errors about peers in the logs")

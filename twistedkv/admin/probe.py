@@ -26,7 +26,7 @@ _SECOND: Final = timedelta(seconds=1)  # the resolution of the header "Date"
 T = TypeVar("T")
 
 
-class Metrics:
+class ScrapedMetrics:
     """Metrics in Prometheus' text format. Invalid lines are ignored.
 
     Only the lines that are asked for are parsed: etcd has more than a thousand, and the console reads them every 2 s.
@@ -74,15 +74,15 @@ def _parse(line: str) -> Sample | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Probe:
+class MetricsResponse:
     """The response to a request for metrics."""
 
-    metrics: Metrics
+    metrics: ScrapedMetrics
     skew_s: float | None = 0.0  # see skew_s()
     certificate: bytes | None = None  # in DER; None without TLS
 
 
-async def probe(server: Channel, others: Iterable[Endpoint] = ()) -> Probe:
+async def probe(server: Channel, others: Iterable[Endpoint] = ()) -> MetricsResponse:
     """Request the metrics of the channel's first endpoint.
 
     Args:
@@ -100,7 +100,7 @@ async def probe(server: Channel, others: Iterable[Endpoint] = ()) -> Probe:
         raise
 
 
-async def _probe_at(server: Channel, endpoint: Endpoint) -> Probe:
+async def _probe_at(server: Channel, endpoint: Endpoint) -> MetricsResponse:
     sent = datetime.now(UTC)
     try:
         response = await HTTPClient(server, endpoint).request("GET", "/metrics")
@@ -109,8 +109,8 @@ async def _probe_at(server: Channel, endpoint: Endpoint) -> Probe:
     received = datetime.now(UTC)
     if response.status != 200:
         raise RPCError(Code.UNAVAILABLE, f"cannot read the metrics: {endpoint} responds with status {response.status}")
-    metrics = Metrics(response.body.decode("utf-8", "replace"))
-    return Probe(metrics, skew_s(response.date, sent, received), response.certificate)
+    metrics = ScrapedMetrics(response.body.decode("utf-8", "replace"))
+    return MetricsResponse(metrics, skew_s(response.date, sent, received), response.certificate)
 
 
 async def standby_state(server: Channel, error: KVError) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from twistedkv.admin.facts import RENEWAL_ENABLED, ClusterFacts, Finding, Level, MemberFacts, count_votes, names_of
+from twistedkv.admin.facts import RENEWAL_ENABLED, ClusterFacts, Finding, MemberFacts, Severity, count_votes, names_of
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 
@@ -23,12 +23,12 @@ def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[F
     known = [each for each in facts.members if each.probe is not None]
     if not known:
         text = "no member returns its metrics, so backups, compaction, encryption and certificates were not checked"
-        return [Finding(Level.WARNING, text, "Run this again when they do"), _users(has_users), _redundancy(facts)]
+        return [Finding(Severity.WARNING, text, "Run this again when they do"), _users(has_users), _redundancy(facts)]
     unknown = names_of(each for each in facts.members if each.probe is None)
 
     def limited(finding: Finding) -> Finding:
         """The finding, without a claim about the members that were not checked."""
-        is_partial = unknown and finding.level is Level.OK
+        is_partial = unknown and finding.level is Severity.OK
         return replace(finding, text=f"{finding.text} (not checked on {unknown})") if is_partial else finding
 
     findings = [
@@ -41,40 +41,40 @@ def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[F
     ]
     if unknown:
         text = f"backups, compaction, encryption and certificates were not checked on {unknown}, for lack of metrics"
-        findings.append(Finding(Level.WARNING, text, "Run this again when all members return them"))
+        findings.append(Finding(Severity.WARNING, text, "Run this again when all members return them"))
     return findings
 
 
 def _backups(members: Sequence[MemberFacts]) -> Finding:
     if missing := _without([each for each in members if not each.is_learner], "twistedkv_backup_interval_seconds"):
         advice = "Restart each with --backup-dir=s3://BUCKET/PREFIX, or with a directory on another machine"
-        return Finding(Level.PROBLEM, f"there are no automatic backups on {missing}", advice)
+        return Finding(Severity.PROBLEM, f"there are no automatic backups on {missing}", advice)
     if not any(each.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0) for each in members):
-        return Finding(Level.PROBLEM, "no automatic backup has been written yet", "The members' logs say why")
-    return Finding(Level.OK, "automatic backups are on")
+        return Finding(Severity.PROBLEM, "no automatic backup has been written yet", "The members' logs say why")
+    return Finding(Severity.OK, "automatic backups are on")
 
 
 def _compaction(members: Sequence[MemberFacts], now_s: float) -> Finding:
     missing = _without([each for each in members if not each.is_learner], "twistedkv_auto_compaction_retention")
     if not missing:
-        return Finding(Level.OK, "automatic compaction is on")
+        return Finding(Severity.OK, "automatic compaction is on")
     last_s = max(each.metrics.get("etcd_debugging_mvcc_db_compaction_last", 0) for each in members)
     if now_s - last_s < _COMPACTED_LATELY_S:
         text = f"the history was compacted within the last day, but not by an option of {missing}"
         return Finding(
-            Level.WARNING, text, "Unless a client such as Kubernetes does it, set --auto-compaction-retention"
+            Severity.WARNING, text, "Unless a client such as Kubernetes does it, set --auto-compaction-retention"
         )
     text = f"there is no automatic compaction on {missing}, so the history grows until the quota stops all writes"
-    return Finding(Level.PROBLEM, text, "Restart each with --auto-compaction-retention=168h, which keeps a week")
+    return Finding(Severity.PROBLEM, text, "Restart each with --auto-compaction-retention=168h, which keeps a week")
 
 
 def _users(has_users: bool | None) -> Finding:
     if has_users is None:
-        return Finding(Level.WARNING, "the cluster does not say whether it has users", "Run this again as root")
+        return Finding(Severity.WARNING, "the cluster does not say whether it has users", "Run this again as root")
     if has_users:
-        return Finding(Level.OK, "authentication is enabled")
+        return Finding(Severity.OK, "authentication is enabled")
     text = "authentication is disabled, so every client that can connect can change everything"
-    return Finding(Level.PROBLEM, text, "Run `tkv user add root` and `tkv auth enable`: see tkv help security")
+    return Finding(Severity.PROBLEM, text, "Run `tkv user add root` and `tkv auth enable`: see tkv help security")
 
 
 def _encryption(members: Sequence[MemberFacts]) -> Finding:
@@ -83,33 +83,33 @@ def _encryption(members: Sequence[MemberFacts]) -> Finding:
         key = "Run `openssl rand -base64 32 > FILE` only once" if is_new else "Take the file with the cluster's key"
         advice = f"{key}, copy that same file to all members, and restart them with --encryption-key-file=FILE"
         return Finding(
-            Level.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see tkv help security encrypt data"
+            Severity.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see tkv help security encrypt data"
         )
     if pending := names_of(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0)):
         text = f"some data does not have the newest key yet on {pending}"
-        return Finding(Level.WARNING, text, "Keep the former keys until this warning is gone")
-    return Finding(Level.OK, "the data is encrypted")
+        return Finding(Severity.WARNING, text, "Keep the former keys until this warning is gone")
+    return Finding(Severity.OK, "the data is encrypted")
 
 
 def _redundancy(facts: ClusterFacts) -> Finding:
     """Only addresses can be compared: different ones may still belong to one machine."""
     voters, _, quorum = count_votes(facts.members)
     if voters == 1 and STANDBY_WAITS in facts.standbys.values():
-        return Finding(Level.OK, "the only member has a standby")
+        return Finding(Severity.OK, "the only member has a standby")
     if voters >= 3:
         hosts = Counter(host for each in facts.members if not each.is_learner for host in _peer_hosts(each))
         if shared := ", ".join(sorted(host for host, count in hosts.items() if voters - count < quorum)):
             text = f"the loss of one machine stops the cluster, because too many members run on {shared}"
-            return Finding(Level.PROBLEM, text, "Run each member on a machine of its own")
+            return Finding(Severity.PROBLEM, text, "Run each member on a machine of its own")
         return Finding(
-            Level.OK, f"by the peer URLs of the {voters} voting members, the quorum depends on no single host"
+            Severity.OK, f"by the peer URLs of the {voters} voting members, the quorum depends on no single host"
         )
     advice = "Run `tkv member invite NAME` until there are three members"
     if voters == 1:
         advice += (
             ", or start a second process with --standby (see tkv help databases standby), and add it to --endpoints"
         )
-    return Finding(Level.PROBLEM, "the loss of one machine stops the cluster", advice)
+    return Finding(Severity.PROBLEM, "the loss of one machine stops the cluster", advice)
 
 
 def _peer_hosts(member: MemberFacts) -> set[str]:
@@ -121,14 +121,14 @@ def _peer_hosts(member: MemberFacts) -> set[str]:
 def _certificates(members: Sequence[MemberFacts]) -> Finding:
     if plain := names_of(each for each in members if not each.endpoints[0].secure):
         advice = "Restart each with https:// URLs, for which it makes its own certificates: see tkv help certificates"
-        return Finding(Level.PROBLEM, f"clients connect without TLS to {plain}", advice)
+        return Finding(Severity.PROBLEM, f"clients connect without TLS to {plain}", advice)
     if keyless := names_of(each for each in members if each.metrics.get(RENEWAL_ENABLED, None) == 0):
         text = f"the certificates of {keyless} are not renewed, for lack of the CA's key"
-        return Finding(Level.PROBLEM, text, "Run `tkv certs adopt DIRECTORY`, with the directory that has ca.key")
+        return Finding(Severity.PROBLEM, text, "Run `tkv certs adopt DIRECTORY`, with the directory that has ca.key")
     if foreign := _without(members, RENEWAL_ENABLED):
         text = f"twistedkv does not renew the certificates of {foreign}"
-        return Finding(Level.WARNING, text, "Make sure that something else does: see tkv help certificates")
-    return Finding(Level.OK, "the members have the CA's key, to renew their certificates")
+        return Finding(Severity.WARNING, text, "Make sure that something else does: see tkv help certificates")
+    return Finding(Severity.OK, "the members have the CA's key, to renew their certificates")
 
 
 def _without(members: Iterable[MemberFacts], metric: str) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from twistedkv.admin.facts import ClusterFacts, Finding, Level, MemberFacts, count_votes
+from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, count_votes
 from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.storage.backend import BACKLOG_BYTES, BACKLOG_ROWS
@@ -21,7 +21,7 @@ def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
     if up - len(stuck) < quorum <= up and voters > 1:
         text = f"{up - len(stuck)} of {voters} voting members can write and apply changes, but {quorum} are needed"
         advice = f"Repair {' or '.join(stuck)}. Until then, writes fail, at the latest when their buffers are full"
-        yield Finding(Level.PROBLEM, text, advice)
+        yield Finding(Severity.PROBLEM, text, advice)
         return  # that explains why requests fail at the other members
     for each in facts.members:
         if each.write_error and not each.is_stuck:
@@ -29,7 +29,7 @@ def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
                 "Run this again. If the problem remains, check its log, its disk and its connection to the leader. If "
                 "all members have it, begin with the leader"
             )
-            level = Level.WARNING if each.is_replica else Level.PROBLEM
+            level = Severity.WARNING if each.is_replica else Severity.PROBLEM
             yield Finding(level, f"{each.name} responds, but a write through it fails: {each.write_error}", advice)
 
 
@@ -41,23 +41,25 @@ def _reported_by(member: MemberFacts) -> Finding | None:
     if applying == INSTALLS_SNAPSHOT:
         text = f"{name} is installing a snapshot from the leader, and serves clients again when that is done"
         if not database:
-            return Finding(Level.WARNING, text, "Run this again in a minute")
-        return Finding(Level.PROBLEM, text, f"If this remains, check its database, which is busy or fails: {database}")
+            return Finding(Severity.WARNING, text, "Run this again in a minute")
+        return Finding(
+            Severity.PROBLEM, text, f"If this remains, check its database, which is busy or fails: {database}"
+        )
     if database:
         advice = (
             f"Repair the database before you restart {name}, which cannot start without it. Until then, the member "
             f"{_without_database(member)}"
         )
-        return Finding(Level.PROBLEM, f"the database of {name} rejects writes: {database}", advice)
+        return Finding(Severity.PROBLEM, f"the database of {name} rejects writes: {database}", advice)
     if log:
         advice = (
             "If its disk is full, free some space. If it does not respond, see dmesg and check the volume. If the log "
             "is in a database, start that and its standby. It then recovers automatically"
         )
-        return Finding(Level.PROBLEM, f"{name} cannot write its write-ahead log: {log}", advice)
+        return Finding(Severity.PROBLEM, f"{name} cannot write its write-ahead log: {log}", advice)
     if applying:
         advice = "Check its database, and see its log. The member recovers automatically when the database responds"
-        return Finding(Level.PROBLEM, f"{name} cannot apply changes: {applying}", advice)
+        return Finding(Severity.PROBLEM, f"{name} cannot apply changes: {applying}", advice)
     return None
 
 

@@ -15,10 +15,10 @@ from twisted.internet.task import deferLater
 
 from twistedkv.agent.errors import CommandError
 from twistedkv.agent.messages import say
-from twistedkv.agent.reads import Reading, text_of
-from twistedkv.agent.retries import Attempts
-from twistedkv.agent.supervisor import SignalInbox
-from twistedkv.agent.supervisor.restarts import Supervisor, Timing, Turn
+from twistedkv.agent.reads import TrackedReads, text_of
+from twistedkv.agent.retries import RetryReporter
+from twistedkv.agent.supervisor import SignalForwarder
+from twistedkv.agent.supervisor.restarts import RestartLock, RestartTiming, Supervisor
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.keyspace.printable import printable
@@ -65,7 +65,7 @@ def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[
 
 
 @dataclass
-class Variables:
+class ProgramEnvironment:
     """The variables from the keys below some prefixes, of which later ones override."""
 
     channel: Channel
@@ -74,7 +74,7 @@ class Variables:
 
     async def read(self) -> dict[str, str]:
         """Read all at one revision. Raises CommandError if a program cannot have them."""
-        self._reading = Reading(self.channel)
+        self._reading = TrackedReads(self.channel)
         variables: dict[str, str] = {}
         for prefix in map(os.fsencode, self.prefixes):
             folder = prefix + b"/" if prefix[-1:].isalnum() else prefix  # settings/shop is not settings/shopping
@@ -92,7 +92,7 @@ class Variables:
 
     async def other_than(self, used: dict[str, str], settle_s: float) -> dict[str, str]:
         """Wait until the variables are different and valid."""
-        attempts, pauses = Attempts(), list[Deferred[None]]()
+        attempts, pauses = RetryReporter(), list[Deferred[None]]()
         while True:
             await first_of(Deferred.fromCoroutine(self._reading.until_changed(settle_s)), *pauses)
             try:
@@ -105,16 +105,16 @@ class Variables:
 
 
 async def supervise(
-    source: Variables,
+    source: ProgramEnvironment,
     arguments: Sequence[str],
-    on_change: Turn | signal.Signals,
+    on_change: RestartLock | signal.Signals,
     settle_s: float,
-    timing: Timing,
+    timing: RestartTiming,
     signals_group: bool,
 ) -> int:
     """Run the program until it ends by itself or by a signal from outside, and return its status."""
     reactor, variables = source.channel.reactor, await source.first()
-    with SignalInbox(reactor, timing.stop_timeout_s) as signals:
+    with SignalForwarder(reactor, timing.stop_timeout_s) as signals:
         supervisor = Supervisor(
             reactor=reactor,
             arguments=arguments,

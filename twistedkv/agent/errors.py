@@ -6,7 +6,7 @@ import os
 from enum import IntEnum
 
 
-class Status(IntEnum):
+class ExitStatus(IntEnum):
     """Exit statuses. Source: etcd ``pkg/cobrautl/error.go``."""
 
     OK = 0
@@ -28,7 +28,7 @@ class CommandError(Exception):
     says what the user can do about it; if it is empty, ``tkv`` looks for one that fits the message.
     """
 
-    def __init__(self, message: str, status: int = Status.ERROR, hint: str = "") -> None:
+    def __init__(self, message: str, status: int = ExitStatus.ERROR, hint: str = "") -> None:
         super().__init__(message)
         self.status = int(status)
         self.hint = hint
@@ -38,7 +38,7 @@ class SignalError(CommandError):
     """The user has sent a signal, for example by Ctrl-C. The process ends by the same signal."""
 
     def __init__(self, number: int) -> None:
-        super().__init__("interrupted", Status.INTERRUPTED)
+        super().__init__("interrupted", ExitStatus.INTERRUPTED)
         self.number = number
 
 

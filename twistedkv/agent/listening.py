@@ -27,14 +27,14 @@ _OWN_DESCRIPTORS: Final = 64  # for the cluster, certificates, and look-ups of h
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class ConnectionLimits:
     """How many connections each protocol may have."""
 
     http: int
     dns: int
 
 
-def reserve_descriptors() -> Limits:
+def reserve_descriptors() -> ConnectionLimits:
     """Raise the soft limit of the process as far as it is needed and allowed, and divide it among the protocols."""
     connections = MAX_HTTP_CONNECTIONS + MAX_DNS_CONNECTIONS
     needed = connections + _OWN_DESCRIPTORS
@@ -46,7 +46,7 @@ def reserve_descriptors() -> Limits:
             resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
             usable = allowed
     spare = usable - _OWN_DESCRIPTORS
-    return Limits(
+    return ConnectionLimits(
         http=max(1, spare * MAX_HTTP_CONNECTIONS // connections),
         dns=max(1, spare * MAX_DNS_CONNECTIONS // connections),
     )

@@ -47,7 +47,7 @@ class _UnreadableError(PermissionDeniedError):
         self.text = f"{PermissionDeniedError.text} to read {what}"  # type: ignore[misc]
 
 
-class Reading:
+class TrackedReads:
     """Keys as of one revision, which is that of the first read."""
 
     def __init__(self, channel: Channel) -> None:

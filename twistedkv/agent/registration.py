@@ -9,16 +9,16 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
 from twistedkv.agent.servicefile import ServiceFile
-from twistedkv.agent.supervisor import Program, SignalInbox, run_until
+from twistedkv.agent.supervisor import Program, SignalForwarder, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready, withholding_readiness
-from twistedkv.client.discovery.registration import Registrations
+from twistedkv.client.discovery.registration import RegistrationSet
 from twistedkv.scheduling.deferreds import first_of
 from twistedkv.scheduling.reactor import Reactor
 
 
 async def keep_registered(
     reactor: Reactor,
-    registrations: Registrations,
+    registrations: RegistrationSet,
     source: ServiceFile | None,
     program: Sequence[str],
     drain_s: float,
@@ -28,7 +28,7 @@ async def keep_registered(
     """Run until a stop signal or the end of the program. Returns the program's status, or 0 without a program."""
     await registrations.check_permission()
     async with AsyncExitStack() as stack:
-        signals = stack.enter_context(SignalInbox(reactor))
+        signals = stack.enter_context(SignalForwarder(reactor))
         stack.push_async_callback(registrations.__aexit__)  # the reports stay until the program has ended
         environment = stack.enter_context(withholding_readiness(reactor))
         running = Program(reactor, program, environment, signals_group=signals_group) if program else None
@@ -46,7 +46,7 @@ async def keep_registered(
     return running.status or 0 if running else 0
 
 
-async def _stay(reactor: Reactor, registrations: Registrations, source: ServiceFile | None) -> None:
+async def _stay(reactor: Reactor, registrations: RegistrationSet, source: ServiceFile | None) -> None:
     async def report() -> None:
         await registrations.until_ready(must_pass=source is None)
         notify_ready()

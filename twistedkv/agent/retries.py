@@ -11,7 +11,7 @@ from twistedkv.scheduling.repeatederror import RepeatedError
 PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt
 
 
-class Attempts:
+class RetryReporter:
     """Reports each failure of repeated work once, and says how long to pause."""
 
     def __init__(self) -> None:

@@ -24,7 +24,7 @@ from yaml import MappingNode, Node, ScalarNode, SequenceNode
 from twistedkv.agent.messages import say
 from twistedkv.client.discovery.checks import Check, in_thread
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.registration import Offer
+from twistedkv.client.discovery.registration import RegistrationSpec
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.keyspace.yamlloader import LOADER, YAMLNode, load_nodes
 from twistedkv.scheduling.reactor import Reactor
@@ -116,7 +116,7 @@ class ServiceFile:
         self._due_s = 0.0  # when to try what was last read
         self._last_error = RepeatedError()
 
-    def load(self) -> list[Offer]:
+    def load(self) -> list[RegistrationSpec]:
         """Its instances. Blocks, and raises ServiceFileError."""
         version = self._read()
         offers = self._parse(version.content)
@@ -130,7 +130,7 @@ class ServiceFile:
             say(f"the instances stay as they are: {self._path} is not a regular file, so it cannot be read again")
         self._is_asked = True
 
-    async def follow(self, reactor: Reactor, changed: Callable[[Sequence[Offer]], None]) -> None:
+    async def follow(self, reactor: Reactor, changed: Callable[[Sequence[RegistrationSpec]], None]) -> None:
         """Pass on each valid change, and report each invalid one, until this is cancelled.
 
         Files are read in a thread, so that a disk that hangs does not end the lease.
@@ -152,7 +152,7 @@ class ServiceFile:
                 changed(offers)
                 say(f"{self._path} now has {len(offers)} instance{'' if len(offers) == 1 else 's'}")
 
-    async def _changed_offers(self, reactor: Reactor) -> list[Offer] | None:
+    async def _changed_offers(self, reactor: Reactor) -> list[RegistrationSpec] | None:
         """None unless there is a reason to use the file, and it is the same as at the last call."""
         found = await in_thread(reactor, self._version_or_cause)
         if found != self._last_read:
@@ -195,7 +195,7 @@ class ServiceFile:
             raise ServiceFileError(f"{self._path}: the file is larger than {MAX_FILE_BYTES >> 20} MiB")
         return version
 
-    def _parse(self, content: bytes) -> list[Offer]:
+    def _parse(self, content: bytes) -> list[RegistrationSpec]:
         try:
             return _offers(_document(_decoded(content)), self._path.parent)
         except _LineError as error:
@@ -260,7 +260,7 @@ def _check_nodes(nodes: Iterable[YAMLNode], depth: int = 1) -> None:
         _check_nodes(node.children, depth + 1)
 
 
-def _offers(document: Node, directory: Path) -> list[Offer]:
+def _offers(document: Node, directory: Path) -> list[RegistrationSpec]:
     if not isinstance(document, MappingNode):
         raise _error(document, "the file must begin with services:, which is followed by a list of instances")
     services = _fields(document, "the file", ("services",)).get("services")
@@ -276,7 +276,7 @@ def _offers(document: Node, directory: Path) -> list[Offer]:
     return offers
 
 
-def _offer(node: Node, directory: Path) -> Offer:
+def _offer(node: Node, directory: Path) -> RegistrationSpec:
     fields = _fields(node, "an instance", _INSTANCE_FIELDS)
     for required in ("name", "address"):
         if required not in fields:
@@ -292,7 +292,7 @@ def _offer(node: Node, directory: Path) -> Offer:
         options[field] = readers[field](fields[field], field)
         with _at(fields[field]):  # one more field each time, so that an error has the line of its field
             instance = instance_with_port(name, address, **options)
-    return Offer.of(instance, _checks(fields["checks"], directory) if "checks" in fields else ())
+    return RegistrationSpec.of(instance, _checks(fields["checks"], directory) if "checks" in fields else ())
 
 
 def _tags(node: Node, what: str) -> list[str]:

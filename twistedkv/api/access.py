@@ -22,11 +22,11 @@ from typing import Final
 from twisted.internet.interfaces import IDelayedCall
 
 from twistedkv.errors import AuthFailedError, InvalidAuthTokenError, KVError, UserEmptyError
-from twistedkv.pb.methods import Access
-from twistedkv.protocols.rpc import Call, Handler, Login, Peer, ServerMethod
+from twistedkv.pb.methods import RequiredAccess
+from twistedkv.protocols.rpc import Call, CallPeer, Handler, ServerMethod, VerifiedLogin
 from twistedkv.protocols.tls.issued import key_id_in, names_its_user
 from twistedkv.server.auth.earlycalls import EarlyCalls, WhenApplied
-from twistedkv.server.auth.tokens import Tokens
+from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import NOBODY, Caller, identified
@@ -42,7 +42,7 @@ class AccessControl:
 
     applier: Applier
     when_applied: WhenApplied
-    tokens: Tokens
+    tokens: TokenProvider
     by_certificate: bool  # whether the common name of a client's certificate is its user
     call_later: Callable[..., IDelayedCall]
 
@@ -51,7 +51,7 @@ class AccessControl:
         self.early_calls = EarlyCalls(self.applier, self.when_applied, self.call_later)
         # Recent callers, by the header with the token, or else by the connection. This avoids verifying the signature
         # of a token for each call. Entries are short-lived, because tokens expire.
-        self._callers: dict[str | Login | Peer, Caller] = {}
+        self._callers: dict[str | VerifiedLogin | CallPeer, Caller] = {}
         self._forgetting: IDelayedCall | None = None  # runs while there are any
         self._store.on_changed.append(self._callers.clear)
 
@@ -75,9 +75,9 @@ class AccessControl:
     def check(self, method: ServerMethod, handler: Handler) -> Handler:
         """Put the check that ``method`` needs while authentication is enabled before ``handler``."""
         access = method.access
-        if access is Access.OPEN:
+        if access is RequiredAccess.OPEN:
             return handler
-        if access is Access.ADMIN:
+        if access is RequiredAccess.ADMIN:
             return partial(self._admit_and_handle, handler)
         callers = self._callers
 
@@ -111,12 +111,12 @@ class AccessControl:
     def check_caller(self, call: Call) -> None:
         """Like :meth:`admit`, for a call whose caller is set."""
         access = call.method.access
-        if access is Access.ADMIN:
+        if access is RequiredAccess.ADMIN:
             self._store.check_admin(call.caller)
-        elif not call.caller.user and access is not Access.OPTIONAL:
+        elif not call.caller.user and access is not RequiredAccess.OPTIONAL:
             raise UserEmptyError
 
-    def is_revoked(self, peer: Peer) -> bool:
+    def is_revoked(self, peer: CallPeer) -> bool:
         """Whether a client's key is revoked. Until its connection is closed, it must not pass for a later user."""
         revoked = self.applier.register.revoked
         return bool(revoked) and key_id_in(peer.certificate) in revoked
@@ -142,7 +142,7 @@ class AccessControl:
 
     def _caller(self, call: Call) -> Caller:
         credentials = call.head.credentials
-        if isinstance(credentials, Login):
+        if isinstance(credentials, VerifiedLogin):
             found = self._store.find(credentials.user)
             if found is None or found.password != credentials.password_hash:
                 raise AuthFailedError
@@ -158,7 +158,7 @@ class AccessControl:
         user = peer.user or (peer.common_name if is_named and not self.is_revoked(peer) else None)
         return self._remember(call.peer, Caller(user, self._store.revision)) if user else NOBODY
 
-    def _remember(self, credentials: str | Login | Peer, caller: Caller) -> Caller:
+    def _remember(self, credentials: str | VerifiedLogin | CallPeer, caller: Caller) -> Caller:
         if caller.user:
             self._callers[credentials] = identified(*caller)
             if self._forgetting is None:

@@ -18,8 +18,8 @@ from twistedkv.errors import Code
 from twistedkv.pb import methods as api
 from twistedkv.pb.quotas_pb2 import SetQuotaRequest
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
-from twistedkv.protocols.http import Answer
-from twistedkv.protocols.rpc import Call, CallObserver, Peer
+from twistedkv.protocols.http import CompleteResponse
+from twistedkv.protocols.rpc import Call, CallObserver, CallPeer
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.quotas import LIMITS
 
@@ -42,7 +42,7 @@ _REFUSALS: Final = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED)
 _SUBJECTS: Final = ("name", "user", "role", "ID", "TTL", "peerURLs", "revision", "action", "targetID")
 
 
-class Audit:
+class AuditRecorder:
     """Records finished calls, and passes all events on to the observer that counts them.
 
     Args:
@@ -81,7 +81,7 @@ class Audit:
             call.caller.user, call.peer, _name(call), Code.PERMISSION_DENIED.name, self._revision, {"keys": keys}
         )
 
-    def answered_v2(self, request: V2Request, answer: Answer) -> None:
+    def answered_v2(self, request: V2Request, answer: CompleteResponse) -> None:
         """A request to the v2 API was answered."""
         if request.method in _V2_READING and answer.status not in _V2_REFUSALS:
             return
@@ -97,7 +97,7 @@ class Audit:
         return self._applier.store.revision
 
     def _record(
-        self, user: str, peer: Peer, method: str, result: str, revision: int, subject: Mapping[str, Any]
+        self, user: str, peer: CallPeer, method: str, result: str, revision: int, subject: Mapping[str, Any]
     ) -> None:
         line = {
             "time": datetime.fromtimestamp(self._wall_s(), UTC).isoformat(timespec="milliseconds"),

@@ -21,7 +21,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twistedkv.api.access import AccessControl
 from twistedkv.api.opencalls import OpenCalls
 from twistedkv.errors import Code, NoLeaderError, NotForLearnerError, RPCError
-from twistedkv.pb.methods import INSPECT, LEASE_KEEP_ALIVE, RANGE, SNAPSHOT, STATUS, Kind
+from twistedkv.pb.methods import INSPECT, LEASE_KEEP_ALIVE, RANGE, SNAPSHOT, STATUS, StreamingKind
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, Check, Handler, MethodTable, ServerMethod
 from twistedkv.protocols.status import LogFailure
@@ -111,7 +111,7 @@ class Interceptor:
             if self.member.is_plain_learner:
                 _check_for_learner(call)
             raise NoLeaderError
-        if method.kind is not Kind.UNARY:
+        if method.kind is not StreamingKind.UNARY:
             self._streams.add(call)
         method.handler(call)
 

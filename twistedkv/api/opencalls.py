@@ -6,8 +6,8 @@ every stream, and to every method that a client may repeat, unless it is listed 
 consist of calls to KV. A change of keys or users is checked when its entry is applied. No change may be interrupted:
 its client would believe that nothing has changed.
 
-A method with ``Access.KEYS`` sets :attr:`~twistedkv.protocols.rpc.Call.key_ranges`. A call that has not done so is
-ended by every change of users or roles.
+A method with ``RequiredAccess.KEYS`` sets :attr:`~twistedkv.protocols.rpc.Call.key_ranges`. A call that has not done so
+is ended by every change of users or roles.
 
 The user of an open call stays logged in until the password is changed or the user is deleted. Otherwise a change of
 any other user would end a long backup whose token has expired, and every stream with a signed token.
@@ -22,7 +22,7 @@ from weakref import WeakKeyDictionary
 from twistedkv.api.access import AccessControl
 from twistedkv.errors import KVError, OldAuthRevisionError
 from twistedkv.pb import methods
-from twistedkv.pb.methods import Access, Kind
+from twistedkv.pb.methods import RequiredAccess, StreamingKind
 from twistedkv.protocols.rpc import Call, Handler, ServerMethod
 from twistedkv.protocols.status import LogFailure
 from twistedkv.state.auth.caller import NOBODY, Caller
@@ -58,9 +58,9 @@ class OpenCalls:
 
     def track(self, method: ServerMethod, handler: Handler) -> Handler:
         """Return a handler that notes the calls of ``method`` if they need it, and runs ``handler``."""
-        may_be_ended = method.repeatable or method.kind is not Kind.UNARY
+        may_be_ended = method.repeatable or method.kind is not StreamingKind.UNARY
         is_change = not may_be_ended or method.path in _REPEATABLE_CHANGES
-        if is_change or method.access is Access.OPEN or method.path in _CHECK_THEMSELVES:
+        if is_change or method.access is RequiredAccess.OPEN or method.path in _CHECK_THEMSELVES:
             return handler
 
         def tracked(call: Call) -> None:
@@ -96,7 +96,7 @@ class OpenCalls:
                 self.access.check_caller(call)
             else:
                 self.access.admit(call)
-            if call.method.access is Access.KEYS and call.key_ranges is None:
+            if call.method.access is RequiredAccess.KEYS and call.key_ranges is None:
                 return OldAuthRevisionError()
             for each in call.key_ranges or ():
                 self.access.applier.checks.range(call.caller, each)

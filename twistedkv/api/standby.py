@@ -14,7 +14,7 @@ from twistedkv.errors import KVError, NotServingError
 from twistedkv.gocompat.jsontext import go_string
 from twistedkv.pb import methods
 from twistedkv.pb.methods import Method
-from twistedkv.protocols.http import ERROR_TEXT, Answer, error_text
+from twistedkv.protocols.http import ERROR_TEXT, CompleteResponse, error_text
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.state.cluster.versions import SERVER_VERSION
 
@@ -49,29 +49,29 @@ class StandbyEndpoints:
         self._reason = reason
         self._exposition = exposition
 
-    async def answer(self, method: str, path: str, query: Query) -> Answer:
+    async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""
         match path:
             case "/metrics":
                 state = f"twistedkv_standby{{state={go_string(self._reason())}}} 1\n"
-                return Answer(200, METRICS_TEXT, self._exposition() + _STANDBY_METRIC + state.encode())
+                return CompleteResponse(200, METRICS_TEXT, self._exposition() + _STANDBY_METRIC + state.encode())
             case "/version":
                 return version_answer(SERVER_VERSION, "")
         return _alive_but_not_serving(path, f"standby: {self._reason()}")
 
 
-class HealingEndpoints:
+class RepairEndpoints:
     """Answers probes while the member examines or replaces its database, and refuses everything else."""
 
-    async def answer(self, method: str, path: str, query: Query) -> Answer:
+    async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""
         return _alive_but_not_serving(path, "HEALING: this member examines or heals its database")
 
 
-def _alive_but_not_serving(path: str, reason: str) -> Answer:
+def _alive_but_not_serving(path: str, reason: str) -> CompleteResponse:
     match path:
         case "/livez":
-            return Answer(200, ERROR_TEXT, b"ok\n")
+            return CompleteResponse(200, ERROR_TEXT, b"ok\n")
         case "/health":
             return error_text(503, f'{{"health":"false","reason":{go_string(reason)}}}')
         case "/readyz":

@@ -12,7 +12,7 @@ from twisted.internet.error import CannotListenError
 
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.options import Config
-from twistedkv.config.urls import InitialCluster, Url
+from twistedkv.config.urls import InitialCluster, MemberURL
 
 
 @contextmanager
@@ -27,7 +27,7 @@ def real_ports(config: Config) -> Iterator[Config]:
     """
     with ExitStack() as reserved:
 
-        def choose(urls: Iterable[Url]) -> tuple[Url, ...]:
+        def choose(urls: Iterable[MemberURL]) -> tuple[MemberURL, ...]:
             return tuple(url._replace(port=_reserve(url.host, reserved)) if _has_no_port(url) else url for url in urls)
 
         clients, peers = choose(config.listen_client_urls), choose(config.listen_peer_urls)
@@ -67,11 +67,11 @@ def check_ports(config: Config) -> None:
             raise CannotListenError(host, port, error) from error
 
 
-def _has_no_port(url: Url) -> bool:
+def _has_no_port(url: MemberURL) -> bool:
     return not (url.port or url.is_socket)
 
 
-def _with_ports_of(listened: Sequence[Url], advertised: Sequence[Url]) -> tuple[Url, ...]:
+def _with_ports_of(listened: Sequence[MemberURL], advertised: Sequence[MemberURL]) -> tuple[MemberURL, ...]:
     """Replace port 0 in each advertised URL by the port of the URL to listen on at the same position."""
     ports = [url.port for url in listened if not url.is_socket]
     return tuple(

@@ -14,7 +14,7 @@ from twisted.internet.error import CannotListenError
 from twistedkv.config.addresses import is_wildcard, loopback
 from twistedkv.config.options import Config
 from twistedkv.config.sources import one_line
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import MemberURL
 
 _DEFAULT_PORT: Final = 2379  # where tkv looks for a member
 _LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")  # where it finds the certificates itself
@@ -39,7 +39,7 @@ def connection_lines(config: Config) -> str:
     return "\n".join(lines)
 
 
-def _url_to_try(config: Config) -> Url:
+def _url_to_try(config: Config) -> MemberURL:
     url = min((url for url in config.listen_client_urls if url.secure), key=lambda each: each.is_socket)
     if is_wildcard(url.host):
         return url._replace(host=loopback(url.host))  # the commands use local files, so they run on this machine

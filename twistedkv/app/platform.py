@@ -25,7 +25,7 @@ from twistedkv.app.freeports import check_ports
 from twistedkv.config.addresses import address_towards, own_addresses
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
-from twistedkv.scheduling.fairness import Contention
+from twistedkv.scheduling.fairness import ContentionDetector
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.persistence.worker import StorageWorker
@@ -38,15 +38,15 @@ if TYPE_CHECKING:
     from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
     from twistedkv.pb.diagnosis_pb2 import Rehearsal
     from twistedkv.protocols.peer.peers import Peers
-    from twistedkv.protocols.peer.receiver import PeerObserver, Receiver
+    from twistedkv.protocols.peer.receiver import PeerObserver, PeerReceiver
     from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-    from twistedkv.server.auth.tokens import Tokens
-    from twistedkv.server.backup.place import Place
-    from twistedkv.server.bootstrap.founding import Founding
+    from twistedkv.server.auth.tokens import TokenProvider
+    from twistedkv.server.backup.place import BackupStore
+    from twistedkv.server.bootstrap.founding import BootstrapPlan
     from twistedkv.server.builder import MemberStorage
-    from twistedkv.server.diagnosis.backupverifier import Job
+    from twistedkv.server.diagnosis.backupverifier import VerifyJob
     from twistedkv.server.member import Member
-    from twistedkv.server.parts import Host
+    from twistedkv.server.parts import HostEnvironment
 
 T = TypeVar("T")
 
@@ -65,7 +65,7 @@ class Platform:
     def __init__(self, reactor: Reactor) -> None:
         self.reactor = reactor
         self.random: Random = SystemRandom()
-        self.contention = Contention(self.monotonic_s)
+        self.contention = ContentionDetector(self.monotonic_s)
 
     # --- clocks --------------------------------------------------------------------------------------
 
@@ -107,13 +107,13 @@ class Platform:
         disk = UnsafeDisk() if config.unsafe_no_fsync and not config.log_in_storage else Disk()
         return WALDirectory(config.wal_directory, disk, keyring, skip_damaged_end=config.force_new_cluster)
 
-    def backup_place(self, config: Config) -> Place:
+    def backup_place(self, config: Config) -> BackupStore:
         """The directory or bucket of ``--backup-dir``."""
-        from twistedkv.server.backup.archive import place_at
+        from twistedkv.server.backup.archive import open_store
 
-        return place_at(config.backup_dir)
+        return open_store(config.backup_dir)
 
-    def run_verify_worker(self, job: Job, interrupted: Event) -> Rehearsal:
+    def run_verify_worker(self, job: VerifyJob, interrupted: Event) -> Rehearsal:
         """Verify the backups in another process; see :mod:`twistedkv.app.restore.verifyworker`. Blocks."""
         from twistedkv.app.restore.verifyworker import run_verify_worker
 
@@ -143,7 +143,7 @@ class Platform:
         """See :func:`twistedkv.app.freeports.check_ports`."""
         check_ports(config)
 
-    async def found_or_join(self, config: Config, client_tls: ClientContext | None) -> Founding:
+    async def found_or_join(self, config: Config, client_tls: ClientContext | None) -> BootstrapPlan:
         """Ask the other members who this one is; see :func:`twistedkv.server.bootstrap.firststart.found_or_join`."""
         from twistedkv.server.bootstrap.firststart import found_or_join
 
@@ -157,7 +157,7 @@ class Platform:
         cluster_id: int,
         server_tls: ServerContext | None,
         client_tls: ClientContext | None,
-        receiver: Receiver,
+        receiver: PeerReceiver,
         observer: PeerObserver | None,
         accepts_any_member: bool = False,
     ) -> Peers:
@@ -200,7 +200,7 @@ class Platform:
             max_inflight_bytes=_MAX_INFLIGHT_BYTES,
         )
 
-    def build_member(self, host: Host, storage: MemberStorage, tokens: Tokens) -> Member:
+    def build_member(self, host: HostEnvironment, storage: MemberStorage, tokens: TokenProvider) -> Member:
         """See :func:`twistedkv.server.builder.build_member`."""
         from twistedkv.server.builder import build_member
 

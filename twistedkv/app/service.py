@@ -23,7 +23,7 @@ from twisted.python.runtime import seconds as wall_clock
 
 from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.freeports import real_ports
-from twistedkv.app.healing.state import Healing
+from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.directory import DataDirectoryService
@@ -90,7 +90,9 @@ class _Phase(Enum):
 
 
 OnFailure = Callable[[BaseException], None]
-Assemble = Callable[[OrderedMultiService, Config, Platform, Healing, Callable[[], None], OnFailure], Awaitable[None]]
+Assemble = Callable[
+    [OrderedMultiService, Config, Platform, RepairTracker, Callable[[], None], OnFailure], Awaitable[None]
+]
 
 
 def assemble_member(*arguments: Any, **options: Any) -> Awaitable[None]:
@@ -130,7 +132,7 @@ class MemberService(OrderedMultiService):
         self._ready = DeferredGroup[None]()
         self._waiting = DeferredGroup[None]()
         self._failed = DeferredGroup[BaseException]()
-        self._healing = Healing(self._platform.monotonic_s)
+        self._healing = RepairTracker(self._platform.monotonic_s)
         self._start_error = RepeatedError()
         self._closing = DeferredLock()
         self._scheduled_close: IDelayedCall | None = None  # after a failure
@@ -181,7 +183,7 @@ class MemberService(OrderedMultiService):
         """Start the member in the background. Never raises, or the parent would not start its other services."""
         Service.startService(self)
         self._phase, self._failure = _Phase.STARTING, None
-        self._healing = Healing(self._platform.monotonic_s)
+        self._healing = RepairTracker(self._platform.monotonic_s)
         _log.info("starting twistedkv {version}", version=described_version())
         if getattr(self._reactor, "seconds", None) is wall_clock:
             _log.warn("timers stop if the system clock is set back; call use_monotonic_time(reactor) first")

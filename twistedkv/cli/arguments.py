@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.options import complete_file
 
 prefix_option: Final = click.option("--prefix", is_flag=True, help="Select all keys that start with KEY.")
@@ -60,7 +60,7 @@ def key_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def exact_arguments(
-    metavar: str, usage_error: str, status: int = Status.BAD_ARGUMENTS
+    metavar: str, usage_error: str, status: int = ExitStatus.BAD_ARGUMENTS
 ) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Pass a command exactly the arguments that ``metavar`` names.
 

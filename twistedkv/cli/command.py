@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 import click
 from click.shell_completion import CompletionItem
 
-from twistedkv.cli.options import GLOBAL_OPTIONS, Settings
+from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
 from twistedkv.gocompat.forms import parse_bool
 
 PROGRAM_NAMES: Final = ("twistedkvctl", "tkv")
@@ -240,6 +240,6 @@ def complete_variable(name: str) -> str:
     return f"_{name}_COMPLETE".upper()
 
 
-def settings() -> Settings:
+def settings() -> GlobalSettings:
     """The global options of the current command line."""
-    return click.get_current_context().find_object(Settings) or Settings()
+    return click.get_current_context().find_object(GlobalSettings) or GlobalSettings()

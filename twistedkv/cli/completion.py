@@ -90,10 +90,10 @@ def quietly(context: click.Context, find: Callable[[Channel], Coroutine[Any, Any
 async def _next_level(channel: Channel, start: bytes) -> list[bytes]:
     """The keys that start with ``start``, each cut off after the next separator."""
     from twistedkv.cli.keyspace.listing import split_key
-    from twistedkv.cli.keyspace.scan import Scan
+    from twistedkv.cli.keyspace.scan import RangeScan
 
     found: dict[bytes, None] = {}
-    scan = Scan(channel, start, keys_only=True)
+    scan = RangeScan(channel, start, keys_only=True)
     async for page in scan.pages():
         for pair in page:
             name = start + b"".join(split_key(pair.key[len(start) :], _SEPARATOR, 1))

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from twistedkv.agent.errors import CommandError, SignalError, Status, file_error
-from twistedkv.cli.options import FORMATS, Settings
+from twistedkv.agent.errors import CommandError, ExitStatus, SignalError, file_error
+from twistedkv.cli.options import FORMATS, GlobalSettings
 from twistedkv.errors import (
     AuthFailedError,
     DowngradeTargetError,
@@ -22,7 +22,7 @@ from twistedkv.errors import (
     UserEmptyError,
 )
 
-__all__ = ["BAD_FORMAT", "CommandError", "SignalError", "Status", "as_command_error", "file_error", "hint"]
+__all__ = ["BAD_FORMAT", "CommandError", "ExitStatus", "SignalError", "as_command_error", "file_error", "hint"]
 
 BAD_FORMAT: Final = "unsupported output format"  # etcdctl's text
 
@@ -30,7 +30,7 @@ _TIMEOUT_TEXTS: Final = (NoLeaderError.text, RequestTimeoutError.text, "no reply
 
 
 @contextmanager
-def as_command_error(*kinds: type[Exception], text: str = "{}", status: int = Status.ERROR) -> Iterator[None]:
+def as_command_error(*kinds: type[Exception], text: str = "{}", status: int = ExitStatus.ERROR) -> Iterator[None]:
     """Turn these errors of the block into a :class:`CommandError`. Their message replaces ``{}`` in ``text``."""
     try:
         yield
@@ -38,7 +38,7 @@ def as_command_error(*kinds: type[Exception], text: str = "{}", status: int = St
         raise CommandError(text.format(error), status) from error
 
 
-def hint(text: str, settings: Settings) -> str:
+def hint(text: str, settings: GlobalSettings) -> str:
     """What the user can do about an error whose text is or contains a known one, or ""."""
     name, colon, _ = settings.user.partition(":")
     if QuotaExceededError.text in text:

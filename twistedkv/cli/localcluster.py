@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 
 from twistedkv.app.data.directory import LOCK_NAME
 from twistedkv.app.hints import any_client, tkv
-from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.files.private import make_directory, replace_file
 from twistedkv.protocols.tls.issued import PEER_NAME
@@ -142,7 +142,7 @@ class LocalCluster:
             for number, handler in before.items():
                 signal.signal(number, handler)
 
-    def prepare(self) -> Certificates:
+    def prepare(self) -> CertificateFiles:
         """Create certificates, directories and scripts.
 
         Raises:
@@ -161,7 +161,7 @@ class LocalCluster:
             replace_file(member.script, script.encode(), 0o700)
         return files
 
-    def script_of(self, member: ClusterMember, files: Certificates) -> str:
+    def script_of(self, member: ClusterMember, files: CertificateFiles) -> str:
         """The content of a member's start script."""
         options = {
             "name": member.name,
@@ -209,7 +209,7 @@ class LocalCluster:
         if self._stopping:
             raise _StopRequested
 
-    def _wait_until_healthy(self, files: Certificates) -> None:
+    def _wait_until_healthy(self, files: CertificateFiles) -> None:
         context = ssl.create_default_context(cafile=files.ca.certificate)
         context.load_cert_chain(files.client.certificate, files.client.key)
         deadline = monotonic() + START_TIMEOUT_S
@@ -229,7 +229,7 @@ class LocalCluster:
         process = self._processes.get(member.name)
         return process is not None and process.poll() is not None
 
-    def _print_instructions(self, files: Certificates) -> None:
+    def _print_instructions(self, files: CertificateFiles) -> None:
         endpoints = ",".join(member.endpoint for member in self.members)
         ca, certificate, key = (
             _shell_path(path) for path in (files.ca.certificate, files.client.certificate, files.client.key)

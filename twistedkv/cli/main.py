@@ -13,8 +13,8 @@ import click
 
 import twistedkv
 from twistedkv.cli.command import PROGRAM_NAMES, LazyCommand, LazyGroup, complete_variable
-from twistedkv.cli.failures import CommandError, SignalError, Status, file_error, hint
-from twistedkv.cli.options import GLOBAL_OPTIONS, Settings
+from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, file_error, hint
+from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
 from twistedkv.config.redaction import without_secrets
 from twistedkv.errors import AuthFailedError, KVError
 
@@ -158,7 +158,7 @@ def run(arguments: Sequence[str] | None = None) -> None:
     _open_streams()
     called = os.path.basename(sys.argv[0])
     name = called if called in PROGRAM_NAMES else PROGRAM_NAMES[0]  # also for python -m twistedkv.cli
-    chosen = Settings()
+    chosen = GlobalSettings()
     try:
         status = _invoke(name, sys.argv[1:] if arguments is None else arguments, chosen)
         sys.stdout.flush()
@@ -181,18 +181,18 @@ def run(arguments: Sequence[str] | None = None) -> None:
     except click.Abort as error:
         if isinstance(error.__context__, KeyboardInterrupt):  # click replaces it when a question is interrupted
             _end_by(signal.SIGINT)
-        status = Status.INTERRUPTED
+        status = ExitStatus.INTERRUPTED
     sys.exit(int(status))
 
 
-def _invoke(name: str, arguments: Sequence[str], chosen: Settings) -> int:
+def _invoke(name: str, arguments: Sequence[str], chosen: GlobalSettings) -> int:
     """Run a command and return its status. Unlike click's ``main``, this lets a BrokenPipeError through."""
     for variable in map(complete_variable, PROGRAM_NAMES):
         if os.environ.get(variable):
             main.main(prog_name=name, complete_var=variable)  # prints completions for the shell, and exits
     try:
         with main.make_context(name, list(arguments), obj=chosen) as context:
-            return main.invoke(context) or Status.OK
+            return main.invoke(context) or ExitStatus.OK
     except click.exceptions.Exit as ended:
         return ended.exit_code
 
@@ -202,13 +202,13 @@ def _text_and_status(error: CommandError | KVError | click.ClickException | OSEr
         case CommandError():
             return str(error), error.status
         case AuthFailedError():
-            return error.text, Status.BAD_CONNECTION
+            return error.text, ExitStatus.BAD_CONNECTION
         case KVError():
-            return error.text, Status.ERROR
+            return error.text, ExitStatus.ERROR
         case click.ClickException():
-            return error.format_message(), Status.ERROR
+            return error.format_message(), ExitStatus.ERROR
         case _:
-            return file_error(error), Status.IO
+            return file_error(error), ExitStatus.IO
 
 
 def _open_streams() -> None:

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.options import complete_file
 
 if TYPE_CHECKING:
-    from twistedkv.config.sources import Setting
+    from twistedkv.config.sources import RawSetting
 
 KEY_OPTIONS: Final = ("encryption-key-file", "encryption-key-command")
 STORAGE_OPTIONS: Final = ("storage", "storage-password-command", "log-in-storage")
@@ -51,15 +51,15 @@ def member_options(*flags: str) -> Decorator:
     return decorate
 
 
-def member_settings() -> Mapping[str, Setting]:
+def member_settings() -> Mapping[str, RawSetting]:
     """All options in the member's variables and file, by flag."""
-    settings: Mapping[str, Setting] = click.get_current_context().meta.get(_SETTINGS, {})
+    settings: Mapping[str, RawSetting] = click.get_current_context().meta.get(_SETTINGS, {})
     return settings
 
 
-def taken_settings() -> Mapping[str, Setting]:
+def taken_settings() -> Mapping[str, RawSetting]:
     """Those of :func:`member_settings` that the command has got as options."""
-    settings: Mapping[str, Setting] = click.get_current_context().meta.get(_TAKEN, {})
+    settings: Mapping[str, RawSetting] = click.get_current_context().meta.get(_TAKEN, {})
     return settings
 
 
@@ -90,7 +90,7 @@ def with_member_login(url: str, password_command: str) -> tuple[str, str]:
         return url, password_command
 
 
-def _read_settings(config_file: str) -> dict[str, Setting]:
+def _read_settings(config_file: str) -> dict[str, RawSetting]:
     if not config_file and not any(name.startswith(_PREFIXES) for name in os.environ):
         return {}
     from twistedkv.config.files import read_file  # slow to import
@@ -100,11 +100,11 @@ def _read_settings(config_file: str) -> dict[str, Setting]:
     try:
         settings = gather(KNOWN, {"config-file": config_file} if config_file else {}, os.environ, read_file)
     except ConfigError as error:
-        raise CommandError(str(error), Status.BAD_ARGUMENTS) from error
+        raise CommandError(str(error), ExitStatus.BAD_ARGUMENTS) from error
     return {flag: each for flag, each in settings.items() if each.text}
 
 
-def _applicable(flags: tuple[str, ...], options: Mapping[str, Any]) -> dict[str, Setting]:
+def _applicable(flags: tuple[str, ...], options: Mapping[str, Any]) -> dict[str, RawSetting]:
     """The member's settings for the options that are not given, unless they belong to something else that is."""
     source_of = click.get_current_context().get_parameter_source
     settings = member_settings()
@@ -120,7 +120,7 @@ def _name(flag: str) -> str:
     return flag.replace("-", "_")
 
 
-def _value(flag: str, setting: Setting) -> str | bool:
+def _value(flag: str, setting: RawSetting) -> str | bool:
     if flag != "log-in-storage":
         return setting.text
     from twistedkv.config.types import BOOL
@@ -128,4 +128,4 @@ def _value(flag: str, setting: Setting) -> str | bool:
     try:
         return bool(BOOL.parse(setting.text))
     except ValueError:
-        raise CommandError(f"{setting.source} must be true or false", Status.BAD_ARGUMENTS) from None
+        raise CommandError(f"{setting.source} must be true or false", ExitStatus.BAD_ARGUMENTS) from None

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.shell_completion import CompletionItem
 
-from twistedkv.client.config.choices import PREFIXES, Choices
+from twistedkv.client.config.choices import PREFIXES, ConnectionOptions
 from twistedkv.gocompat.durations import duration_text, parse_duration_s
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ _HIDDEN: Final = "***"
 
 
 @dataclass(slots=True)
-class Settings(Choices):
+class GlobalSettings(ConnectionOptions):
     """The values of the global options."""
 
     insecure_discovery: bool = True
@@ -79,7 +79,7 @@ def complete_file(context: click.Context, parameter: click.Parameter, incomplete
 
 
 class GlobalOption(click.Option):
-    """An option that every command accepts. Its value is stored in the :class:`Settings` of the command line."""
+    """An option that every command accepts. Its value is stored in the :class:`GlobalSettings` of the command line."""
 
     def __init__(self, *names: str, from_environment: bool = True, **rest: Any) -> None:
         self._made_of = (names, rest)
@@ -107,7 +107,7 @@ class GlobalOption(click.Option):
         return click.Parameter.resolve_envvar_value(self, ctx)
 
     def _store(self, ctx: click.Context, param: click.Parameter, value: Any) -> None:
-        settings = ctx.ensure_object(Settings)
+        settings = ctx.ensure_object(GlobalSettings)
         if value is not None:
             setattr(settings, self.setting, value)
             settings.given.add(self.setting)
@@ -163,13 +163,13 @@ GLOBAL_OPTIONS: Final = (
 )
 
 
-def print_settings(chosen: Settings) -> None:
+def print_settings(chosen: GlobalSettings) -> None:
     """Print all global options as environment variables on standard error, as etcdctl does. Passwords are hidden."""
     for name in sorted(option.setting for option in GLOBAL_OPTIONS):
         click.echo(f"ETCDCTL_{name.upper()}={_setting_text(name, getattr(chosen, name))}", err=True)
 
 
-def cluster_options(chosen: Settings, with_variables: bool = True) -> list[str]:
+def cluster_options(chosen: GlobalSettings, with_variables: bool = True) -> list[str]:
     """The options that another command needs to reach the same cluster as the same user. They have no password.
 
     Args:

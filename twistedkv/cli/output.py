@@ -12,7 +12,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from twistedkv.cli.command import settings
-from twistedkv.cli.failures import BAD_FORMAT, CommandError, Status
+from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
 from twistedkv.cli.options import FORMATS
 from twistedkv.gocompat.words import quote
 from twistedkv.pb import rpc_pb2 as pb
@@ -24,7 +24,7 @@ Table = tuple[Sequence[str], Sequence[Sequence[str]]]  # titles, and rows
 KeyResponse = pb.PutResponse | pb.RangeResponse | pb.DeleteRangeResponse | pb.TxnResponse
 
 
-class Unquoted(str):
+class UnquotedText(str):
     """A text that the format "fields" prints without quotes."""
 
 
@@ -56,9 +56,9 @@ def show(
         sys.stdout.buffer.write(message.SerializeToString())
         sys.stdout.flush()
     elif format_name in FORMATS:
-        raise CommandError(f"{format_name} not supported as output format", Status.BAD_FEATURE)
+        raise CommandError(f"{format_name} not supported as output format", ExitStatus.BAD_FEATURE)
     else:
-        raise CommandError(BAD_FORMAT, Status.BAD_FEATURE)
+        raise CommandError(BAD_FORMAT, ExitStatus.BAD_FEATURE)
 
 
 @contextmanager
@@ -128,7 +128,7 @@ def show_confirmation(response: Any, text: Line) -> None:
 
 def id_value(identity: int, hex_format: str = "x") -> object:
     """An ID for the format "fields", in hexadecimal digits with ``--hex``."""
-    return Unquoted(format(identity, hex_format)) if settings().hex else identity
+    return UnquotedText(format(identity, hex_format)) if settings().hex else identity
 
 
 def header_fields(header: pb.ResponseHeader) -> Fields:
@@ -145,7 +145,7 @@ def _field_line(field: tuple[str, object] | str) -> str:
 
 
 def _field_text(value: object) -> str:
-    if isinstance(value, Unquoted):
+    if isinstance(value, UnquotedText):
         return value
     if isinstance(value, bool):
         return str(value).lower()

@@ -15,9 +15,9 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, cast
 
 from twistedkv.cli.command import settings
-from twistedkv.cli.connections.target import Target
+from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import SignalError
-from twistedkv.cli.options import Settings
+from twistedkv.cli.options import GlobalSettings
 from twistedkv.client.config.target import lacks_certificates, own_certificates_now
 from twistedkv.client.transport.renewal import RENEWAL_LOG, is_check_due
 from twistedkv.client.transport.retry import SERVER_FAILED, has_done_nothing
@@ -61,7 +61,7 @@ def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
     chosen = settings()
     if chosen.debug or chosen.discovery_srv:
         return None
-    target = Target.of(chosen)
+    target = CommandTarget.of(chosen)
     if target.user or is_check_due(target.tls):  # a user needs a token, and a channel renews the certificate
         return None
     try:
@@ -70,7 +70,7 @@ def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
         raise SignalError(signal.SIGINT) from None
 
 
-def _ask_directly(target: Target, method: Method[Q, R], request: Q, timeout_s: float) -> R | None:
+def _ask_directly(target: CommandTarget, method: Method[Q, R], request: Q, timeout_s: float) -> R | None:
     from twistedkv.cli.connections.oneshot import BlockingConnection
     from twistedkv.protocols.tls.contexts import CertificateError, client_context
 
@@ -94,7 +94,7 @@ def _ask_directly(target: Target, method: Method[Q, R], request: Q, timeout_s: f
             raise
 
 
-def _sync_members(connection: BlockingConnection, target: Target, endpoint: Endpoint) -> bool:
+def _sync_members(connection: BlockingConnection, target: CommandTarget, endpoint: Endpoint) -> bool:
     """Save the member list for auto-sync. Returns whether the server responds, and is of the right cluster."""
     members = target.members
     if members is None or not members.is_saved:
@@ -160,12 +160,12 @@ def connected(command: Callable[Concatenate[Channel, P], Coroutine[Any, Any, T]]
     return run
 
 
-def open_channel(chosen: Settings, reactor: Reactor, patient: bool = True) -> Channel:
+def open_channel(chosen: GlobalSettings, reactor: Reactor, patient: bool = True) -> Channel:
     """A channel that is configured by the global options, or else by the profile."""
     from twistedkv.client.transport.channel import PING_INTERVAL_S, Channel
     from twistedkv.client.transport.endpoints import SettingNames
 
-    target = Target.of(chosen)
+    target = CommandTarget.of(chosen)
     return Channel(
         target.endpoints,
         reactor,

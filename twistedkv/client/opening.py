@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final, NoReturn
 
 from twistedkv.client.config.choices import SetupError, from_environment
-from twistedkv.client.config.target import Target, lacks_certificates, own_certificates_now
+from twistedkv.client.config.target import ConnectionTarget, lacks_certificates, own_certificates_now
 from twistedkv.client.transport.autosync import KnownMembers
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint, split_endpoints
@@ -50,7 +50,7 @@ def channel_opener(
     chosen.insecure_transport &= context is None
     if auto_sync is not None:
         chosen.auto_sync = auto_sync
-    found = Target.find(chosen, _lacks_password)
+    found = ConnectionTarget.find(chosen, _lacks_password)
     may_be_starting = context is None and lacks_certificates(chosen)
     return partial(
         opener,

@@ -11,7 +11,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
 
-from twistedkv.config.urls import Url, is_address, parse_url
+from twistedkv.config.urls import MemberURL, is_address, parse_url
 
 _EXTERNAL: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  # for documentation: RFC 5737, 3849
 
@@ -21,7 +21,7 @@ def is_wildcard(host: str) -> bool:
     return is_address(host) and ip_address(host).is_unspecified
 
 
-def is_local(url: Url) -> bool:
+def is_local(url: MemberURL) -> bool:
     """Whether only this machine can reach a server at ``url``. Host names are not looked up."""
     if url.is_socket or url.host.lower() == "localhost":
         return True
@@ -54,7 +54,7 @@ def address_towards(urls: Sequence[str]) -> str:
     return ""
 
 
-def reachable(urls: Sequence[Url]) -> tuple[Url, ...]:
+def reachable(urls: Sequence[MemberURL]) -> tuple[MemberURL, ...]:
     """The URLs to advertise for a server that listens on ``urls``, with wildcards replaced by a real address.
 
     Sockets are only included if there is nothing else.
@@ -63,7 +63,7 @@ def reachable(urls: Sequence[Url]) -> tuple[Url, ...]:
     return tuple(_without_wildcard(url) for url in of_network or urls)
 
 
-def to_open(urls: Sequence[Url]) -> list[Url]:
+def to_open(urls: Sequence[MemberURL]) -> list[MemberURL]:
     """The URLs to open ports for, in this order. Both wildcards mean the same, so one of them is enough for a port.
 
     A wildcard is opened last, because it can do without IPv6 where another URL has the port on an IPv6 address.
@@ -78,7 +78,7 @@ def loopback(host: str) -> str:
     return "127.0.0.1" if ip_address(host).version == 4 else "::1"
 
 
-def _without_wildcard(url: Url) -> Url:
+def _without_wildcard(url: MemberURL) -> MemberURL:
     if not is_wildcard(url.host):
         return url
     addresses = own_addresses(url.host)

@@ -117,11 +117,11 @@ def _read(file_name: str) -> str:
 
 def _typed(value: object, option: Option) -> object:
     """A value from YAML as the boolean or number that the option takes, if it is one."""
-    from twistedkv.config.goyaml import Plain  # see _yaml
+    from twistedkv.config.goyaml import PlainScalar  # see _yaml
 
-    if isinstance(value, Plain) and option.kind is BOOL:
+    if isinstance(value, PlainScalar) and option.kind is BOOL:
         return value.as_bool()
-    if isinstance(value, Plain) and option.kind.metavar in _NUMBERS:
+    if isinstance(value, PlainScalar) and option.kind.metavar in _NUMBERS:
         return value.as_integer()
     return value
 

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from twisted.logger import Logger
 
-from twistedkv.config.sources import ConfigError, Setting, nearest
+from twistedkv.config.sources import ConfigError, RawSetting, nearest
 from twistedkv.config.types import ValueType
 from twistedkv.config.unused import UNUSED
 from twistedkv.gocompat.forms import parse_bool
@@ -19,7 +19,7 @@ ALPHA: Final = "ALPHA"
 BETA: Final = "BETA"
 
 
-class Gate(NamedTuple):
+class FeatureGate(NamedTuple):
     """One of etcd's feature gates. It either sets an option, or has no effect."""
 
     stage: str  # in etcd 3.7
@@ -28,23 +28,25 @@ class Gate(NamedTuple):
     explanation: str = ""  # why it has no effect
 
 
-def _no_effect(stage: str, reason: str, *, default: bool = False) -> Gate:
-    return Gate(stage, default, explanation=f"has no effect: {reason}")
+def _no_effect(stage: str, reason: str, *, default: bool = False) -> FeatureGate:
+    return FeatureGate(stage, default, explanation=f"has no effect: {reason}")
 
 
 _GROUPS: Final = {ALPHA: "AllAlpha", BETA: "AllBeta"}  # each sets all gates of a stage that are not set themselves
-GATES: Final[Mapping[str, Gate]] = {
-    "AllAlpha": Gate(ALPHA),
-    "AllBeta": Gate(BETA),
-    "CompactHashCheck": Gate(ALPHA, flag="experimental-compact-hash-check-enabled"),
+GATES: Final[Mapping[str, FeatureGate]] = {
+    "AllAlpha": FeatureGate(ALPHA),
+    "AllBeta": FeatureGate(BETA),
+    "CompactHashCheck": FeatureGate(ALPHA, flag="experimental-compact-hash-check-enabled"),
     "FastLeaseKeepAlive": _no_effect(BETA, "renewing a lease never waits for the log", default=True),
-    "InitialCorruptCheck": Gate(ALPHA, flag="experimental-initial-corrupt-check"),
-    "LeaseCheckpoint": Gate(ALPHA, flag="experimental-enable-lease-checkpoint"),
-    "LeaseCheckpointPersist": Gate(ALPHA, explanation=UNUSED["enable-lease-checkpoint-persist"].help),
+    "InitialCorruptCheck": FeatureGate(ALPHA, flag="experimental-initial-corrupt-check"),
+    "LeaseCheckpoint": FeatureGate(ALPHA, flag="experimental-enable-lease-checkpoint"),
+    "LeaseCheckpointPersist": FeatureGate(ALPHA, explanation=UNUSED["enable-lease-checkpoint-persist"].help),
     "PriorityRequest": _no_effect(ALPHA, "no kind of request is preferred to others"),
     "SetMemberLocalAddr": _no_effect(ALPHA, "the system chooses the source address of connections to other members"),
-    "StopGRPCServiceOnDefrag": Gate(ALPHA, explanation=UNUSED["stop-grpc-service-on-defrag"].help),
-    "TxnModeWriteWithSharedBuffer": Gate(BETA, True, explanation=UNUSED["txn-mode-write-with-shared-buffer"].help),
+    "StopGRPCServiceOnDefrag": FeatureGate(ALPHA, explanation=UNUSED["stop-grpc-service-on-defrag"].help),
+    "TxnModeWriteWithSharedBuffer": FeatureGate(
+        BETA, True, explanation=UNUSED["txn-mode-write-with-shared-buffer"].help
+    ),
 }
 
 _log = Logger()
@@ -67,7 +69,7 @@ def parse_gates(text: str) -> dict[str, bool]:
 FEATURE_GATES: Final = ValueType("NAME=true|false,...", "feature gates such as InitialCorruptCheck=true", parse_gates)
 
 
-def open_gates(given: Mapping[str, bool], source: str, settings: Mapping[str, Setting]) -> dict[str, Setting]:
+def open_gates(given: Mapping[str, bool], source: str, settings: Mapping[str, RawSetting]) -> dict[str, RawSetting]:
     """Add the options that feature gates set to ``settings``.
 
     Args:
@@ -84,7 +86,7 @@ def open_gates(given: Mapping[str, bool], source: str, settings: Mapping[str, Se
             if gate.flag in settings:
                 both = f"{settings[gate.flag].source} and {name} in {source}"
                 raise ConfigError(f"{both} are the same option: set only one of them")
-            opened[gate.flag] = Setting(str(enabled).lower(), f"{name} in {source}")
+            opened[gate.flag] = RawSetting(str(enabled).lower(), f"{name} in {source}")
         elif gate.explanation and given.get(name, gate.default) != gate.default:
             _log.warn("{gate} in {source} {explanation}", gate=name, source=source, explanation=gate.explanation)
     return opened

@@ -31,7 +31,7 @@ _FLOAT: Final = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?
 _log = Logger()
 
 
-class Plain(str):
+class PlainScalar(str):
     """Text without quotes. ``y`` or ``1e4`` stays text unless the option takes a boolean or a number."""
 
     def as_bool(self) -> bool | str:
@@ -123,7 +123,7 @@ def _scalar(event: yaml.ScalarEvent) -> object:
         return _WORDS[text]
     with suppress(ValueError):
         return parse_integer(text[:1] + text[1:].replace("_", ""))
-    return Plain(text)
+    return PlainScalar(text)
 
 
 def _fault(problem: str, event: Any) -> yaml.YAMLError:

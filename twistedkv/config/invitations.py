@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.redaction import TOKEN_PREFIX
-from twistedkv.config.urls import Url, is_address, parse_url
+from twistedkv.config.urls import MemberURL, is_address, parse_url
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.pb.certificates_pb2 import Invitation
@@ -36,7 +36,7 @@ _PIECE: Final = r"[\w-]{40}"  # hardly the name of a file, but perhaps a part of
 
 
 @dataclass(frozen=True, slots=True)
-class Token:
+class InvitationToken:
     """An invitation, which ``repr`` does not show."""
 
     invitation: Invitation = field(repr=False)
@@ -50,7 +50,7 @@ class Token:
         return TOKEN_PREFIX + urlsafe_b64encode(content + _checksum(content)).decode().rstrip("=")
 
     @classmethod
-    def read(cls, text: str) -> Token:
+    def read(cls, text: str) -> InvitationToken:
         """Find a token in ``text``, or in the file of that name. Either may have the whole line that was printed.
 
         Raises:
@@ -72,7 +72,7 @@ class Token:
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class JoinRecord:
     """What a member keeps of its join, so that the same options start it again."""
 
     invitation: str  # a hash of its certificate
@@ -86,7 +86,7 @@ class Joined:
         return data_dir / "pki" / "joined.json"
 
     @classmethod
-    def read(cls, data_dir: Path) -> Joined | None:
+    def read(cls, data_dir: Path) -> JoinRecord | None:
         """None if the member has not joined.
 
         Raises:
@@ -110,7 +110,7 @@ def parse_address(text: str) -> str:
     if "/" in host or host.count(":") == 1:
         raise ValueError("it takes no scheme and no port; for other ports, use the options for URLs")
     if host:
-        parse_url(str(Url("https", host, PEER_PORT)))  # raises an error if no URL can have this host
+        parse_url(str(MemberURL("https", host, PEER_PORT)))  # raises an error if no URL can have this host
     if is_wildcard(host):
         raise ValueError("other machines cannot connect to it")
     return host
@@ -119,14 +119,14 @@ def parse_address(text: str) -> str:
 def urls_at(address: str) -> dict[str, str]:
     """The defaults of the options for URLs, for a member with this ``--address``."""
     listened = address if is_address(address) else "0.0.0.0"
-    clients = [Url("https", listened, CLIENT_PORT)]
+    clients = [MemberURL("https", listened, CLIENT_PORT)]
     if is_address(address) and not ip_address(address).is_loopback:
-        clients.append(Url("https", "127.0.0.1", CLIENT_PORT))  # where tkv looks for a member
+        clients.append(MemberURL("https", "127.0.0.1", CLIENT_PORT))  # where tkv looks for a member
     return {
         "listen-client-urls": ",".join(map(str, clients)),
-        "advertise-client-urls": str(Url("https", address, CLIENT_PORT)),
-        "listen-peer-urls": str(Url("https", listened, PEER_PORT)),
-        "initial-advertise-peer-urls": str(Url("https", address, PEER_PORT)),
+        "advertise-client-urls": str(MemberURL("https", address, CLIENT_PORT)),
+        "listen-peer-urls": str(MemberURL("https", listened, PEER_PORT)),
+        "initial-advertise-peer-urls": str(MemberURL("https", address, PEER_PORT)),
     }
 
 

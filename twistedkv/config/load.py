@@ -21,11 +21,11 @@ from twistedkv.config import types
 from twistedkv.config.addresses import address_towards, is_wildcard, reachable
 from twistedkv.config.files import read_file
 from twistedkv.config.gates import gate_states, open_gates
-from twistedkv.config.invitations import Joined, urls_at
+from twistedkv.config.invitations import JoinRecord, urls_at
 from twistedkv.config.options import EXTENSIVE, OPTION_OF_FIELD, OPTIONS, CompactionMode, Config
-from twistedkv.config.sources import DEFAULT_PREFIX, ConfigError, Options, Setting, gather, one_line
+from twistedkv.config.sources import DEFAULT_PREFIX, ConfigError, Options, RawSetting, gather, one_line
 from twistedkv.config.unused import UNUSED
-from twistedkv.config.urls import InitialCluster, Url, parse_url
+from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
 
 DEFAULT_QUOTA_BYTES = 2 << 30  # etcd server/storage/quota.go: DefaultQuotaBytes
 _MIN_PROGRESS_INTERVAL_S = 0.1  # etcd server/etcdserver/api/v3rpc/watch.go
@@ -85,12 +85,12 @@ def _has_data(directory: str | Path) -> bool:
     return os.path.exists(Path(directory, "lock"))
 
 
-def _without_empty(settings: Mapping[str, Setting]) -> dict[str, Setting]:
+def _without_empty(settings: Mapping[str, RawSetting]) -> dict[str, RawSetting]:
     """Remove empty values, which mean the default. Templates write them for options that are not set."""
     return {flag: setting for flag, setting in settings.items() if setting.text or KNOWN[flag].takes_empty}
 
 
-def _with_invitation(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
+def _with_invitation(given: Mapping[str, RawSetting]) -> Mapping[str, RawSetting]:
     """Add the defaults that follow from ``--join``."""
     if "join" not in given:
         return given
@@ -101,9 +101,15 @@ def _with_invitation(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
     for flag in _NOT_WITH_JOIN:
         if flag in given and _parse(KNOWN[flag].kind, given[flag]):
             raise ConfigError(f"{source} and {given[flag].source} cannot be used together")
-    given = {"name": Setting(invitation.name, source), **given, "initial-cluster-state": Setting("existing", source)}
+    given = {
+        "name": RawSetting(invitation.name, source),
+        **given,
+        "initial-cluster-state": RawSetting("existing", source),
+    }
     try:
-        joined = Joined.read(Path(given["data-dir"].text if "data-dir" in given else f"{given['name'].text}.twistedkv"))
+        joined = JoinRecord.read(
+            Path(given["data-dir"].text if "data-dir" in given else f"{given['name'].text}.twistedkv")
+        )
     except ValueError as error:
         raise ConfigError(str(error)) from error
     if joined:
@@ -114,10 +120,10 @@ def _with_invitation(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
         defaults["replica"] = "true"
     if not defaults["address"] and "address" not in given:
         raise ConfigError(f"this machine has no route to the cluster at {', '.join(invitation.endpoints)}")
-    return {**{flag: Setting(text, source) for flag, text in defaults.items()}, **given}
+    return {**{flag: RawSetting(text, source) for flag, text in defaults.items()}, **given}
 
 
-def _with_address(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
+def _with_address(given: Mapping[str, RawSetting]) -> Mapping[str, RawSetting]:
     """Add the defaults that follow from ``--address``."""
     if "address" not in given:
         return given
@@ -132,10 +138,10 @@ def _with_address(given: Mapping[str, Setting]) -> Mapping[str, Setting]:
             defaults[advertised] = ",".join(
                 str(url._replace(host=host) if is_wildcard(url.host) else url) for url in urls
             )
-    return {**{flag: Setting(text, given["address"].source) for flag, text in defaults.items()}, **given}
+    return {**{flag: RawSetting(text, given["address"].source) for flag, text in defaults.items()}, **given}
 
 
-def _explain_unused(settings: Mapping[str, Setting]) -> None:
+def _explain_unused(settings: Mapping[str, RawSetting]) -> None:
     """Warn about each option of etcd that is set but has no effect, and give the reason."""
     for flag in settings.keys() & UNUSED.keys():
         option = UNUSED[flag]
@@ -144,7 +150,7 @@ def _explain_unused(settings: Mapping[str, Setting]) -> None:
             _log.warn("{source} {explanation}", source=settings[flag].source, explanation=option.help)
 
 
-def _parse(kind: types.ValueType[Any], setting: Setting) -> Any:
+def _parse(kind: types.ValueType[Any], setting: RawSetting) -> Any:
     try:
         return kind.parse(setting.text)
     except ValueError as error:
@@ -156,9 +162,9 @@ def _parse(kind: types.ValueType[Any], setting: Setting) -> Any:
         ) from error
 
 
-def _resolve(given: Mapping[str, Setting]) -> Config:
+def _resolve(given: Mapping[str, RawSetting]) -> Config:
     """Parse all values, fill in the defaults that depend on other options, and check the result."""
-    settings = {**{flag: Setting(option.default, f"--{flag}") for flag, option in OPTIONS.items()}, **given}
+    settings = {**{flag: RawSetting(option.default, f"--{flag}") for flag, option in OPTIONS.items()}, **given}
     values = {name: _parse(option.kind, settings[option.flag]) for name, option in OPTION_OF_FIELD.items()}
     by_flag = {option.flag: values[name] for name, option in OPTION_OF_FIELD.items()}
     values["feature_gates"] = gate_states(values["feature_gates"], by_flag)
@@ -195,7 +201,7 @@ def _resolve(given: Mapping[str, Setting]) -> Config:
     return config
 
 
-def _replace_unusable(values: dict[str, Any], settings: Mapping[str, Setting]) -> None:
+def _replace_unusable(values: dict[str, Any], settings: Mapping[str, RawSetting]) -> None:
     """Replace the values that etcd accepts, but does not use as they are written, and warn about each."""
 
     def use(name: str, text: str, reason: str) -> None:
@@ -216,13 +222,13 @@ def _replace_unusable(values: dict[str, Any], settings: Mapping[str, Setting]) -
             use("tls_min_version", "TLS1.3", f"cannot be TLS1.2, for which {suites.source} leaves no suite")
 
 
-def _as_advertised(default: tuple[Url, ...], advertised: Iterable[Url]) -> tuple[Url, ...]:
+def _as_advertised(default: tuple[MemberURL, ...], advertised: Iterable[MemberURL]) -> tuple[MemberURL, ...]:
     """The default URLs to listen on, with the scheme of the advertised ones if they have only one."""
     schemes = {url.scheme for url in advertised if not url.is_socket}
     return tuple(url._replace(scheme=min(schemes)) for url in default) if len(schemes) == 1 else default
 
 
-def _compare_schemes(flag: str, advertised: Iterable[Url], listened: Iterable[Url]) -> None:
+def _compare_schemes(flag: str, advertised: Iterable[MemberURL], listened: Iterable[MemberURL]) -> None:
     """Warn about advertised URLs with TLS on a port without it, or the other way round."""
     for url in advertised:
         schemes = {each.scheme for each in listened if each.port == url.port and not each.is_socket}
@@ -243,7 +249,7 @@ class _Checks:
     Those that only matter at the first start are checked by :mod:`twistedkv.server.bootstrap.firststart`.
     """
 
-    def __init__(self, config: Config, settings: Mapping[str, Setting]) -> None:
+    def __init__(self, config: Config, settings: Mapping[str, RawSetting]) -> None:
         self._config = config
         self._settings = settings
 
@@ -292,7 +298,7 @@ class _Checks:
         if config.cipher_suites and config.tls_min_version == TLSVersion.TLSv1_3:
             self._fail("cipher-suites", "requires TLS 1.2, but --tls-min-version is TLS1.3")
 
-    def _check_cert_auth(self, prefix: str, urls: Iterable[Url], makes_own: bool) -> None:
+    def _check_cert_auth(self, prefix: str, urls: Iterable[MemberURL], makes_own: bool) -> None:
         """With TLS, a CA is required. etcd would trust those of the system, which sign certificates for anyone."""
         flag = f"{prefix}client-cert-auth"
         if self._value(flag) and not any(url.secure for url in urls):
@@ -300,13 +306,13 @@ class _Checks:
         elif not makes_own:
             self._require(flag, f"{prefix}trusted-ca-file")
 
-    def _check_certificates(self, prefix: str, urls: Iterable[Url]) -> None:
+    def _check_certificates(self, prefix: str, urls: Iterable[MemberURL]) -> None:
         """Source: etcd ``client/pkg/transport/listener.go``."""
         self._require_both(f"{prefix}cert-file", f"{prefix}key-file")
         if any(url.secure for url in urls):
             self._require(f"{prefix}trusted-ca-file", f"{prefix}cert-file")
 
-    def _check_allowed_names(self, side: str, authorities: str, urls: Iterable[Url], makes_own: bool) -> None:
+    def _check_allowed_names(self, side: str, authorities: str, urls: Iterable[MemberURL], makes_own: bool) -> None:
         """Check that at most one of the two rules is set (as etcd does), and that there are certificates to check."""
         rules = (f"{side}-cert-allowed-cn", f"{side}-cert-allowed-hostname")
         self._exclude(*rules)

@@ -20,9 +20,9 @@ from twisted.logger import LogLevel
 
 from twistedkv.config import types
 from twistedkv.config.gates import FEATURE_GATES
-from twistedkv.config.invitations import Token
+from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.sources import Option
-from twistedkv.config.urls import InitialCluster, Url
+from twistedkv.config.urls import InitialCluster, MemberURL
 
 EXTENSIVE = "extensive"
 JSON = "json"
@@ -140,7 +140,7 @@ class Config:
         "to start is the active one. If the cluster has other members, --initial-advertise-peer-urls must always route "
         "to the active process.",
     )
-    listen_client_urls: tuple[Url, ...] = _member(
+    listen_client_urls: tuple[MemberURL, ...] = _member(
         types.CLIENT_LISTEN_URLS,
         "URLs to listen on for client traffic: gRPC, the JSON gateway and HTTP endpoints such as /health. 0.0.0.0 and "
         "[::] both mean all interfaces, over IPv4 and IPv6. The default uses the scheme of --advertise-client-urls. "
@@ -148,11 +148,11 @@ class Config:
         "only the member's user can open.",
         default="https://127.0.0.1:2379",
     )
-    listen_client_http_urls: tuple[Url, ...] = _member(
+    listen_client_http_urls: tuple[MemberURL, ...] = _member(
         types.CLIENT_LISTEN_URLS,
         "Separate URLs for the JSON gateway and HTTP endpoints. --listen-client-urls then serve only gRPC.",
     )
-    listen_peer_urls: tuple[Url, ...] = _member(
+    listen_peer_urls: tuple[MemberURL, ...] = _member(
         types.LISTEN_URLS,
         "URLs to listen on for peer traffic. The default uses the scheme of --initial-advertise-peer-urls.",
         default="https://127.0.0.1:2380",
@@ -220,18 +220,18 @@ class Config:
         "default to ports 2379 and 2380 at this address, plus 2379 on loopback.",
         default_note="with --join, the address from which this machine reaches the cluster",
     )
-    join: Token | None = _clustering(
+    join: InvitationToken | None = _clustering(
         types.INVITATION,
         "Token from `tkv member invite`, or a file that contains it. At the first start, the member gets its "
         "certificates and joins the cluster; it is promoted to a voting member when it has caught up. The token also "
         "sets the default of --name. Use the same option for later starts.",
     )
-    advertise_client_urls: tuple[Url, ...] = _clustering(
+    advertise_client_urls: tuple[MemberURL, ...] = _clustering(
         types.CLIENT_URLS,
         "This member's client URLs to advertise. Clients must be able to reach them.",
         default_note="--listen-client-urls, with an address of this machine for 0.0.0.0",
     )
-    initial_advertise_peer_urls: tuple[Url, ...] = _clustering(
+    initial_advertise_peer_urls: tuple[MemberURL, ...] = _clustering(
         types.URLS,
         "This member's peer URLs to advertise to the rest of the cluster.",
         default_note="--listen-peer-urls, with an address of this machine for 0.0.0.0",
@@ -528,7 +528,7 @@ class Config:
     enable_log_rotation: bool = _monitoring(
         types.BOOL, "Rotate log files by size. Otherwise log files are only rotated on SIGHUP."
     )
-    log_rotation_config_json: types.Rotation = _monitoring(
+    log_rotation_config_json: types.LogRotation = _monitoring(
         types.ROTATION,
         "Size in MB at which a log file is rotated, and number of old files to keep; 0 keeps all. etcd's other "
         "settings are ignored.",
@@ -540,7 +540,7 @@ class Config:
         "CPU time.",
         default="basic",
     )
-    listen_metrics_urls: tuple[Url, ...] = _monitoring(
+    listen_metrics_urls: tuple[MemberURL, ...] = _monitoring(
         types.LISTEN_URLS,
         "Additional URLs for /metrics, /health, /livez and /readyz, over HTTP/1.1. https:// URLs use the certificate "
         "of the client URLs.",
@@ -557,7 +557,7 @@ class Config:
         "midnight UTC.",
         default="1h",
     )
-    backup_keep: types.Retention = _backups(
+    backup_keep: types.RetentionPolicy = _backups(
         types.BACKUP_KEEP,
         "Number of backups to keep in --backup-dir. A list such as 24,48h,7d,4w also keeps the last backup of each of "
         "48 hours, 7 days and 4 weeks. Older backups are deleted after each backup.",
@@ -577,7 +577,7 @@ class Config:
     config_file: str = field(default="", compare=False)  # no option; for commands in messages
 
     @property
-    def all_client_urls(self) -> tuple[Url, ...]:
+    def all_client_urls(self) -> tuple[MemberURL, ...]:
         """All URLs that use the certificate for clients."""
         return self.listen_client_urls + self.listen_client_http_urls + self.listen_metrics_urls
 

@@ -49,7 +49,7 @@ class Option:
         return (self.flag, self.alias) if self.alias else (self.flag,)
 
 
-class Setting(NamedTuple):
+class RawSetting(NamedTuple):
     """The value of an option, before parsing."""
 
     text: str
@@ -65,7 +65,7 @@ def gather(
     flags: Mapping[str, str],
     environment: Mapping[str, str],
     read_file: Callable[[Options, str], Mapping[str, str]],
-) -> dict[str, Setting]:
+) -> dict[str, RawSetting]:
     """Collect the options that are set, by flag.
 
     Args:
@@ -77,22 +77,24 @@ def gather(
         ConfigError: an option is set by two of its names in one source, or by ``read_file``.
     """
     names = _by_name(options)
-    layers = [{flag: Setting(text, f"--{flag}") for flag, text in flags.items()}]
+    layers = [{flag: RawSetting(text, f"--{flag}") for flag, text in flags.items()}]
     # A file of variables may begin with a byte order mark, which is then a part of the first name.
     environment = {name.removeprefix("\ufeff"): text for name, text in environment.items()}
     # etcd pkg/flags/flag.go: an empty variable counts as unset.
     unknown = {name for name, text in environment.items() if name.startswith(ENVIRONMENT_PREFIXES) and text}
     for prefix in (*ENVIRONMENT_PREFIXES, DEFAULT_PREFIX):
         variables = {name: prefix + name.upper().replace("-", "_") for name in (*names, *FILE_FLAGS)}
-        layers.append({name: Setting(environment[each], each) for name, each in variables.items() if each in unknown})
+        layers.append(
+            {name: RawSetting(environment[each], each) for name, each in variables.items() if each in unknown}
+        )
         unknown.difference_update(variables.values())
     for variable in sorted(unknown):
         _log.warn("unrecognized environment variable {variable}", variable=variable)
     file_name = next((layer[flag].text for layer in layers for flag in FILE_FLAGS if flag in layer), "")
     if file_name:
         texts = read_file(names, file_name)
-        layers.insert(-1, {name: Setting(text, f"{name} in {file_name}", file_name) for name, text in texts.items()})
-    settings: dict[str, Setting] = {}
+        layers.insert(-1, {name: RawSetting(text, f"{name} in {file_name}", file_name) for name, text in texts.items()})
+    settings: dict[str, RawSetting] = {}
     for layer in reversed(layers):
         settings |= _by_flag(names, layer)
     return settings
@@ -138,9 +140,9 @@ def _by_name(options: Options) -> dict[str, Option]:
     return {name: option for option in options.values() for name in option.names}
 
 
-def _by_flag(names: Options, layer: Mapping[str, Setting]) -> dict[str, Setting]:
+def _by_flag(names: Options, layer: Mapping[str, RawSetting]) -> dict[str, RawSetting]:
     """The settings of one source by the option's first name."""
-    found: dict[str, Setting] = {}
+    found: dict[str, RawSetting] = {}
     for name, setting in layer.items():
         if name not in names:
             continue  # names the configuration file

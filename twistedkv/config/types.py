@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Generic, NamedTuple, TypeVar
 
-from twistedkv.config.invitations import Token, parse_address
+from twistedkv.config.invitations import InvitationToken, parse_address
 from twistedkv.config.urls import (
     is_host_name,
     parse_client_url,
@@ -65,7 +65,7 @@ class ValueType(Generic[T]):
     is_secret: bool = False  # error messages do not repeat the value
 
 
-class Retention(NamedTuple):
+class RetentionPolicy(NamedTuple):
     """Which backups are kept: the newest ones, and the last one of so many hours, days and weeks."""
 
     newest: int = 1
@@ -74,23 +74,23 @@ class Retention(NamedTuple):
     weeks: int = 0
 
 
-def parse_backup_keep(text: str) -> Retention:
+def parse_backup_keep(text: str) -> RetentionPolicy:
     """Parse a list such as ``24`` or ``12,48h,7d,4w``."""
     found = [re.fullmatch(r"0*([1-9][0-9]{0,6})([hdw]?)", each.strip()) for each in text.split(",")]
     counts = {each[2]: int(each[1]) for each in found if each}
     if len(counts) != len(found):
         raise ValueError
-    return Retention(counts.get("", 1), *(counts.get(unit, 0) for unit in "hdw"))
+    return RetentionPolicy(counts.get("", 1), *(counts.get(unit, 0) for unit in "hdw"))
 
 
-class Rotation(NamedTuple):
+class LogRotation(NamedTuple):
     """When a log file is rotated automatically."""
 
     max_bytes: int
     max_files: int | None  # rotated files to keep; None keeps all
 
 
-def parse_rotation(text: str) -> Rotation:
+def parse_rotation(text: str) -> LogRotation:
     """Parse etcd's settings for log files: a JSON object with ``maxsize`` in MB and ``maxbackups``."""
     settings = json.loads(text)
     if not isinstance(settings, dict):
@@ -98,7 +98,7 @@ def parse_rotation(text: str) -> Rotation:
     max_mb, max_files = (settings.get(key, 0) for key in ("maxsize", "maxbackups"))
     if not isinstance(max_mb, int) or not isinstance(max_files, int) or min(max_mb, max_files) < 0:
         raise ValueError("maxsize and maxbackups must be numbers")
-    return Rotation((max_mb or 100) << 20, max_files or None)  # lumberjack's default
+    return LogRotation((max_mb or 100) << 20, max_files or None)  # lumberjack's default
 
 
 def parse_size(text: str) -> int:
@@ -223,7 +223,9 @@ COMMAND = ValueType("COMMAND", "a program with its arguments", str, is_secret=Tr
 PATH = ValueType("PATH", "a path", str)
 BACKUP_KEEP = ValueType("N,...", "a number of backups, or a list such as 24,7d,4w", parse_backup_keep)
 ADDRESS = ValueType("HOST", "an IP address or a host name, such as 10.0.0.1", parse_address)
-INVITATION = ValueType("TOKEN|PATH", "a token", lambda text: Token.read(text) if text else None, is_secret=True)
+INVITATION = ValueType(
+    "TOKEN|PATH", "a token", lambda text: InvitationToken.read(text) if text else None, is_secret=True
+)
 PATHS = ValueType("PATH,...", "comma-separated paths", parse_names)
 ENDPOINTS = ValueType("URLS", "comma-separated URLs such as https://10.0.0.1:2379", parse_names)
 TOKEN = ValueType("TOKEN", "a token without spaces and slashes", matching(r"[^\s/]*"))

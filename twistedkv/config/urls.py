@@ -12,7 +12,7 @@ _SOCKET_SCHEMES: Final = ("unix", "unixs")
 _HOST_NAME: Final = re.compile(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)(\.(?!-)[A-Za-z0-9_-]{1,63}(?<!-))*\.?")  # RFC 1123 §2.1
 
 
-class Url(NamedTuple):
+class MemberURL(NamedTuple):
     """A member's address: scheme, host and port, or the path of a socket."""
 
     scheme: str  # http or https; unix or unixs for a socket
@@ -36,14 +36,14 @@ class Url(NamedTuple):
         return self.scheme in _SOCKET_SCHEMES
 
 
-class InitialCluster(dict[str, tuple[Url, ...]]):
+class InitialCluster(dict[str, tuple[MemberURL, ...]]):
     """Member names and their peer URLs, in the given order. Never changed after parsing."""
 
     def __str__(self) -> str:
         return ",".join(f"{name}={url}" for name, urls in self.items() for url in urls)
 
 
-def parse_url(text: str) -> Url:
+def parse_url(text: str) -> MemberURL:
     """Parse the URL of a member.
 
     Source: etcd ``client/pkg/types/urls.go``, NewURLs.
@@ -66,10 +66,10 @@ def parse_url(text: str) -> Url:
         raise ValueError("it has no port")
     if parts.path or parts.query or parts.fragment or parts.username is not None or parts.password is not None:
         raise ValueError("it must consist of scheme, host and port only")
-    return Url(parts.scheme, host, port)
+    return MemberURL(parts.scheme, host, port)
 
 
-def parse_client_url(text: str) -> Url:
+def parse_client_url(text: str) -> MemberURL:
     """Parse a URL for clients: like :func:`parse_url`, or a socket such as ``unix:///run/kv.sock``.
 
     Source: etcd ``server/embed/etcd.go``, configureClientListeners: ``unixs://127.0.0.1:0`` is a file of that name.
@@ -79,15 +79,15 @@ def parse_client_url(text: str) -> Url:
         return parse_url(text)
     if not path or "\0" in path:
         raise ValueError("it has no path")
-    return Url(scheme, path, 0)
+    return MemberURL(scheme, path, 0)
 
 
-def parse_urls(text: str, parse: Callable[[str], Url] = parse_url) -> tuple[Url, ...]:
+def parse_urls(text: str, parse: Callable[[str], MemberURL] = parse_url) -> tuple[MemberURL, ...]:
     """Parse URLs separated by commas, and ignore duplicates and surplus commas. An empty string means none."""
     return tuple(dict.fromkeys(parse(part) for part in text.split(",") if part.strip()))
 
 
-def parse_listen_urls(text: str, parse: Callable[[str], Url] = parse_url) -> tuple[Url, ...]:
+def parse_listen_urls(text: str, parse: Callable[[str], MemberURL] = parse_url) -> tuple[MemberURL, ...]:
     """Parse URLs to listen on. The host must be an IP address or ``localhost``: other names may mean another machine.
 
     Source: etcd ``server/embed/config.go``, checkBindURLs.
@@ -115,7 +115,7 @@ def parse_cluster(text: str) -> InitialCluster:
 
     Source: etcd ``client/pkg/types/urlsmap.go``, NewURLsMap.
     """
-    members: dict[str, tuple[Url, ...]] = {}
+    members: dict[str, tuple[MemberURL, ...]] = {}
     parts = [part for part in text.split(",") if part.strip()]
     if text and not parts:
         raise ValueError("it has no members")

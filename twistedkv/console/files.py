@@ -10,7 +10,7 @@ from importlib.resources import files
 from importlib.resources.abc import Traversable
 from typing import Final, NamedTuple
 
-from twistedkv.protocols.http import Fields
+from twistedkv.protocols.http import HeaderFields
 
 INDEX: Final = "index.html"
 _TYPES: Final = {
@@ -23,22 +23,22 @@ _TYPES: Final = {
 _IMPORT_MAP: Final = (b'<script type="importmap">', b"</script>")
 
 
-class File(NamedTuple):
+class StaticFile(NamedTuple):
     """A file as it is sent."""
 
-    fields: Fields
+    fields: HeaderFields
     body: bytes  # compressed, which every browser accepts
     tag: str  # changes with the body
 
 
-def find_file(name: str) -> File | None:
+def find_file(name: str) -> StaticFile | None:
     """The file ``name`` below ``static/``; None if there is none."""
     return _own_files().get(name)
 
 
-def read_files(folder: Traversable, prefix: str = "") -> dict[str, File]:
+def read_files(folder: Traversable, prefix: str = "") -> dict[str, StaticFile]:
     """Read all files of the types that browsers load, by path."""
-    found: dict[str, File] = {}
+    found: dict[str, StaticFile] = {}
     for each in folder.iterdir():
         if each.is_dir():
             found |= read_files(each, f"{prefix}{each.name}/")
@@ -48,12 +48,12 @@ def read_files(folder: Traversable, prefix: str = "") -> dict[str, File]:
 
 
 @cache
-def _own_files() -> dict[str, File]:
+def _own_files() -> dict[str, StaticFile]:
     """Read all files at once, because an upgrade may replace them while this process runs."""
     return read_files(files("twistedkv.console") / "static")
 
 
-def _prepare(body: bytes, kind: bytes) -> File:
+def _prepare(body: bytes, kind: bytes) -> StaticFile:
     tag = f'"{sha256(body).hexdigest()[:16]}"'
     pairs = [
         (b"Content-Type", kind),
@@ -62,7 +62,7 @@ def _prepare(body: bytes, kind: bytes) -> File:
         (b"ETag", tag.encode("ascii")),
         *security_fields(),
     ]
-    return File(Fields(pairs), gzip.compress(body, mtime=0), tag)
+    return StaticFile(HeaderFields(pairs), gzip.compress(body, mtime=0), tag)
 
 
 @cache

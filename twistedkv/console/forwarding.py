@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from twistedkv.api.http.jsonpb import from_json, to_json
-from twistedkv.console.sessions import ReadOnlyError, Session
+from twistedkv.console.sessions import ConsoleSession, ReadOnlyError
 from twistedkv.errors import Code, RPCError
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.pb import methods
-from twistedkv.pb.methods import Kind, Method
+from twistedkv.pb.methods import Method, StreamingKind
 
 READS: Final = (
     methods.RANGE,
@@ -32,12 +32,12 @@ READS: Final = (
 METHODS: Final[Mapping[str, Method[Any, Any]]] = {
     f"v3/{path}": method
     for method in vars(methods).values()
-    if isinstance(method, Method) and method.kind is Kind.UNARY and method is not methods.AUTHENTICATE
+    if isinstance(method, Method) and method.kind is StreamingKind.UNARY and method is not methods.AUTHENTICATE
     for path in method.json_paths
 }
 
 
-async def forward(session: Session, method: Method[Any, Any], body: bytes) -> bytes:
+async def forward(session: ConsoleSession, method: Method[Any, Any], body: bytes) -> bytes:
     """Make a call, and return the response as JSON.
 
     Raises:

@@ -9,35 +9,37 @@ from twistedkv.admin.facts import MemberFacts, count_votes
 from twistedkv.admin.servers import ALARM
 
 
-class Health(NamedTuple):
+class ClusterHealth(NamedTuple):
     """The word for the header of the page, and the reason for it."""
 
     state: Literal["healthy", "degraded", "no quorum", "alarm", "unreachable"]
     text: str
 
 
-def health_of(members: Sequence[MemberFacts]) -> Health:
+def health_of(members: Sequence[MemberFacts]) -> ClusterHealth:
     """The health of a cluster that has listed its members."""
     voters, up, quorum = count_votes(members)
     responding = "the only voting member is up" if voters == up == 1 else f"{up} of {voters} voting members are up"
     if up < quorum:
-        return Health("no quorum", f"No quorum: {responding}, and {quorum} are needed. Writes are unavailable.")
+        return ClusterHealth("no quorum", f"No quorum: {responding}, and {quorum} are needed. Writes are unavailable.")
     if alarms := sorted({alarm for _, alarm in alarms_of(members)}):
-        return Health("alarm", f"{', '.join(alarms)}: an alarm is active; {responding}.")
+        return ClusterHealth("alarm", f"{', '.join(alarms)}: an alarm is active; {responding}.")
     leaders = {each.status.leader for each in members if each.status is not None}
     if leaders == {0}:
-        return Health("no quorum", f"There is no leader, but {responding}.")
+        return ClusterHealth("no quorum", f"There is no leader, but {responding}.")
     leader = next((each for each in members if each.member_id in leaders and each.is_up), None)
     if not leaders:
         details = "but you do not have permission to see the status"
     else:
         details = f"{leader.name} is the leader" if leader else "the leader does not respond to this console"
     if down := ", ".join(sorted(each.name for each in members if not each.is_up)):
-        return Health("degraded", f"No response from {down}; {responding}, {details}.")
+        return ClusterHealth("degraded", f"No response from {down}; {responding}, {details}.")
     stuck = ", ".join(sorted(each.name for each in members if each.is_stuck))
     if stuck:
-        return Health("degraded", f"{stuck} cannot write or apply changes; {responding}, {details}.")
-    return Health("healthy", f"The cluster is healthy: {responding}, {details}{', no alarms' if leaders else ''}.")
+        return ClusterHealth("degraded", f"{stuck} cannot write or apply changes; {responding}, {details}.")
+    return ClusterHealth(
+        "healthy", f"The cluster is healthy: {responding}, {details}{', no alarms' if leaders else ''}."
+    )
 
 
 def alarms_of(members: Sequence[MemberFacts]) -> list[tuple[str, str]]:

@@ -15,14 +15,14 @@ from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.task import deferLater
 
 from twistedkv.admin.facts import CERTIFICATE_ENDS, MemberFacts, ask_members, count_votes
-from twistedkv.admin.probe import Metrics, probe, standby_state
+from twistedkv.admin.probe import ScrapedMetrics, probe, standby_state
 from twistedkv.admin.servers import ALARM, get_status
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.client.transport.retry import SERVER_FAILED
-from twistedkv.console.health import Health, alarms_of, health_of
+from twistedkv.console.health import ClusterHealth, alarms_of, health_of
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.scheduling.deferreds import DeferredGroup
@@ -42,7 +42,7 @@ _SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
 _EVENTS: Final = "etcd_debugging_mvcc_events_total"
 
 
-class Counters(NamedTuple):
+class MemberCounters(NamedTuple):
     """Counters of a member at one moment. Those that its metrics lack are None."""
 
     time_s: float
@@ -52,7 +52,7 @@ class Counters(NamedTuple):
     events: float | None
 
     @classmethod
-    def of(cls, metrics: Metrics, time_s: float) -> Counters:
+    def of(cls, metrics: ScrapedMetrics, time_s: float) -> MemberCounters:
         """Read the counters from the metrics of a member."""
         handled = [
             each.value for each in metrics.samples(_HANDLED) if each.labels.get("grpc_service") not in _NOT_COUNTED
@@ -67,7 +67,7 @@ class Counters(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Sample:
+class MemberSample:
     """What a member did since the previous sample; None: no data."""
 
     requests_per_s: float | None = None
@@ -76,7 +76,7 @@ class Sample:
     events_per_s: float | None = None
 
     @classmethod
-    def between(cls, before: Counters, now: Counters, latency_ms: float | None) -> Sample:
+    def between(cls, before: MemberCounters, now: MemberCounters, latency_ms: float | None) -> MemberSample:
         """Compute the rates."""
         elapsed_s = now.time_s - before.time_s
         requests, events = _growth(before.requests, now.requests), _growth(before.events, now.events)
@@ -89,20 +89,20 @@ class Sample:
         )
 
     @classmethod
-    def rounded(cls, *values: float | None) -> Sample:
+    def rounded(cls, *values: float | None) -> MemberSample:
         """A sample with three digits for each value, which keeps its JSON short."""
         return cls(*(None if each is None else float(f"{each:.3g}") for each in values))
 
 
-class Round(NamedTuple):
+class ClusterSample(NamedTuple):
     """The samples of all members, by their IDs, for the ``span`` of seconds that ends at ``time``."""
 
     time: float
     span: float
-    members: Mapping[str, Sample]
+    members: Mapping[str, MemberSample]
 
 
-def thin_out(rounds: Sequence[Round]) -> list[Round]:
+def thin_out(rounds: Sequence[ClusterSample]) -> list[ClusterSample]:
     """Replace all but the latest rounds by their means over periods of equal length."""
     old, recent = rounds[:-_RECENT_ROUNDS], rounds[-_RECENT_ROUNDS:]
     # With powers of two, a period consists of whole periods of the last time.
@@ -110,13 +110,13 @@ def thin_out(rounds: Sequence[Round]) -> list[Round]:
     return [*(_merged(list(some)) for _, some in groupby(old, lambda each: each.time // period_s)), *recent]
 
 
-def _merged(rounds: Sequence[Round]) -> Round:
+def _merged(rounds: Sequence[ClusterSample]) -> ClusterSample:
     members = {}
     for member in {member for each in rounds for member in each.members}:
         spans = [each.span for each in rounds if member in each.members]
         columns = zip(*(astuple(each.members[member]) for each in rounds if member in each.members), strict=True)
-        members[member] = Sample.rounded(*(_mean(values, spans) for values in columns))
-    return Round(rounds[-1].time, rounds[-1].time - rounds[0].time + rounds[0].span, members)
+        members[member] = MemberSample.rounded(*(_mean(values, spans) for values in columns))
+    return ClusterSample(rounds[-1].time, rounds[-1].time - rounds[0].time + rounds[0].span, members)
 
 
 def _mean(values: Iterable[float | None], weights: Iterable[float]) -> float | None:
@@ -148,8 +148,8 @@ class ClusterMonitor:
         self._pause: Deferred[None] = succeed(None)  # between two rounds
         self._waiting = DeferredGroup[None]()  # for the next round
         self._connections: dict[Endpoint, Channel] = {}  # for measuring the latency
-        self._counters: dict[int, Counters] = {}
-        self._rounds: list[Round] = []
+        self._counters: dict[int, MemberCounters] = {}
+        self._rounds: list[ClusterSample] = []
         self._numbers: Mapping[int, int] = {}  # see number_members
         self._names: Sequence[str] = ()
         self._state: dict[str, object] = {}
@@ -176,7 +176,7 @@ class ClusterMonitor:
     async def follow(self) -> AsyncGenerator[object, None]:
         """Yield the state of the cluster every two seconds, with the new ``samples``, or with all if ``isComplete``."""
         self._followers += 1
-        rounds: list[Round] | None = None
+        rounds: list[ClusterSample] | None = None
         sent = 0
         try:
             if self._age_s() >= INTERVAL_S or self._is_refused:
@@ -223,12 +223,12 @@ class ClusterMonitor:
     async def _take_samples(self) -> None:
         samples = await self._ask()
         span_s = min(max(self._age_s(), 0.1), 2 * IDLE_INTERVAL_S)  # a longer time is a gap
-        self._rounds.append(Round(self._channel.reactor.seconds(), round(span_s, 1), samples))
+        self._rounds.append(ClusterSample(self._channel.reactor.seconds(), round(span_s, 1), samples))
         if len(self._rounds) > MAX_ROUNDS:
             self._rounds = thin_out(self._rounds)
         self._waiting.fire(None)
 
-    async def _ask(self) -> Mapping[str, Sample]:
+    async def _ask(self) -> Mapping[str, MemberSample]:
         """Ask all members, and update the state. Returns the new samples by member ID."""
         try:
             if self._is_refused and not self._followers:
@@ -238,7 +238,7 @@ class ClusterMonitor:
                 self._is_refused = any(each.refuses for each in members)
         except KVError as error:
             self._is_signed_out = error.code not in SERVER_FAILED
-            self._state = self._state | {"health": Health("unreachable", error.text)._asdict()}
+            self._state = self._state | {"health": ClusterHealth("unreachable", error.text)._asdict()}
             return {}
         self._is_signed_out = False
         now_s = self._channel.reactor.seconds()
@@ -250,15 +250,17 @@ class ClusterMonitor:
         found, _ = await ask_all(self._channel, endpoints, self._measure_latency, patient=False, timeout_s=TIMEOUT_S)
         latencies = dict(found)
         samples = {}
-        counters = {each.member_id: Counters.of(each.metrics, now_s) for each in members if each.status is not None}
+        counters = {
+            each.member_id: MemberCounters.of(each.metrics, now_s) for each in members if each.status is not None
+        }
         for each in members:
             if each.member_id in counters:
                 before = self._counters.get(each.member_id)
                 latency_ms = latencies.get(each.endpoints[0])
                 samples[f"{each.member_id:x}"] = (
-                    Sample.rounded(None, latency_ms)
+                    MemberSample.rounded(None, latency_ms)
                     if before is None
-                    else Sample.between(before, counters[each.member_id], latency_ms)
+                    else MemberSample.between(before, counters[each.member_id], latency_ms)
                 )
         self._counters = counters
         self._numbers = number_members(members, self._numbers)
@@ -384,7 +386,7 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
     }
 
 
-def _describe_protection(metrics: Metrics) -> dict[str, object]:
+def _describe_protection(metrics: ScrapedMetrics) -> dict[str, object]:
     """What the metrics of twistedkv say about backups, encryption and the renewal of certificates."""
     return {
         "backupEvery": metrics.get("twistedkv_backup_interval_seconds", 0),

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
-from twistedkv.console.jobs.job import State
-from twistedkv.console.sessions import Session, Sessions
+from twistedkv.console.jobs.job import JobState
+from twistedkv.console.sessions import ConsoleSession, SessionStore
 from twistedkv.console.site import PATH, ConsoleSite
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import HTTPPort
@@ -32,10 +32,10 @@ class ConsoleServer:
     """
 
     def __init__(
-        self, session: Session, reactor: Reactor, wall_s: Callable[[], float], log_failure: LogFailure
+        self, session: ConsoleSession, reactor: Reactor, wall_s: Callable[[], float], log_failure: LogFailure
     ) -> None:
         self._session = session
-        self._sessions = Sessions(reactor, max_idle_s=inf)
+        self._sessions = SessionStore(reactor, max_idle_s=inf)
         site = ConsoleSite(self._sessions, wall_s, log_failure, hosts={LOOPBACK, "localhost"})
         write_batch = WriteBatch(reactor)
         self._http = HTTPPort(reactor, None, HTTP1Server(reactor, site, write_batch).connection, write_batch)
@@ -74,4 +74,4 @@ class ConsoleServer:
             if limit.active():
                 limit.cancel()
         await self._http.stop()
-        return [job.describe_stop() for job in running if job.state is State.STOPPED]
+        return [job.describe_stop() for job in running if job.state is JobState.STOPPED]

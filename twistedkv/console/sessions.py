@@ -13,12 +13,12 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.jobs.ledger import Ledger
-from twistedkv.console.jobs.resources import Resources
+from twistedkv.console.jobs.ledger import JobRegistry
+from twistedkv.console.jobs.resources import JobResources
 from twistedkv.console.monitor import ClusterMonitor
 from twistedkv.console.snapshots import SnapshotDownloads
 from twistedkv.errors import AuthFailedError, Code, KVError, RPCError, UserEmptyError
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 
 MAX_SESSIONS: Final = 1000  # beyond that, the least recently used session ends
 MAX_SAMPLING: Final = 3  # the most recently used sessions, which sample the members while their pages are closed
@@ -38,7 +38,7 @@ class SignedOutError(KVError):
 
 
 @dataclass(eq=False)
-class Session:
+class ConsoleSession:
     """What a browser may use after it has signed in.
 
     Attributes:
@@ -61,16 +61,16 @@ class Session:
     is_read_only: bool = False
     has_password: bool = False
     is_certified: bool = False
-    is_valid: Callable[[Peer], bool] = lambda browser: True
+    is_valid: Callable[[CallPeer], bool] = lambda browser: True
     name: str = ""
-    resources: Resources = field(default_factory=Resources)
+    resources: JobResources = field(default_factory=JobResources)
     has_ended: bool = field(default=False, init=False)
-    jobs: Ledger = field(init=False)
+    jobs: JobRegistry = field(init=False)
     monitor: ClusterMonitor = field(init=False)
     snapshots: SnapshotDownloads = field(init=False)
 
     def __post_init__(self) -> None:
-        self.jobs = Ledger(self.channel, self.resources)
+        self.jobs = JobRegistry(self.channel, self.resources)
         self.monitor = ClusterMonitor(self.channel)
         self.snapshots = SnapshotDownloads(self.channel)
 
@@ -91,13 +91,13 @@ class Session:
         return SignedOutError()
 
 
-class Login(Protocol):
+class ConsoleLogin(Protocol):
     """Lets browsers sign in that have no token."""
 
-    def needs(self, peer: Peer) -> LoginMethod:
+    def needs(self, peer: CallPeer) -> LoginMethod:
         """How this browser has to sign in."""
 
-    async def admit(self, peer: Peer, user: str, password: str) -> Session:
+    async def admit(self, peer: CallPeer, user: str, password: str) -> ConsoleSession:
         """Check the password, and start a session.
 
         Raises:
@@ -114,7 +114,7 @@ class LoginMethod(Enum):
     CERTIFICATE = "certificate"  # authentication is disabled, and the port requires a client certificate
 
 
-class Sessions:
+class SessionStore:
     """All sessions, by the secret in the browser's cookie.
 
     Args:
@@ -124,13 +124,13 @@ class Sessions:
     def __init__(self, clock: IReactorTime, max_idle_s: float = MAX_IDLE_S) -> None:
         self._clock = clock
         self._max_idle_s = max_idle_s
-        self._by_secret: dict[str, Session] = {}  # the least recently used session first
+        self._by_secret: dict[str, ConsoleSession] = {}  # the least recently used session first
         self._used_s: dict[str, float] = {}  # when each was used last
-        self._by_token: dict[str, Session] = {}
+        self._by_token: dict[str, ConsoleSession] = {}
         self._single_use: set[str] = set()  # tokens
-        self._closing: set[Session] = set()  # they have ended, but their jobs have not
+        self._closing: set[ConsoleSession] = set()  # they have ended, but their jobs have not
 
-    def invite(self, session: Session, once: bool = False) -> str:
+    def invite(self, session: ConsoleSession, once: bool = False) -> str:
         """Return a token for a URL. Browsers that open it use ``session``.
 
         Args:
@@ -150,7 +150,7 @@ class Sessions:
             del self._by_token[token]
         return None if session is None else self.add(session)
 
-    def add(self, session: Session) -> str:
+    def add(self, session: ConsoleSession) -> str:
         """Return the secret of a new cookie."""
         while self._by_secret:
             oldest = next(iter(self._by_secret))
@@ -164,7 +164,7 @@ class Sessions:
             session.monitor.is_wanted = lambda: self._is_recent(session)
         return secret
 
-    def _is_recent(self, session: Session) -> bool:
+    def _is_recent(self, session: ConsoleSession) -> bool:
         """Whether a session is one of the few that were used last, and has not ended."""
         latest = islice(reversed(self._by_secret.items()), MAX_SAMPLING)
         return not session.has_ended and any(each is session and not self._is_idle(secret) for secret, each in latest)
@@ -173,7 +173,7 @@ class Sessions:
         """Whether a cookie is known. Unlike :meth:`find`, this does not check whether its session is still valid."""
         return secret in self._by_secret
 
-    def find(self, secret: str, browser: Peer) -> Session | None:
+    def find(self, secret: str, browser: CallPeer) -> ConsoleSession | None:
         """The session of a cookie; None if there is none, or if it has ended."""
         session = self._by_secret.get(secret)
         if session is None:
@@ -196,7 +196,7 @@ class Sessions:
             if session not in (*self._by_secret.values(), *self._by_token.values()):
                 Deferred.fromCoroutine(self._close(session))
 
-    async def _close(self, session: Session) -> None:
+    async def _close(self, session: ConsoleSession) -> None:
         """A change that the user has confirmed is completed first."""
         session.monitor.stop()
         self._closing.add(session)

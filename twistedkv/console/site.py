@@ -18,36 +18,38 @@ from twisted.python.failure import Failure
 
 from twistedkv.api.http.gateway import error_answer
 from twistedkv.console.actions.table import ACTIONS, STREAMS, Action, Stream
-from twistedkv.console.files import INDEX, File, find_file, security_fields
+from twistedkv.console.files import INDEX, StaticFile, find_file, security_fields
 from twistedkv.console.forwarding import METHODS, forward
 from twistedkv.console.outages import describe_failure, describe_timeout
-from twistedkv.console.sessions import Login, LoginMethod, Session, Sessions, SignedOutError
+from twistedkv.console.sessions import ConsoleLogin, ConsoleSession, LoginMethod, SessionStore, SignedOutError
 from twistedkv.console.snapshots import PATH as SNAPSHOTS
 from twistedkv.console.snapshots import SnapshotDownload
 from twistedkv.errors import Code, KVError
 from twistedkv.protocols.http import (
     NO_FIELDS,
     PAGE_NOT_FOUND,
-    Answer,
+    CompleteResponse,
     DateField,
-    Fields,
-    Fixed,
-    Outlet,
+    FixedHandler,
+    HeaderFields,
+    RequestHandler,
     RequestHead,
-    Responder,
+    ResponseWriter,
     Route,
     error_text,
     field_of,
 )
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.status import LogFailure, for_client
 from twistedkv.scheduling.periodic import PeriodicCall
 
 PATH: Final = "/ui/"
 PROOF: Final = "x-twistedkv-console"  # the page sends this header field with each request
 
-_JSON: Final = Fields([(b"Content-Type", b"application/json"), (b"Cache-Control", b"no-store"), *security_fields()])
-_LINES: Final = Fields([(b"Content-Type", b"application/x-ndjson"), (b"Cache-Control", b"no-store")])
+_JSON: Final = HeaderFields(
+    [(b"Content-Type", b"application/json"), (b"Cache-Control", b"no-store"), *security_fields()]
+)
+_LINES: Final = HeaderFields([(b"Content-Type", b"application/x-ndjson"), (b"Cache-Control", b"no-store")])
 _MAX_BYTES: Final = 64 << 20  # of a request; the cluster has its own limit, which is usually lower
 _MAX_SIGNED_OUT_BYTES: Final = 65536  # of a request without a session
 _MAX_DISCARDED_BYTES: Final = 65536
@@ -72,11 +74,11 @@ class ConsoleSite:
 
     def __init__(
         self,
-        sessions: Sessions,
+        sessions: SessionStore,
         wall_s: Callable[[], float],
         log_failure: LogFailure,
         hosts: Set[str] | None = None,
-        login: Login | None = None,
+        login: ConsoleLogin | None = None,
     ) -> None:
         self.sessions = sessions
         self.log_failure = log_failure
@@ -88,11 +90,13 @@ class ConsoleSite:
         """The route for a request. Routes are cached, so the responders check the session."""
         path, _, query = head.target.partition("?")
         if self._hosts is not None and head.host.partition(":")[0] not in self._hosts:
-            return _bodiless(Fixed(_UNKNOWN_HOST))
+            return _bodiless(FixedHandler(_UNKNOWN_HOST))
         if path in ("/", "/ui"):
-            return _bodiless(Fixed(Answer(302, Fields([(b"Location", PATH.encode("ascii"))]), b"")))
+            return _bodiless(
+                FixedHandler(CompleteResponse(302, HeaderFields([(b"Location", PATH.encode("ascii"))]), b""))
+            )
         if not path.startswith(PATH):
-            return _bodiless(Fixed(PAGE_NOT_FOUND))
+            return _bodiless(FixedHandler(PAGE_NOT_FOUND))
         name = path.removeprefix(PATH)
         if head.method in ("GET", "HEAD"):
             if head.method == "GET":  # a HEAD must not use up a token or a snapshot
@@ -101,11 +105,11 @@ class ConsoleSite:
                 if name.startswith(SNAPSHOTS):
                     return _bodiless(_Download(self, name.removeprefix(SNAPSHOTS), head))
             file = find_file(name or INDEX)
-            return _bodiless(Fixed(PAGE_NOT_FOUND) if file is None else _sent_file(file, head))
+            return _bodiless(FixedHandler(PAGE_NOT_FOUND) if file is None else _sent_file(file, head))
         if head.method != "POST":
-            return _bodiless(Fixed(PAGE_NOT_FOUND))
+            return _bodiless(FixedHandler(PAGE_NOT_FOUND))
         if not field_of(head.fields, PROOF) or not _is_from_own_page(head):
-            return _bodiless(Fixed(_FOREIGN))
+            return _bodiless(FixedHandler(_FOREIGN))
         request = _PageRequest(self, name, head, secure)
         if _cookie_of(head) in self.sessions:
             return Route(request, NO_FIELDS, _MAX_BYTES, _too_long)
@@ -121,8 +125,8 @@ class _Admission(NamedTuple):
     head: RequestHead
     secure: bool
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         sessions = self.site.sessions
         fields = [(b"Location", PATH.encode("ascii")), *security_fields()]
         secret = sessions.admit(self.token)
@@ -131,7 +135,7 @@ class _Admission(NamedTuple):
         elif sessions.find(_cookie_of(self.head), peer) is None:  # some browsers open an address twice
             outlet.respond(_UNKNOWN_TOKEN)
             return
-        outlet.respond(Answer(303, Fields(fields), b""))
+        outlet.respond(CompleteResponse(303, HeaderFields(fields), b""))
 
 
 class _PageRequest(NamedTuple):
@@ -142,20 +146,20 @@ class _PageRequest(NamedTuple):
     head: RequestHead
     secure: bool
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         secret = _cookie_of(self.head)
         if self.name == "login-method":
             login = self.site.login
             needed = LoginMethod.TOKEN if login is None else login.needs(peer)
-            outlet.respond(Answer(200, _JSON, orjson.dumps({"method": needed.value})))
+            outlet.respond(CompleteResponse(200, _JSON, orjson.dumps({"method": needed.value})))
             return None
         if self.name == "login" and self.site.login is not None:
             return self._run(self._log_in(self.site.login, body, peer, outlet), outlet)
         session = self.site.sessions.find(secret, peer)
         if self.name == "logout":
             self.site.sessions.end(secret)
-            outlet.respond(Answer(200, _JSON, b"{}"))
+            outlet.respond(CompleteResponse(200, _JSON, b"{}"))
             return None
         if session is None:
             outlet.respond(_SIGNED_OUT)
@@ -181,12 +185,12 @@ class _PageRequest(NamedTuple):
             work = _send_lines(stream, session, parameters, outlet)
         return self._run(work, outlet)
 
-    def _run(self, work: Coroutine[Any, Any, None], outlet: Outlet) -> Callable[[], None]:
+    def _run(self, work: Coroutine[Any, Any, None], outlet: ResponseWriter) -> Callable[[], None]:
         running = Deferred.fromCoroutine(work)
         running.addErrback(self._failed, outlet)
         return running.cancel
 
-    async def _log_in(self, login: Login, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    async def _log_in(self, login: ConsoleLogin, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         """Exchange a user and password for a cookie."""
         try:
             given = orjson.loads(body)
@@ -204,9 +208,9 @@ class _PageRequest(NamedTuple):
         # A proxy may use TLS for the browser but not for us.
         secure = self.secure or field_of(self.head.fields, "origin").startswith("https://")
         cookie = _set_cookie(_cookie_name(self.head), sessions.add(session), secure)
-        outlet.respond(Answer(200, Fields([*_JSON.pairs, cookie]), b"{}"))
+        outlet.respond(CompleteResponse(200, HeaderFields([*_JSON.pairs, cookie]), b"{}"))
 
-    def _failed(self, failure: Failure, outlet: Outlet) -> None:
+    def _failed(self, failure: Failure, outlet: ResponseWriter) -> None:
         if failure.check(CancelledError) is None:
             assert failure.value is not None
             self.site.log_failure(failure.value, PATH + self.name)
@@ -224,8 +228,8 @@ class _Download(NamedTuple):
     name: str
     head: RequestHead
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         session = self.site.sessions.find(_cookie_of(self.head), peer)
         download = session.snapshots.take(self.name) if session is not None else None
         if download is None:
@@ -235,7 +239,7 @@ class _Download(NamedTuple):
         running.addErrback(self._failed, outlet)
         return running.cancel
 
-    def _failed(self, failure: Failure, outlet: Outlet) -> None:
+    def _failed(self, failure: Failure, outlet: ResponseWriter) -> None:
         """Cut the response off, so that the browser does not save it as a complete file."""
         outlet.abort()
         if failure.check(CancelledError, KVError) is None:
@@ -243,20 +247,20 @@ class _Download(NamedTuple):
             self.site.log_failure(failure.value, PATH + SNAPSHOTS)
 
 
-async def _act(action: Action, session: Session, parameters: Any) -> bytes:
+async def _act(action: Action, session: ConsoleSession, parameters: Any) -> bytes:
     return orjson.dumps(await action(session, parameters))
 
 
-async def _respond(work: Awaitable[bytes], session: Session, outlet: Outlet) -> None:
+async def _respond(work: Awaitable[bytes], session: ConsoleSession, outlet: ResponseWriter) -> None:
     """Send the JSON that ``work`` returns, or its error."""
     try:
-        answer = Answer(200, _JSON, await work)
+        answer = CompleteResponse(200, _JSON, await work)
     except KVError as error:
         answer = error_answer(*await _status_of(session, error))
     outlet.respond(answer)
 
 
-async def _send_lines(stream: Stream, session: Session, parameters: Any, outlet: Outlet) -> None:
+async def _send_lines(stream: Stream, session: ConsoleSession, parameters: Any, outlet: ResponseWriter) -> None:
     """Send each value as a line of JSON, which may begin with spaces. An error is the last line."""
     outlet.begin(_LINES)
 
@@ -279,20 +283,20 @@ async def _send_lines(stream: Stream, session: Session, parameters: Any, outlet:
     outlet.end()
 
 
-async def _status_of(session: Session, error: KVError) -> tuple[int, str]:
+async def _status_of(session: ConsoleSession, error: KVError) -> tuple[int, str]:
     explained = session.explain(error)
     return explained.code, await describe_failure(session.channel, explained)
 
 
-def _end_with_error(outlet: Outlet, code: int, text: str) -> None:
+def _end_with_error(outlet: ResponseWriter, code: int, text: str) -> None:
     outlet.write(orjson.dumps({"error": text, "code": code}) + b"\n")
     outlet.end()
 
 
-async def _send_file(download: SnapshotDownload, outlet: Outlet) -> None:
+async def _send_file(download: SnapshotDownload, outlet: ResponseWriter) -> None:
     disposition = f'attachment; filename="{download.file_name}"'.encode("ascii")
     kind = (b"Content-Type", b"application/octet-stream")
-    outlet.begin(Fields([kind, (b"Content-Disposition", disposition), (b"Cache-Control", b"no-store")]))
+    outlet.begin(HeaderFields([kind, (b"Content-Disposition", disposition), (b"Cache-Control", b"no-store")]))
     async with aclosing(download.pieces()) as pieces:
         async for each in pieces:
             outlet.write(each)
@@ -301,7 +305,7 @@ async def _send_file(download: SnapshotDownload, outlet: Outlet) -> None:
     outlet.end()
 
 
-def _when_writable(outlet: Outlet) -> Deferred[None]:
+def _when_writable(outlet: ResponseWriter) -> Deferred[None]:
     waiting: Deferred[None] = Deferred()
 
     def resume() -> None:
@@ -312,10 +316,10 @@ def _when_writable(outlet: Outlet) -> Deferred[None]:
     return waiting
 
 
-def _sent_file(file: File, head: RequestHead) -> Responder:
+def _sent_file(file: StaticFile, head: RequestHead) -> RequestHandler:
     if file.tag in field_of(head.fields, "if-none-match"):  # a proxy may have added "W/"
-        return Fixed(Answer(304, file.fields, b""))
-    return Fixed(Answer(200, file.fields, file.body))
+        return FixedHandler(CompleteResponse(304, file.fields, b""))
+    return FixedHandler(CompleteResponse(200, file.fields, file.body))
 
 
 def _cookie_name(head: RequestHead) -> str:
@@ -351,9 +355,9 @@ def _set_cookie(name: str, secret: str, secure: bool) -> tuple[bytes, bytes]:
     return b"Set-Cookie", value.encode("ascii")
 
 
-def _too_long(length: int) -> Answer:
+def _too_long(length: int) -> CompleteResponse:
     return error_answer(Code.RESOURCE_EXHAUSTED, f"the request has {length} bytes; the limit is {_MAX_BYTES}")
 
 
-def _bodiless(responder: Responder) -> Route:
+def _bodiless(responder: RequestHandler) -> Route:
     return Route(responder, NO_FIELDS, _MAX_DISCARDED_BYTES, None)

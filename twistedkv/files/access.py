@@ -27,7 +27,7 @@ _ALL_IDS: Final = ["0", "0", "4294967295"]  # the map of a process outside of an
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class FilePermissions:
     """The mode, owner, group and extended attributes of a file. The attributes include its ACL and SELinux label.
 
     Attributes:
@@ -40,7 +40,7 @@ class Access:
     attributes: Mapping[str, bytes]
 
     @classmethod
-    def of(cls, file: Path | int) -> Access:
+    def of(cls, file: Path | int) -> FilePermissions:
         """The rules of a path or a descriptor. Raises OSError if they cannot be read."""
         found = os.stat(file)
         return cls(
@@ -50,7 +50,7 @@ class Access:
             attributes=_attributes(file),
         )
 
-    def with_mode(self, mode: int) -> Access:
+    def with_mode(self, mode: int) -> FilePermissions:
         """The rules after ``chmod``. With an ACL, the bits of the group are the most that any of its entries gives."""
         attributes = dict(self.attributes)
         if _ACL in attributes:
@@ -59,7 +59,7 @@ class Access:
             attributes[_ACL] = attributes[_ACL][:_ACL_HEADER_BYTES] + b"".join(entries)
         return replace(self, mode=mode, attributes=attributes)
 
-    def matches(self, other: Access) -> bool:
+    def matches(self, other: FilePermissions) -> bool:
         """Whether the two are known to be equal, apart from their modes."""
         return self.user is not None and self.group is not None and self.with_mode(other.mode) == other
 

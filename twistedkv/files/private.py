@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 
 from twisted.logger import Logger
 
-from twistedkv.files.access import Access
+from twistedkv.files.access import FilePermissions
 
 OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
@@ -83,7 +83,7 @@ def replacing(path: Path, temporary: Path) -> Iterator[BinaryIO]:
     sync_directory(path.parent)
 
 
-def replace_file(path: Path, content: bytes, mode: int = 0o600, access: Access | None = None) -> None:
+def replace_file(path: Path, content: bytes, mode: int = 0o600, access: FilePermissions | None = None) -> None:
     """Replace a file atomically and durably. With ``access``, it gets those rules instead of ``mode``."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)  # left by a crash

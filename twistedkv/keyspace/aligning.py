@@ -17,7 +17,7 @@ _LOOKAHEADS: Final = (50, 2000)  # items in which the end of a difference is sea
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
+class DiffHunk:
     """Items of the old sequence, and those of the new one that take their place."""
 
     old_start: int
@@ -33,9 +33,9 @@ class Gap:
         """The items that are added."""
         return new[self.new_start : self.new_end]
 
-    def moved(self, old_by: int, new_by: int) -> Gap:
+    def moved(self, old_by: int, new_by: int) -> DiffHunk:
         """The same gap in sequences that have more items in front."""
-        return Gap(self.old_start + old_by, self.old_end + old_by, self.new_start + new_by, self.new_end + new_by)
+        return DiffHunk(self.old_start + old_by, self.old_end + old_by, self.new_start + new_by, self.new_end + new_by)
 
 
 def common_length(old: Sequence[object], new: Sequence[object], old_start: int = 0, new_start: int = 0) -> int:
@@ -51,14 +51,14 @@ def common_length(old: Sequence[object], new: Sequence[object], old_start: int =
     return length
 
 
-def narrowed(old: Sequence[object], new: Sequence[object]) -> Gap:
+def narrowed(old: Sequence[object], new: Sequence[object]) -> DiffHunk:
     """What is left without the common beginning and the common end."""
     head = common_length(old, new)
     tail = common_length(old[head:][::-1], new[head:][::-1])
-    return Gap(head, len(old) - tail, head, len(new) - tail)
+    return DiffHunk(head, len(old) - tail, head, len(new) - tail)
 
 
-def gaps(old: list[str], new: list[str]) -> Iterator[Gap]:
+def gaps(old: list[str], new: list[str]) -> Iterator[DiffHunk]:
     """The places that differ, in order. Between two of them, at least one item is equal."""
     whole = narrowed(old, new)
     old, new = whole.old_of(old), whole.new_of(new)
@@ -71,9 +71,9 @@ def gaps(old: list[str], new: list[str]) -> Iterator[Gap]:
         old_at, new_at = gap.old_end + same, gap.new_end + same
 
 
-def _gap_at(old: list[str], new: list[str], old_at: int, new_at: int) -> Gap:
+def _gap_at(old: list[str], new: list[str], old_at: int, new_at: int) -> DiffHunk:
     """The gap from these positions to the next equal items, or to the end."""
-    gap = Gap(0, len(old) - old_at, 0, len(new) - new_at)
+    gap = DiffHunk(0, len(old) - old_at, 0, len(new) - new_at)
     for count in _LOOKAHEADS:
         nearest = _until_unique(old[old_at : old_at + count], new[new_at : new_at + count])
         if nearest:
@@ -83,11 +83,11 @@ def _gap_at(old: list[str], new: list[str], old_at: int, new_at: int) -> Gap:
     added = new[new_at : new_at + min(gap.new_end, _MATCHED_ITEMS)]
     match = SequenceMatcher(None, removed, added, autojunk=False).get_matching_blocks()[0]
     if match.size:
-        gap = Gap(0, match.a, 0, match.b)
+        gap = DiffHunk(0, match.a, 0, match.b)
     return gap.moved(old_at, new_at)
 
 
-def _until_unique(old: list[str], new: list[str]) -> Gap | None:
+def _until_unique(old: list[str], new: list[str]) -> DiffHunk | None:
     """The gap up to the nearest item that occurs once on each side. A frequent one, like "}", often misleads."""
     old_counts, new_counts = Counter(old), Counter(new)
     places = {item: at for at, item in enumerate(new) if new_counts[item] == 1 and old_counts.get(item) == 1}
@@ -96,5 +96,5 @@ def _until_unique(old: list[str], new: list[str]) -> Gap | None:
         if nearest and at >= nearest.old_end + nearest.new_end:
             break
         if item in places and (not nearest or at + places[item] < nearest.old_end + nearest.new_end):
-            nearest = Gap(0, at, 0, places[item])
+            nearest = DiffHunk(0, at, 0, places[item])
     return nearest

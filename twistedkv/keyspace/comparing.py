@@ -21,7 +21,7 @@ _REPORT_KEYS: Final = 500  # between two reports of progress
 
 
 @dataclass(frozen=True, slots=True)
-class Difference:
+class KeyDifference:
     """A key on two sides; None where it does not exist."""
 
     key: bytes  # without the prefix, which may differ, too
@@ -45,7 +45,7 @@ async def contents(reader: RangeReader | None) -> AsyncGenerator[tuple[bytes, Ke
                     yield pair.key[len(reader.prefix) :], pair
 
 
-async def side_by_side(left: RangeReader, right: RangeReader | None) -> AsyncGenerator[Difference, None]:
+async def side_by_side(left: RangeReader, right: RangeReader | None) -> AsyncGenerator[KeyDifference, None]:
     """All keys of two sides in their order, also the equal ones, in constant memory."""
     async with aclosing(contents(left)) as ours, aclosing(contents(right)) as theirs:
         here, there = await anext(ours, None), await anext(theirs, None)
@@ -53,7 +53,7 @@ async def side_by_side(left: RangeReader, right: RangeReader | None) -> AsyncGen
             key = min(each[0] for each in (here, there) if each)
             old = here[1] if here and here[0] == key else None
             new = there[1] if there and there[0] == key else None
-            yield Difference(key, old, new)
+            yield KeyDifference(key, old, new)
             if old is not None:
                 here = await anext(ours, None)
             if new is not None:
@@ -62,7 +62,7 @@ async def side_by_side(left: RangeReader, right: RangeReader | None) -> AsyncGen
 
 async def differences(
     left: RangeReader, right: RangeReader, report: Callable[[int, int], None]
-) -> AsyncGenerator[Difference, None]:
+) -> AsyncGenerator[KeyDifference, None]:
     """The keys that differ.
 
     Args:

@@ -1,7 +1,7 @@
 """How two values differ, line by line, for the command line and the console.
 
 Different values never look the same, and a diff that leaves out a difference says so. The text has only printable
-characters. Its size is limited by an :class:`Extent`, and the time is linear in the size of the values.
+characters. Its size is limited by an :class:`DiffLimits`, and the time is linear in the size of the values.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Final
 
 from twistedkv.gocompat.sizes import size_text
-from twistedkv.keyspace.aligning import Gap, common_length, gaps, narrowed
+from twistedkv.keyspace.aligning import DiffHunk, common_length, gaps, narrowed
 
 MAX_PREVIEW_LINES: Final = 40  # that differ, of one value
 _MAX_PARTS: Final = 5  # that are marked in a line
@@ -37,7 +37,7 @@ _LOOKALIKES: Final = str.maketrans(
 )
 
 
-class Mark(StrEnum):
+class DiffMark(StrEnum):
     """What a line of a diff is."""
 
     SAME = "same"
@@ -47,19 +47,19 @@ class Mark(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class DiffLine:
     """A line without its end.
 
     Attributes:
         pieces: its text in parts, of which every second one is marked as the part that differs.
     """
 
-    mark: Mark
+    mark: DiffMark
     pieces: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Extent:
+class DiffLimits:
     """How much a diff shows."""
 
     context_lines: int  # before and after changed lines
@@ -68,10 +68,12 @@ class Extent:
     counts_unchanged: bool  # whether a note stands for the unchanged lines that are left out
 
 
-PREVIEW: Final = Extent(context_lines=2, changed_lines=MAX_PREVIEW_LINES, line_characters=200, counts_unchanged=True)
+PREVIEW: Final = DiffLimits(
+    context_lines=2, changed_lines=MAX_PREVIEW_LINES, line_characters=200, counts_unchanged=True
+)
 
 
-def line_diff(before: bytes | None, after: bytes | None, extent: Extent = PREVIEW) -> list[Line]:
+def line_diff(before: bytes | None, after: bytes | None, extent: DiffLimits = PREVIEW) -> list[DiffLine]:
     """The lines that differ, with a little context; none for equal values. None is a key that does not exist."""
     if before == after:
         return []
@@ -88,15 +90,15 @@ def line_diff(before: bytes | None, after: bytes | None, extent: Extent = PREVIE
     return lines
 
 
-def _note(text: str) -> Line:
-    return Line(Mark.NOTE, (text,))
+def _note(text: str) -> DiffLine:
+    return DiffLine(DiffMark.NOTE, (text,))
 
 
 def _count(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def _binary_diff(before: bytes | None, after: bytes | None) -> Iterator[Line]:
+def _binary_diff(before: bytes | None, after: bytes | None) -> Iterator[DiffLine]:
     """The sizes, and a row of bytes where the first difference is."""
     sizes = [size_text(len(each)) for each in (before, after) if each is not None]
     yield _note(f"binary {'values' if len(sizes) > 1 else 'value'} of {' and '.join(sizes)}")
@@ -104,15 +106,15 @@ def _binary_diff(before: bytes | None, after: bytes | None) -> Iterator[Line]:
     first = common_length(old, new)
     start = first - first % _HEX_BYTES
     end = start + _HEX_BYTES
-    for mark, value in ((Mark.REMOVED, old), (Mark.ADDED, new)):
+    for mark, value in ((DiffMark.REMOVED, old), (DiffMark.ADDED, new)):
         if value:
             same = "".join(f"{byte:02x} " for byte in value[start:first])
-            yield Line(mark, (f"{start:08x}: {same}", value[first:end].hex(" "), ""))
+            yield DiffLine(mark, (f"{start:08x}: {same}", value[first:end].hex(" "), ""))
     if old[end:] != new[end:]:
         yield _note("more bytes differ")
 
 
-def _text_diff(old: str, new: str, extent: Extent) -> list[Line]:
+def _text_diff(old: str, new: str, extent: DiffLimits) -> list[DiffLine]:
     """Line endings are described in notes, unless a value mixes them. Then each CR is shown in its line."""
     old_ending, new_ending = _ending_of(old), _ending_of(new)
     remarks = []
@@ -142,7 +144,7 @@ def _lines_of(text: str, ending: str) -> list[str]:
     return text.removesuffix(ending).split(ending or "\n") if text else []
 
 
-def _changed_lines(old: list[str], new: list[str], extent: Extent) -> Iterator[Line]:
+def _changed_lines(old: list[str], new: list[str], extent: DiffLimits) -> Iterator[DiffLine]:
     room = extent.changed_lines
     passed = 0  # lines of the old value
     head = 0  # lines of context that the previous gap still needs
@@ -159,26 +161,26 @@ def _changed_lines(old: list[str], new: list[str], extent: Extent) -> Iterator[L
         yield from _context(old[passed:], head, 0, extent)
 
 
-def _context(lines: list[str], head: int, tail: int, extent: Extent) -> Iterator[Line]:
+def _context(lines: list[str], head: int, tail: int, extent: DiffLimits) -> Iterator[DiffLine]:
     """The first and the last of some unchanged lines."""
     hidden = max(0, len(lines) - head - tail)
-    yield from (_plain(Mark.SAME, each, extent) for each in lines[:head])
+    yield from (_plain(DiffMark.SAME, each, extent) for each in lines[:head])
     if hidden and extent.counts_unchanged:
         yield _note(_count(hidden, "unchanged line"))
-    yield from (_plain(Mark.SAME, each, extent) for each in lines[head + hidden :])
+    yield from (_plain(DiffMark.SAME, each, extent) for each in lines[head + hidden :])
 
 
-def _replacement(removed: list[str], added: list[str], room: int, extent: Extent) -> Iterator[Line]:
+def _replacement(removed: list[str], added: list[str], room: int, extent: DiffLimits) -> Iterator[DiffLine]:
     """Lines and those that take their place. Each side gets at least half of the ``room``."""
     shown_old = removed[: max(room // 2, room - len(added))]
     shown_new = added[: room - len(shown_old)]
     pairs = [_compared(old, new, extent) for old, new in zip(shown_old, shown_new, strict=False)]
     yield from (pair.removed for pair in pairs)
-    yield from (_plain(Mark.REMOVED, each, extent) for each in shown_old[len(pairs) :])
+    yield from (_plain(DiffMark.REMOVED, each, extent) for each in shown_old[len(pairs) :])
     if len(removed) > len(shown_old):
         yield _note(f"{_count(len(removed) - len(shown_old), 'more line')} removed")
     yield from (pair.added for pair in pairs)
-    yield from (_plain(Mark.ADDED, each, extent) for each in shown_new[len(pairs) :])
+    yield from (_plain(DiffMark.ADDED, each, extent) for each in shown_new[len(pairs) :])
     if len(added) > len(shown_new):
         yield _note(f"{_count(len(added) - len(shown_new), 'more line')} added")
     if not all(pair.is_complete for pair in pairs):
@@ -193,7 +195,7 @@ class _Kept:
     tail: int
 
 
-def _plain(mark: Mark, text: str, extent: Extent) -> Line:
+def _plain(mark: DiffMark, text: str, extent: DiffLimits) -> DiffLine:
     """A line that is not compared with another one."""
     half = extent.line_characters // 2
     return _line(mark, [text], [_Kept(half, half)], is_exact=False)
@@ -201,12 +203,12 @@ def _plain(mark: Mark, text: str, extent: Extent) -> Line:
 
 @dataclass(frozen=True, slots=True)
 class _Pair:
-    removed: Line
-    added: Line
+    removed: DiffLine
+    added: DiffLine
     is_complete: bool  # all parts that differ are marked
 
 
-def _compared(old: str, new: str, extent: Extent) -> _Pair:
+def _compared(old: str, new: str, extent: DiffLimits) -> _Pair:
     """A line and the one that takes its place."""
     is_long = max(len(old), len(new)) > extent.line_characters
     parts = list(islice(_differing_parts(old, new), _MAX_PARTS + 1)) if is_long else [narrowed(old, new)]
@@ -221,14 +223,14 @@ def _compared(old: str, new: str, extent: Extent) -> _Pair:
     else:
         kept = [_Kept(extent.line_characters, 0)] * len(old_pieces)
     for is_exact in (False, True):
-        removed = _line(Mark.REMOVED, old_pieces, kept, is_exact)
-        added = _line(Mark.ADDED, new_pieces, kept, is_exact)
+        removed = _line(DiffMark.REMOVED, old_pieces, kept, is_exact)
+        added = _line(DiffMark.ADDED, new_pieces, kept, is_exact)
         if old == new or _appearance(removed) != _appearance(added):
             break
     return _Pair(removed, added, is_complete=len(parts) == len(shown))
 
 
-def _differing_parts(old: str, new: str) -> Iterator[Gap]:
+def _differing_parts(old: str, new: str) -> Iterator[DiffHunk]:
     """Compare two long lines field by field, so that changes that are far apart are found one by one."""
     separator = "," if "," in old else " "
     old_fields, new_fields = (each.replace(separator, f"{separator}\n").split("\n") for each in (old, new))
@@ -247,7 +249,7 @@ def _split(text: str, offsets: list[int]) -> list[str]:
     return [text[start:end] for start, end in zip([0, *offsets], [*offsets, len(text)], strict=True)]
 
 
-def _line(mark: Mark, pieces: list[str], kept: list[_Kept], is_exact: bool) -> Line:
+def _line(mark: DiffMark, pieces: list[str], kept: list[_Kept], is_exact: bool) -> DiffLine:
     """Shorten and escape the pieces."""
     shown = []
     for piece, ends in zip(pieces, kept, strict=False):
@@ -258,9 +260,9 @@ def _line(mark: Mark, pieces: list[str], kept: list[_Kept], is_exact: bool) -> L
             shown.append(_escaped(piece[:head], is_exact) + omission + _escaped(piece[head + hidden :], is_exact))
         else:
             shown.append(_escaped(piece, is_exact))
-    if mark is not Mark.SAME:
+    if mark is not DiffMark.SAME:
         _reveal_trailing_spaces(shown)
-    return Line(mark, tuple(shown))
+    return DiffLine(mark, tuple(shown))
 
 
 def _reveal_trailing_spaces(pieces: list[str]) -> None:
@@ -280,7 +282,7 @@ def _escaped(text: str, is_exact: bool) -> str:
     return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
 
 
-def _appearance(line: Line) -> str:
+def _appearance(line: DiffLine) -> str:
     """A text that is equal for lines that a reader could not tell apart without colours."""
     visible = _INVISIBLE.sub("", "".join(line.pieces))
     return unicodedata.normalize("NFKC", visible).translate(_LOOKALIKES)

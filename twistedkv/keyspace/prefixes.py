@@ -26,13 +26,13 @@ def slash_advice(prefix: bytes, example: bytes | None = None) -> str:
 
 
 def sample_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:
-    """The ranges of a prefix before, in and after its folder. Their first keys are enough for :class:`Neighbours`."""
+    """The ranges of a prefix before, in and after its folder. Their first keys suffice for :class:`PrefixOverlap`."""
     start, end = prefix_range(prefix + b"/")
     return [(prefix + b"\0", start), (start, end), (end, prefix_end(prefix))]
 
 
 @dataclass(slots=True)
-class Neighbours:
+class PrefixOverlap:
     """Looks for a key that a prefix selects outside the folder of that name.
 
     A prefix such as ``job`` for ``job1`` and ``job2`` selects no folder at all, so it counts as intended.

@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from twistedkv.keyspace.formats import RecordError, Warn
-from twistedkv.keyspace.syntax import Entry, members, read_entries
+from twistedkv.keyspace.syntax import ParsedItem, members, read_entries
 from twistedkv.pb.kv_pb2 import KeyValue
 
-__all__ = ["Format", "RecordError", "json_format", "read_records", "yaml_format"]
+__all__ = ["ExportFormat", "RecordError", "json_format", "read_records", "yaml_format"]
 
 _KEY_FIELDS: Final = {"key", "key_base64"}
 _VALUE_FIELDS: Final = {"value", "value_base64"}
@@ -29,7 +29,7 @@ _RESPONSE_FIELDS: Final = {"header", "kvs", "more", "count"}  # of a RangeRespon
 
 
 @dataclass(frozen=True, slots=True)
-class Format:
+class ExportFormat:
     """How to write a record, and the text before, between and after the records."""
 
     begin: str
@@ -38,17 +38,17 @@ class Format:
     write: Callable[[KeyValue], str]
 
 
-def json_format() -> Format:
+def json_format() -> ExportFormat:
     """A JSON array with one record on each line."""
 
     def write(pair: KeyValue) -> str:
         record = {**_json_text("key", pair.key), **_json_text("value", pair.value), **_lease(pair)}
         return json.dumps(record, ensure_ascii=False)
 
-    return Format("[\n", ",\n", "\n]\n", write)
+    return ExportFormat("[\n", ",\n", "\n]\n", write)
 
 
-def yaml_format() -> Format:
+def yaml_format() -> ExportFormat:
     import yaml
 
     dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # in C, if PyYAML was built with libyaml
@@ -58,7 +58,7 @@ def yaml_format() -> Format:
         text: str = yaml.dump([record], Dumper=dumper, allow_unicode=True, sort_keys=False, width=1 << 30)
         return text
 
-    return Format("", "", "", write)
+    return ExportFormat("", "", "", write)
 
 
 def read_records(
@@ -95,7 +95,7 @@ class _Reader:
         self._names: set[str | bytes] = set()  # of the previous mapping in a list
         self.lacks_values: bool | None = None  # etcd omits empty values; None before the first of its records
 
-    def read(self, entry: Entry) -> Iterator[KeyValue]:
+    def read(self, entry: ParsedItem) -> Iterator[KeyValue]:
         """The keys and values that an entry stands for."""
         content = entry.content
         if not isinstance(content, dict):
@@ -107,7 +107,7 @@ class _Reader:
         else:
             yield from self._mapping(entry)
 
-    def _response(self, entry: Entry) -> Iterator[KeyValue]:
+    def _response(self, entry: ParsedItem) -> Iterator[KeyValue]:
         pairs = entry.content.get("kvs") or []
         if not (entry.content.keys() <= _RESPONSE_FIELDS and isinstance(pairs, list)):
             raise RecordError(f"{entry.where} is the output of another command than `get`")
@@ -121,7 +121,7 @@ class _Reader:
                 raise RecordError(f"{entry.where} has something other than keys and values in kvs")
             yield self._record({"mod_revision": "", **pair}, entry._replace(source=""))
 
-    def _record(self, fields: dict[Any, Any], entry: Entry) -> KeyValue:
+    def _record(self, fields: dict[Any, Any], entry: ParsedItem) -> KeyValue:
         encoded: tuple[str, ...] = ()
         if not _ETCD_FIELDS.isdisjoint(fields):
             encoded = ("key", "value")
@@ -141,7 +141,7 @@ class _Reader:
         key, value = (_field(fields, name, entry, name in encoded and self._is_encoded) for name in ("key", "value"))
         return KeyValue(key=key, value=value, lease=int(_is_set(fields.get("lease"))))
 
-    def _mapping(self, entry: Entry) -> Iterator[KeyValue]:
+    def _mapping(self, entry: ParsedItem) -> Iterator[KeyValue]:
         if entry.is_listed:  # the rows of a table would overwrite each other
             if not entry.source or not self._names.isdisjoint(entry.content) or _has_record_field(entry.content):
                 raise RecordError(f'{entry.where} lacks "key" or "value"')
@@ -170,7 +170,7 @@ def _is_response(content: dict[Any, Any]) -> bool:
     return isinstance(content.get("kvs"), list) and content.keys() <= _RESPONSE_FIELDS
 
 
-def _record_fields(entry: Entry) -> dict[Any, Any] | None:
+def _record_fields(entry: ParsedItem) -> dict[Any, Any] | None:
     """The fields of a record by their names in lower case, or None if the entry is a mapping of keys to values."""
     fields: dict[Any, Any] = entry.content
     if not entry.is_listed and not entry.source:
@@ -185,7 +185,7 @@ def _has_record_field(content: dict[Any, Any]) -> bool:
     return any(name.lower() in _KEY_FIELDS | _VALUE_FIELDS for name in content)
 
 
-def _field(fields: dict[Any, Any], name: str, entry: Entry, is_encoded: bool | None) -> bytes:
+def _field(fields: dict[Any, Any], name: str, entry: ParsedItem, is_encoded: bool | None) -> bytes:
     """The key or the value of a record."""
     if is_encoded or name not in fields:
         data = _decoded(fields.get(name, fields.get(f"{name}_base64")))

@@ -47,7 +47,7 @@ _YAML_SUFFIXES: Final = (".yaml", ".yml")
 _HEAD_BYTES: Final = 4096  # by which other formats are recognized
 
 
-class Entry(NamedTuple):
+class ParsedItem(NamedTuple):
     """An item of the file's outermost list, or a whole document that is not a list."""
 
     content: Any
@@ -56,7 +56,7 @@ class Entry(NamedTuple):
     source: str = ""  # the text, if it is JSON
 
 
-def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[Entry]:
+def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[ParsedItem]:
     """The entries of a file. Its name and its beginning tell the syntax.
 
     It is in UTF-8, or in UTF-16 as PowerShell writes it. Java's properties may also be in Latin-1.
@@ -76,7 +76,7 @@ def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[Ent
                 yield from _read_json(text)
             elif has_sections or path.suffix in (".toml", ".ini", ".properties") or _is_env(path, start):
                 for content in _read_settings(text.read(), path.suffix, has_sections, warn):
-                    yield Entry(content, "the file", is_listed=False)
+                    yield ParsedItem(content, "the file", is_listed=False)
             elif path.suffix in (".csv", ".tsv"):  # a value with a colon would make it valid YAML
                 explain_failure(b"", path.suffix)
             else:
@@ -148,7 +148,7 @@ def _skip(pattern: re.Pattern[str], text: str, at: int) -> int:
     return found.end() if found else at
 
 
-def _read_json(file: TextIO) -> Iterator[Entry]:
+def _read_json(file: TextIO) -> Iterator[ParsedItem]:
     """Values in an array, or in sequence."""
     text, at, number = "", 0, 0
     open_lists = 0
@@ -166,7 +166,7 @@ def _read_json(file: TextIO) -> Iterator[Entry]:
                     break  # the next chunk cannot complete this record
             else:
                 number += 1
-                yield Entry(value, f"record {number}", open_lists > 0, text[at:end])
+                yield ParsedItem(value, f"record {number}", open_lists > 0, text[at:end])
                 at = end
                 continue
         # All keys of a response of etcd are in one value. Doubling the text keeps the time to parse it linear.
@@ -180,7 +180,7 @@ def _read_json(file: TextIO) -> Iterator[Entry]:
         raise RecordError(f"the file is incomplete: it ends after record {number}, without the ] of its list")
 
 
-def _read_yaml(file: TextIO, warn: Warn) -> Iterator[Entry]:
+def _read_yaml(file: TextIO, warn: Warn) -> Iterator[ParsedItem]:
     from yaml import YAMLError
 
     from twistedkv.keyspace.yamlloader import load_nodes
@@ -218,9 +218,9 @@ def _read_yaml(file: TextIO, warn: Warn) -> Iterator[Entry]:
             if root.kind == "sequence":
                 _check_tag(root)
                 for item in root.children:
-                    yield Entry(content_of(item), f"the record in line {item.line}", is_listed=True)
+                    yield ParsedItem(content_of(item), f"the record in line {item.line}", is_listed=True)
             elif root.kind == "mapping":
-                yield Entry(content_of(root), f"the mapping in line {root.line}", is_listed=False)
+                yield ParsedItem(content_of(root), f"the mapping in line {root.line}", is_listed=False)
             elif content_of(root):  # a document may be empty
                 raise RecordError(f"line {root.line}: expected JSON, YAML, TOML, INI, or lines of NAME=value")
     except YAMLError as error:

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.keyspace.formats import Warn
-from twistedkv.keyspace.records import Format, RecordError, read_records
+from twistedkv.keyspace.records import ExportFormat, RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 
 
-async def export_keys(reader: RangeReader, style: Format) -> AsyncGenerator[tuple[str, Sequence[KeyValue]], None]:
+async def export_keys(reader: RangeReader, style: ExportFormat) -> AsyncGenerator[tuple[str, Sequence[KeyValue]], None]:
     """The text of an export in pieces, each with the keys that it contains."""
     yield style.begin, ()
     between = ""
@@ -25,7 +25,7 @@ async def export_keys(reader: RangeReader, style: Format) -> AsyncGenerator[tupl
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class ImportSource:
     """A file, and which of its keys to import.
 
     Args:

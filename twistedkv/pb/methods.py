@@ -26,7 +26,7 @@ Q = TypeVar("Q", bound=Message)  # request
 R = TypeVar("R", bound=Message)  # response
 
 
-class Kind(Enum):
+class StreamingKind(Enum):
     """Whether the client, and whether the server sends a stream of messages."""
 
     UNARY = (False, False)
@@ -35,7 +35,7 @@ class Kind(Enum):
     BIDI = (True, True)
 
 
-class Access(Enum):
+class RequiredAccess(Enum):
     """What a caller needs once authentication is enabled."""
 
     OPEN = "anyone who can connect"
@@ -45,7 +45,7 @@ class Access(Enum):
     ADMIN = "the root role"
 
 
-OPEN, OPTIONAL, IDENTITY, KEYS, ADMIN = Access
+OPEN, OPTIONAL, IDENTITY, KEYS, ADMIN = RequiredAccess
 
 
 @dataclass(frozen=True, eq=False)
@@ -64,8 +64,8 @@ class Method(Generic[Q, R]):
     response: type[R]
     repeatable: bool = False
     _: KW_ONLY
-    access: Access = Access.ADMIN
-    kind: Kind = Kind.UNARY
+    access: RequiredAccess = RequiredAccess.ADMIN
+    kind: StreamingKind = StreamingKind.UNARY
     json_paths: tuple[str, ...] = ()
 
     def decode(self, reply: bytes) -> R:
@@ -80,16 +80,16 @@ class Method(Generic[Q, R]):
             raise RPCError(Code.INTERNAL, f"the server's response is not a {self.response.__name__}") from error
 
 
-def _once(name: str, request: type[Q], response: type[R], access: Access, *json_paths: str) -> Method[Q, R]:
+def _once(name: str, request: type[Q], response: type[R], access: RequiredAccess, *json_paths: str) -> Method[Q, R]:
     """A method whose request must not be sent twice."""
     service, _, method = name.partition("/")
     file = request.DESCRIPTOR.file
     rpc = file.services_by_name[service].methods_by_name[method]
-    kind = Kind((rpc.client_streaming, rpc.server_streaming))
+    kind = StreamingKind((rpc.client_streaming, rpc.server_streaming))
     return Method(f"/{file.package}.{name}", request, response, access=access, kind=kind, json_paths=json_paths)
 
 
-def _retried(name: str, request: type[Q], response: type[R], access: Access, *json_paths: str) -> Method[Q, R]:
+def _retried(name: str, request: type[Q], response: type[R], access: RequiredAccess, *json_paths: str) -> Method[Q, R]:
     """A method whose request may be sent again; see :attr:`Method.repeatable`."""
     return replace(_once(name, request, response, access, *json_paths), repeatable=True)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 
-from twistedkv.app.pki.files.directory import Certificates, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.options import own_files, tls_for_peers, validity_days
 from twistedkv.app.pki.files.signing import BACKDATE
@@ -65,7 +65,7 @@ class FirstAuthority:
     def _copy(self) -> None:
         if self.directory is None:
             return
-        given, own = Certificates.at(self.directory).ca, self._own.ca
+        given, own = CertificateFiles.at(self.directory).ca, self._own.ca
         if not own.certificate.exists():
             make_directory(own.certificate.parent)
             replace_file(own.certificate, given.certificate.read_bytes())
@@ -73,12 +73,12 @@ class FirstAuthority:
             replace_file(own.key, given.key.read_bytes())
 
     def _has_given_key(self) -> bool:
-        return self.directory is not None and _are_equal(self._own.ca.key, Certificates.at(self.directory).ca.key)
+        return self.directory is not None and _are_equal(self._own.ca.key, CertificateFiles.at(self.directory).ca.key)
 
 
 def created_s(directory: Path) -> float:
     """When the CA in a directory was created, in seconds since 1970."""
-    certificate = read_certificate(Certificates.at(directory).ca)
+    certificate = read_certificate(CertificateFiles.at(directory).ca)
     is_from_helm = isinstance(certificate.public_key(), RSAPublicKey)  # unlike tkv, Helm does not backdate a CA
     begins = certificate.not_valid_before_utc
     return (begins if is_from_helm else begins + BACKDATE).timestamp()

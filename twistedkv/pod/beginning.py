@@ -14,40 +14,42 @@ from twistedkv.state.cluster.members import MemberInfo
 
 
 @dataclass(frozen=True, slots=True)
-class Empty:
+class EmptyPod:
     """The answer of a pod that has no data, and has the same values as this one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Unknown:
+class UnknownPod:
     """Stands for the answer of a pod that may have data."""
 
     reason: str  # continues a sentence that begins with the pod's name
 
 
-Answer = Empty | Unknown | RunningCluster
+Answer = EmptyPod | UnknownPod | RunningCluster
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class Bootstrap:
     """Start as one of the first members of a new cluster."""
 
 
 @dataclass(frozen=True, slots=True)
-class Join:
+class JoinCluster:
     """Start as a member that ``tkv member add`` has added to a running cluster."""
 
     members: str  # for --initial-cluster
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class KeepWaiting:
     """Do not start yet."""
 
     reason: str
 
 
-def decide(name: str, cluster: InitialCluster, token: str, answers: Mapping[str, Answer]) -> Found | Join | Wait:
+def decide(
+    name: str, cluster: InitialCluster, token: str, answers: Mapping[str, Answer]
+) -> Bootstrap | JoinCluster | KeepWaiting:
     """What the pod ``name`` may do.
 
     Args:
@@ -59,26 +61,28 @@ def decide(name: str, cluster: InitialCluster, token: str, answers: Mapping[str,
     for pod, seen in running.items():
         me = _member_at(own_urls, seen)
         if me is None:
-            return Wait(f"{pod} runs a cluster that does not have this member; add it: see tkv help helm lost volume")
+            return KeepWaiting(
+                f"{pod} runs a cluster that does not have this member; add it: see tkv help helm lost volume"
+            )
         if me.client_urls:  # it could vote twice, and forget changes that it has acknowledged
-            return Wait(f"{pod} knows that this member had data; see tkv help helm lost volume")
+            return KeepWaiting(f"{pod} knows that this member had data; see tkv help helm lost volume")
 
     founding = new_cluster(cluster, name, token)
     for seen in running.values():
         me = _member_at(own_urls, seen)
         assert me is not None
         if me.id != founding.member_id:
-            return Join(_listing(seen, me, name))
+            return JoinCluster(_listing(seen, me, name))
 
-    unknown = [f"{pod} {answer.reason}" for pod, answer in answers.items() if isinstance(answer, Unknown)]
+    unknown = [f"{pod} {answer.reason}" for pod, answer in answers.items() if isinstance(answer, UnknownPod)]
     if unknown:
-        return Wait(f"another pod may have data: {'; '.join(unknown)}")
+        return KeepWaiting(f"another pod may have data: {'; '.join(unknown)}")
 
     # A majority must have had a log when the first member started. The running ones may not have heard of all of them.
     has_started = any(each.client_urls for seen in running.values() for each in seen.members)
     if has_started and len(running) <= len(cluster) // 2:
-        return Wait(f"most pods have lost their data, but not {', '.join(running)}; see tkv help helm")
-    return Found()
+        return KeepWaiting(f"most pods have lost their data, but not {', '.join(running)}; see tkv help helm")
+    return Bootstrap()
 
 
 def _member_at(urls: set[str], seen: RunningCluster) -> MemberInfo | None:

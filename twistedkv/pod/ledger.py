@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from twistedkv.server.backup.place import BackupError, Place
+from twistedkv.server.backup.place import BackupError, BackupStore
 
 _FOLDER: Final = "restores/"
 _PLAN: Final = "plan"  # no pod has this name, because theirs end in a number
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class RestoreDecision:
     """What the first pod has decided."""
 
     values: str  # the pods and the request for which it was made
@@ -26,28 +26,28 @@ class Plan:
     has_authority: bool  # whether the backup has the CA
 
 
-class Ledger:
+class RestoreRecords:
     """The records of one restore. Methods raise :class:`BackupError`, and may block for ever.
 
     Args:
         release: tells this cluster from others that share the place.
     """
 
-    def __init__(self, place: Place, release: str, restore_id: str) -> None:
+    def __init__(self, place: BackupStore, release: str, restore_id: str) -> None:
         self._place = place
         self._prefix = f"{_FOLDER}{release}_{restore_id}_"
 
-    def plan(self) -> Plan | None:
+    def plan(self) -> RestoreDecision | None:
         """The plan; None if there is none yet."""
         name = self._prefix + _PLAN
         if self._place.size(name) is None:
             return None
         try:
-            return Plan(**json.loads(b"".join(self._place.read(name))))
+            return RestoreDecision(**json.loads(b"".join(self._place.read(name))))
         except (ValueError, TypeError) as error:
             raise BackupError(f"{self._place}/{name} is damaged; choose another restore.id") from error
 
-    def save_plan(self, plan: Plan) -> None:
+    def save_plan(self, plan: RestoreDecision) -> None:
         """Record the plan. Only the first pod does, and only before any pod has finished."""
         self._place.write(self._prefix + _PLAN, [json.dumps(asdict(plan)).encode()])
 

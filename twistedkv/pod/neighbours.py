@@ -16,8 +16,8 @@ from threading import Event, Thread
 from typing import Any, Final
 
 from twistedkv.config.options import Config
-from twistedkv.config.urls import Url
-from twistedkv.pod.beginning import Answer, Empty, Unknown
+from twistedkv.config.urls import MemberURL
+from twistedkv.pod.beginning import Answer, EmptyPod, UnknownPod
 from twistedkv.protocols.peer.identity import MEMBERS_PATH
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.server.bootstrap.founding import RunningCluster, parse_members
@@ -33,7 +33,7 @@ def log(text: str) -> None:
     print(f"twistedkv: {text}", file=sys.stderr, flush=True)
 
 
-class Neighbours:
+class PeerPods:
     """The other pods, as one pod sees them before its member starts.
 
     Args:
@@ -74,7 +74,7 @@ class Neighbours:
         others = {name: urls[0] for name, urls in self._config.initial_cluster.items() if name != self._config.name}
         return {name: self._ask(name, url, tls) for name, url in others.items()}
 
-    def _ask(self, name: str, peer_url: Url, tls: TLSConfig) -> Answer:
+    def _ask(self, name: str, peer_url: MemberURL, tls: TLSConfig) -> Answer:
         try:
             with closing(HTTPConnection(peer_url.host, self._metrics_url.port, timeout=_TIMEOUT_S)) as connection:
                 connection.request("GET", _PATH)
@@ -82,15 +82,17 @@ class Neighbours:
                 if response.status == HTTPStatus.OK:
                     # The answer has the pod's name, because an outdated address may belong to another pod by now.
                     is_same = response.read(_MAX_ANSWER_BYTES) == self._declaration(name).encode()
-                    return Empty() if is_same else Unknown("runs with other values; delete it if they are outdated")
+                    return (
+                        EmptyPod() if is_same else UnknownPod("runs with other values; delete it if they are outdated")
+                    )
         except (OSError, HTTPException):
             pass  # a member opens that port only when it has a quorum
         try:
             return _running_cluster(peer_url, tls)
         except ssl.SSLCertVerificationError:
-            return Unknown("has a certificate that this pod does not trust; see tkv help helm lost volume")
+            return UnknownPod("has a certificate that this pod does not trust; see tkv help helm lost volume")
         except (OSError, HTTPException, ValueError) as error:
-            return Unknown(f"does not answer ({error})")
+            return UnknownPod(f"does not answer ({error})")
 
     def _declaration(self, name: str) -> str:
         return f"{name} {self._values}"
@@ -136,7 +138,7 @@ class _Server(socketserver.ThreadingTCPServer):
         """Ignore a client that has closed its connection early."""
 
 
-def _running_cluster(url: Url, tls: TLSConfig) -> RunningCluster:
+def _running_cluster(url: MemberURL, tls: TLSConfig) -> RunningCluster:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(tls.trusted_ca_file)
     context.load_cert_chain(tls.cert_file, tls.key_file)

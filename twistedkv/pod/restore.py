@@ -25,13 +25,13 @@ from twistedkv.config.redaction import without_secrets
 from twistedkv.files.private import replace_file
 from twistedkv.keyspace.timeparse import parse_time
 from twistedkv.pod.authority import FirstAuthority, created_s
-from twistedkv.pod.ledger import Ledger, Plan
-from twistedkv.pod.neighbours import Neighbours, log
-from twistedkv.server.backup.archive import Archive, no_progress, place_at
-from twistedkv.server.backup.location import Location
+from twistedkv.pod.ledger import RestoreDecision, RestoreRecords
+from twistedkv.pod.neighbours import PeerPods, log
+from twistedkv.server.backup.archive import BackupArchive, no_progress, open_store
+from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import rebuilt
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.spans import RestoreTarget
 from twistedkv.storage.encryption.sources import keyring_of
 
 _RECORD_NAME: Final = "restore-id"  # in the data directory; saves a member with data the look into the ledger
@@ -43,7 +43,7 @@ _CA_ADVICE: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class RestoreValues:
     """The chart's values ``restore``."""
 
     id: str
@@ -55,23 +55,23 @@ class Request:
     accepts_new_ca: bool  # if the backup has no CA
 
 
-class Restore:
+class PodRestore:
     """One pod's part in a restore.
 
     Args:
-        values: describes the request and the members; see :class:`Neighbours`.
+        values: describes the request and the members; see :class:`PeerPods`.
     """
 
     def __init__(
         self,
         *,
-        request: Request,
+        request: RestoreValues,
         values: str,
         pod: str,
         config: Config,
-        ledger: Ledger,
+        ledger: RestoreRecords,
         authority: FirstAuthority,
-        neighbours: Neighbours,
+        neighbours: PeerPods,
     ) -> None:
         self._request = request
         self._values = values
@@ -165,23 +165,23 @@ class Restore:
         thread.join(_LEDGER_TIMEOUT_S)
         return answers[0] if answers else None
 
-    def _choose(self) -> Plan:
+    def _choose(self) -> RestoreDecision:
         """Replay the backups, which finds the exact moment, and does not use the ID up if the backup is unusable."""
         request, config = self._request, self._config
         self._neighbours.report(f"checking the backups in {request.place}")
         try:
             at_ms = int(parse_time(request.at, datetime.now(UTC)).timestamp() * 1000) if request.at else None
-            archive = Archive(place_at(request.place), keyring_of(config))
-            target = Target(time_ms=at_ms, last=request.index or None)
+            archive = BackupArchive(open_store(request.place), keyring_of(config))
+            target = RestoreTarget(time_ms=at_ms, last=request.index or None)
             with rebuilt(archive, target, request.series, config, no_progress) as found:
                 moment = ["--series", found.restored.series, *found.restored.moment.option.split()]
                 time_ms = found.restored.moment.time_ms
-                return Plan(self._values, moment, time_ms, has_authority=bool(found.authority))
+                return RestoreDecision(self._values, moment, time_ms, has_authority=bool(found.authority))
         except (BackupError, ValueError) as error:
             advice = "The chart has the values restore.at, restore.index, restore.series and encryption.secret."
             raise SystemExit(f"twistedkv: cannot restore {request.place}: {error}\n{advice}") from error
 
-    def _restore(self, plan: Plan) -> None:
+    def _restore(self, plan: RestoreDecision) -> None:
         request, config = self._request, self._config
         self._neighbours.report(f"restoring {request.place} with {' '.join(plan.moment)}")
         given_ca = self._given_ca(plan)
@@ -203,9 +203,9 @@ class Restore:
         }
         options = {flag: str(value) for flag, value in settings.items() if value}
         _, series, option, number = plan.moment
-        target = Target(last=int(number)) if option == "--index" else Target(revision=int(number))
+        target = RestoreTarget(last=int(number)) if option == "--index" else RestoreTarget(revision=int(number))
         try:
-            location, keyring = Location(place_at(request.place)), keyring_of(config)
+            location, keyring = BackupLocation(open_store(request.place)), keyring_of(config)
             source = BackupSource(
                 name=request.place, location=location, target=target, series=series, keyring=keyring, ca=given_ca
             )
@@ -219,7 +219,7 @@ class Restore:
             raise SystemExit(1) from error
         print(*restore_lines(wanted, result), *root_login_lines(result), sep="\n", file=sys.stderr, flush=True)
 
-    def _given_ca(self, plan: Plan) -> Path | None:
+    def _given_ca(self, plan: RestoreDecision) -> Path | None:
         """The directory with the cluster's CA, if the backup needs one. The restore checks that it is the current CA.
 
         Raises:

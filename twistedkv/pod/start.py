@@ -16,8 +16,8 @@ from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.config.options import Config
 from twistedkv.config.usage import MemberOptions
 from twistedkv.pod.authority import FirstAuthority
-from twistedkv.pod.beginning import Empty, Found, Join, Wait, decide
-from twistedkv.pod.neighbours import Neighbours
+from twistedkv.pod.beginning import Bootstrap, EmptyPod, JoinCluster, KeepWaiting, decide
+from twistedkv.pod.neighbours import PeerPods
 from twistedkv.server.backup.place import BackupError
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.directory import WALDirectory
@@ -25,7 +25,7 @@ from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL
 
 if TYPE_CHECKING:  # slow to import
-    from twistedkv.pod.restore import Restore
+    from twistedkv.pod.restore import PodRestore
 
 
 def run() -> NoReturn:
@@ -40,7 +40,7 @@ def run() -> NoReturn:
     os.execvp("twistedkv", ["twistedkv", *options, *given.member_options])
 
 
-class Start:
+class PodStartup:
     """One start of a pod.
 
     Args:
@@ -54,8 +54,8 @@ class Start:
         config: Config,
         invitation: Path | None,
         authority: FirstAuthority,
-        neighbours: Neighbours,
-        restore: Restore | None,
+        neighbours: PeerPods,
+        restore: PodRestore | None,
     ) -> None:
         self._config = config
         self._invitation = invitation
@@ -78,32 +78,32 @@ class Start:
             self._neighbours.declare_empty()
             beginning = self._begin()
             match beginning:
-                case Found():
+                case Bootstrap():
                     return self._as_listed()
-                case Join(members):
+                case JoinCluster(members):
                     self._authority.install()
                     return [f"--initial-cluster={members}", "--initial-cluster-state=existing"]
-                case Wait(reason):
+                case KeepWaiting(reason):
                     self._neighbours.pause(reason)
                 case _:
                     assert_never(beginning)
 
-    def _begin(self) -> Found | Join | Wait:
+    def _begin(self) -> Bootstrap | JoinCluster | KeepWaiting:
         """Ask the other pods, and restore this one if that is due."""
         config = self._config
         answers = {} if config.standby else self._neighbours.ask(self._authority.peer_files())
         beginning = decide(config.name, config.initial_cluster, config.initial_cluster_token, answers)
-        if self._restore is None or not isinstance(beginning, Found):
+        if self._restore is None or not isinstance(beginning, Bootstrap):
             return beginning
-        running = [pod for pod, answer in answers.items() if not isinstance(answer, Empty)]
+        running = [pod for pod, answer in answers.items() if not isinstance(answer, EmptyPod)]
         if running:
-            return Wait(f"a restore needs empty volumes, but there is data on {', '.join(running)}")
+            return KeepWaiting(f"a restore needs empty volumes, but there is data on {', '.join(running)}")
         try:
             reason = self._restore.attempt()
         except BackupError as error:
             reason = str(error)
         if reason:
-            return Wait(reason)
+            return KeepWaiting(reason)
         self._restore.finish()
         return beginning
 
@@ -150,20 +150,20 @@ def _config_of(arguments: Sequence[str]) -> Config:
     return options.config
 
 
-def _start_of(given: argparse.Namespace) -> Start:
+def _start_of(given: argparse.Namespace) -> PodStartup:
     members = [f"--initial-cluster={given.members}"] if given.members else []
     config = _config_of([*members, *given.member_options])
     authority = FirstAuthority(config, given.ca)
     requested = [given.restore_id, given.restore_from, given.restore_at, given.restore_index, given.restore_series]
     values = repr([given.release, str(config.initial_cluster), *requested, given.restore_bump_revision])
-    neighbours = Neighbours(config, values)
+    neighbours = PeerPods(config, values)
     restore = None
     if given.restore_id:
-        from twistedkv.pod.ledger import Ledger
-        from twistedkv.pod.restore import Request, Restore
-        from twistedkv.server.backup.archive import place_at
+        from twistedkv.pod.ledger import RestoreRecords
+        from twistedkv.pod.restore import PodRestore, RestoreValues
+        from twistedkv.server.backup.archive import open_store
 
-        request = Request(
+        request = RestoreValues(
             id=given.restore_id,
             place=given.restore_from,
             at=given.restore_at,
@@ -173,8 +173,8 @@ def _start_of(given: argparse.Namespace) -> Start:
             accepts_new_ca=given.restore_new_ca == "true",
         )
         # The backups of another cluster may be read-only.
-        ledger = Ledger(place_at(config.backup_dir or request.place), given.release, request.id)
-        restore = Restore(
+        ledger = RestoreRecords(open_store(config.backup_dir or request.place), given.release, request.id)
+        restore = PodRestore(
             request=request,
             values=values,
             pod=given.pod,
@@ -183,6 +183,6 @@ def _start_of(given: argparse.Namespace) -> Start:
             authority=authority,
             neighbours=neighbours,
         )
-    return Start(
+    return PodStartup(
         config=config, invitation=given.invitation, authority=authority, neighbours=neighbours, restore=restore
     )

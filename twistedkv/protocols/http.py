@@ -1,8 +1,8 @@
 """HTTP requests and responses, independent of the HTTP version. No I/O.
 
 The connections for HTTP/1.1 (``protocols/httpserver.py``) and HTTP/2 (``protocols/grpc/plain.py``) parse a
-:class:`RequestHead`, look up its :class:`Route` in the :class:`Site`, and call the route's :class:`Responder`, which
-sends the response to an :class:`Outlet`.
+:class:`RequestHead`, look up its :class:`Route` in the :class:`Site`, and call the route's :class:`RequestHandler`,
+which sends the response to an :class:`ResponseWriter`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from email.utils import formatdate
 from http import HTTPStatus
 from typing import Final, NamedTuple, Protocol
 
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 
 MEASURED_BYTES: Final = 2048  # Go's server sets Content-Length for bodies up to this size; net/http/server.go
 MAX_DISCARDED_BYTES: Final = 256 << 10  # longest unused body that is read to keep the connection; from the same source
@@ -38,7 +38,7 @@ class RequestHead(NamedTuple):
     wants_websocket: bool = False
 
 
-class Refusal(Exception):
+class RequestRefusedError(Exception):
     """A request is refused.
 
     Args:
@@ -60,7 +60,7 @@ def field_of(fields: tuple[tuple[str, str], ...], name: str) -> str:
     return ""
 
 
-class Fields:
+class HeaderFields:
     """Header fields of a response, encoded once. The connection adds ``Date``, ``Content-Length`` and CORS fields.
 
     Args:
@@ -73,7 +73,7 @@ class Fields:
         self.block = b"".join(b"%s: %s\r\n" % pair for pair in pairs)
 
     @classmethod
-    def of(cls, block: bytes) -> Fields:
+    def of(cls, block: bytes) -> HeaderFields:
         """Create it from encoded fields, each ending with CRLF."""
         made = cls.__new__(cls)
         made.block = block
@@ -88,32 +88,32 @@ class Fields:
 
 # Part of every response in pieces. Without it, nginx passes nothing on until its buffer is full or the response ends,
 # and HAProxy holds back the end of each piece that it compresses.
-UNBUFFERED: Final = Fields([(b"X-Accel-Buffering", b"no"), (b"Cache-Control", b"no-transform")])
+UNBUFFERED: Final = HeaderFields([(b"X-Accel-Buffering", b"no"), (b"Cache-Control", b"no-transform")])
 
 
-class Answer(NamedTuple):
+class CompleteResponse(NamedTuple):
     """A complete response."""
 
     status: int
-    fields: Fields
+    fields: HeaderFields
     body: bytes
     measured: bool = True  # whether to send Content-Length; otherwise HTTP/1.1 sends the body as a chunk
     parts: Sequence[bytes] = ()  # a large body, instead of ``body``; it is sent over several turns, and never joined
 
 
-def sized(status: int, fields: Fields, body: bytes) -> Answer:
+def sized(status: int, fields: HeaderFields, body: bytes) -> CompleteResponse:
     """A complete response that has a Content-Length only if Go's server would send one."""
-    return Answer(status, fields, body, len(body) <= MEASURED_BYTES)
+    return CompleteResponse(status, fields, body, len(body) <= MEASURED_BYTES)
 
 
-def sized_parts(status: int, fields: Fields, parts: Sequence[bytes]) -> Answer:
+def sized_parts(status: int, fields: HeaderFields, parts: Sequence[bytes]) -> CompleteResponse:
     """Like :func:`sized`, for a body that is the concatenation of ``parts``."""
     if sum(map(len, parts)) <= MEASURED_BYTES:
-        return Answer(status, fields, b"".join(parts))
-    return Answer(status, fields, b"", False, parts)
+        return CompleteResponse(status, fields, b"".join(parts))
+    return CompleteResponse(status, fields, b"", False, parts)
 
 
-class Outlet(Protocol):
+class ResponseWriter(Protocol):
     """Sends the response to one request, complete or in pieces. Calls after its end are ignored."""
 
     on_writable: Callable[[], None] | None  # called when ``writable`` becomes true again
@@ -126,10 +126,10 @@ class Outlet(Protocol):
     def unsent_bytes(self) -> int:
         """How much output waits for the client to read it."""
 
-    def respond(self, answer: Answer) -> None:
+    def respond(self, answer: CompleteResponse) -> None:
         """Send a complete response."""
 
-    def begin(self, fields: Fields) -> None:
+    def begin(self, fields: HeaderFields) -> None:
         """Start a response with status 200 whose body is sent in pieces."""
 
     def write(self, data: bytes) -> None:
@@ -145,10 +145,10 @@ class Outlet(Protocol):
         """Cut off a response that is not sent yet, so that the client knows that it is not complete."""
 
 
-class Responder(Protocol):
+class RequestHandler(Protocol):
     """Handles all requests with the same head."""
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
         """Handle a request, and respond through ``outlet`` now or later.
 
         Returns:
@@ -156,12 +156,12 @@ class Responder(Protocol):
         """
 
 
-class Fixed(NamedTuple):
-    """A :class:`Responder` that always sends the same response."""
+class FixedHandler(NamedTuple):
+    """A :class:`RequestHandler` that always sends the same response."""
 
-    answer: Answer
+    answer: CompleteResponse
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         """Send the response."""
         outlet.respond(self.answer)
 
@@ -169,18 +169,20 @@ class Fixed(NamedTuple):
 class Route(NamedTuple):
     """How to handle requests with the same head."""
 
-    responder: Responder
-    fields: Fields  # added to every response, before its own fields
+    responder: RequestHandler
+    fields: HeaderFields  # added to every response, before its own fields
     limit_bytes: int  # maximum size of the request body
-    too_long: Callable[[int], Answer] | None  # the response to a longer body; None: ignore the body
+    too_long: Callable[[int], CompleteResponse] | None  # the response to a longer body; None: ignore the body
     at_head: bool = False  # HTTP/1.1 calls the responder when the head has arrived, without the body
     # The responder for a head that differs only in its target, which is given as it was sent and is not checked yet;
     # None if that head needs a route of its own.
-    for_target: Callable[[bytes], Responder | None] | None = None
-    dropped: Answer | None = None  # sent instead of a response in parts if an HTTP/2 client has too much unread
+    for_target: Callable[[bytes], RequestHandler | None] | None = None
+    dropped: CompleteResponse | None = (
+        None  # sent instead of a response in parts if an HTTP/2 client has too much unread
+    )
 
 
-def bodiless(responder: Responder, fields: Fields) -> Route:
+def bodiless(responder: RequestHandler, fields: HeaderFields) -> Route:
     """The route of requests whose body is not used."""
     return Route(responder, fields, MAX_DISCARDED_BYTES, None)
 
@@ -215,12 +217,12 @@ class DateField:
         return self._text
 
 
-NO_FIELDS: Final = Fields(())
-JSON: Final = Fields([(b"Content-Type", b"application/json")])
-GATEWAY_JSON: Final = Fields([*JSON.pairs, (b"Grpc-Metadata-Content-Type", b"application/grpc")])
-TEXT: Final = Fields([(b"Content-Type", b"text/plain; charset=utf-8")])
-ERROR_TEXT: Final = Fields([*TEXT.pairs, (b"X-Content-Type-Options", b"nosniff")])  # as Go's http.Error
-CORS: Final = Fields(
+NO_FIELDS: Final = HeaderFields(())
+JSON: Final = HeaderFields([(b"Content-Type", b"application/json")])
+GATEWAY_JSON: Final = HeaderFields([*JSON.pairs, (b"Grpc-Metadata-Content-Type", b"application/grpc")])
+TEXT: Final = HeaderFields([(b"Content-Type", b"text/plain; charset=utf-8")])
+ERROR_TEXT: Final = HeaderFields([*TEXT.pairs, (b"X-Content-Type-Options", b"nosniff")])  # as Go's http.Error
+CORS: Final = HeaderFields(
     [
         (b"Access-Control-Allow-Headers", b"accept, content-type, authorization"),
         (b"Access-Control-Allow-Methods", b"POST, GET, OPTIONS, PUT, DELETE"),
@@ -238,14 +240,14 @@ def is_refusal(status: int) -> bool:
     return status >= HTTPStatus.BAD_REQUEST and status != HTTPStatus.PRECONDITION_FAILED
 
 
-def error_text(status: int, text: str, fields: Fields = ERROR_TEXT) -> Answer:
+def error_text(status: int, text: str, fields: HeaderFields = ERROR_TEXT) -> CompleteResponse:
     """A plain-text error like that of Go's ``http.Error``, including the newline."""
-    return Answer(status, fields, text.encode("utf-8") + b"\n")
+    return CompleteResponse(status, fields, text.encode("utf-8") + b"\n")
 
 
-def not_allowed(methods: str) -> Answer:
+def not_allowed(methods: str) -> CompleteResponse:
     """The refusal of a request whose method is not one of ``methods``, separated by commas."""
-    return error_text(405, "Method Not Allowed", Fields([(b"Allow", methods.encode("ascii")), *ERROR_TEXT.pairs]))
+    return error_text(405, "Method Not Allowed", HeaderFields([(b"Allow", methods.encode("ascii")), *ERROR_TEXT.pairs]))
 
 
 NO_METHOD_HERE: Final = not_allowed("GET")

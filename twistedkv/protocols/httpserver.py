@@ -20,19 +20,19 @@ from zope.interface import implementer
 
 from twistedkv.protocols.http import (
     STATUS_LINES,
-    Answer,
-    Fields,
-    Fixed,
-    Refusal,
+    CompleteResponse,
+    FixedHandler,
+    HeaderFields,
+    RequestHandler,
     RequestHead,
-    Responder,
+    RequestRefusedError,
     Route,
     Site,
     is_refusal,
 )
 from twistedkv.protocols.http1.bodies import (
     LAST_CHUNK,
-    Body,
+    BodyDecoder,
     ChunkedBody,
     InvalidDataError,
     SizedBody,
@@ -57,10 +57,10 @@ from twistedkv.protocols.http1.states import (
     HTTP1State,
 )
 from twistedkv.protocols.parts import COPIED_BYTES, PIECE_BYTES, Part, take
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.sweep import sweep
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.protocols.uploads import Upload
+from twistedkv.protocols.uploads import BodySink
 
 IDLE_TIMEOUT_S: Final = 300.0  # between requests; etcd embed/etcd.go, ReadTimeout
 REQUEST_TIMEOUT_S: Final = 60.0  # from the first byte of a request to its last; for an upload, between two pieces
@@ -102,7 +102,7 @@ class HTTP1Server:
         self._open: dict[HTTP1Connection, None] = {}  # connections whose timeouts are checked
         self._timeout_check: IDelayedCall | None = None
 
-    def connection(self, peer: Peer) -> HTTP1Connection:
+    def connection(self, peer: CallPeer) -> HTTP1Connection:
         """Return the protocol for a new connection."""
         return HTTP1Connection(self, peer)
 
@@ -124,7 +124,7 @@ class HTTP1Server:
         now_s = self.clock.seconds()
         sweep(self._open, lambda connection: connection.check(now_s))
 
-    def find(self, block: bytes, secure: bool) -> tuple[RequestHead, Route, Responder]:
+    def find(self, block: bytes, secure: bool) -> tuple[RequestHead, Route, RequestHandler]:
         """Find the route and the responder of a head that is not in :attr:`known`.
 
         The parsed head may be that of an earlier request with another target.
@@ -150,7 +150,7 @@ class HTTP1Server:
             # The body is not needed, so the client gets no "100 Continue". It may send the body anyway, so the
             # connection is closed after the response.
             if route.too_long is not None:
-                route = route._replace(responder=Fixed(route.too_long(head.length)), for_target=None)
+                route = route._replace(responder=FixedHandler(route.too_long(head.length)), for_target=None)
             head = head._replace(length=0, is_chunked=False, expects=False, close=True)
         if len(block) <= _MAX_CACHED_HEAD_BYTES:
             size = _HEAD_BYTES + len(block) + _FIELD_BYTES * len(head.fields)
@@ -184,11 +184,11 @@ class HTTP1Connection(Protocol):
     request_bytes = 0  # of a body that arrives in pieces, until it is answered; or of a WebSocket message
     sent_bytes = 0  # passed to the transport so far
     _was_blocked = False  # since the last flush, so a stream may wait for ``on_writable``
-    _body: Body | None = None  # decodes the body that is being received
-    _upload: Upload | None = None  # receives it
+    _body: BodyDecoder | None = None  # decodes the body that is being received
+    _upload: BodySink | None = None  # receives it
     _receive_upgraded: Callable[[bytes], None] | None = None  # receives all data after an upgrade
 
-    def __init__(self, server: HTTP1Server, peer: Peer) -> None:
+    def __init__(self, server: HTTP1Server, peer: CallPeer) -> None:
         self._server = server
         self._peer = peer
         self.sender = peer.sender
@@ -201,7 +201,7 @@ class HTTP1Connection(Protocol):
         self._out_bytes = 0  # size of ``_out``
         self._blocked = False  # the client does not read; the transport's buffer is full
         self._head: RequestHead  # of the request being answered
-        self._fields: Fields  # header fields of its response
+        self._fields: HeaderFields  # header fields of its response
         self._body_bytes = 0  # size of its body
         self._cancel: Callable[[], None] | None = None  # called if the client disconnects during the request
         self._since_s = 0.0  # start of the current request or idle period
@@ -308,7 +308,7 @@ class HTTP1Connection(Protocol):
 
     # --- the outlet of the current request ---------------------------------------------------------------------------
 
-    def respond(self, answer: Answer) -> None:
+    def respond(self, answer: CompleteResponse) -> None:
         """Send a complete response to the current request. If its body is incomplete, the connection is closed."""
         if self._state not in RESPONDING:
             return  # the client has disconnected
@@ -321,7 +321,7 @@ class HTTP1Connection(Protocol):
         else:
             self._complete(encode_response(answer, self._head, self._fields, self._server.site.date()))
 
-    def begin(self, fields: Fields) -> None:
+    def begin(self, fields: HeaderFields) -> None:
         if self._state is ANSWERING:
             self._state = TRANSITIONS[self._state][STREAMING]
             block = self._fields.block + fields.block
@@ -356,7 +356,7 @@ class HTTP1Connection(Protocol):
 
     # --- for responders that need more than an outlet ----------------------------------------------------------------
 
-    def receive_body(self, upload: Upload) -> None:
+    def receive_body(self, upload: BodySink) -> None:
         """Pass the body of the current request to ``upload``. Its route must have ``at_head``."""
         if self._state is UPLOADING:
             self._upload = upload
@@ -436,7 +436,7 @@ class HTTP1Connection(Protocol):
                 if not taken:
                     break
                 position += taken
-        except Refusal as refusal:
+        except RequestRefusedError as refusal:
             self._refuse(refusal)
         self._serving = False
         if position < size:
@@ -478,12 +478,12 @@ class HTTP1Connection(Protocol):
         else:
             self.answer(head, route.fields, route.responder, b"", 0, ANSWERING if body.done else UPLOADING)
 
-    def _take_body(self, body: Body, data: bytes, position: int) -> int:
+    def _take_body(self, body: BodyDecoder, data: bytes, position: int) -> int:
         """Read more of a request body. Returns the number of bytes that belong to it."""
         try:
             piece = body.feed(data[position:])
         except InvalidDataError:
-            raise Refusal(400, "400 Bad Request") from None
+            raise RequestRefusedError(400, "400 Bad Request") from None
         upload = self._upload
         if piece and upload is not None:
             upload.take(piece)
@@ -500,8 +500,8 @@ class HTTP1Connection(Protocol):
     def answer(
         self,
         head: RequestHead,
-        fields: Fields,
-        responder: Responder,
+        fields: HeaderFields,
+        responder: RequestHandler,
         body: bytes,
         size: int,
         state: HTTP1State = ANSWERING,
@@ -513,7 +513,7 @@ class HTTP1Connection(Protocol):
         if cancel is not None and self._state in _CANCELLABLE:
             self._cancel = cancel
 
-    def _refuse(self, refusal: Refusal) -> None:
+    def _refuse(self, refusal: RequestRefusedError) -> None:
         """Answer a malformed request like Go's net/http, and close the connection."""
         self._state = TRANSITIONS[self._state][CLOSING]
         self._cancel_request()
@@ -574,5 +574,5 @@ class _WholeBody:
         if self._size > route.limit_bytes:
             head = head._replace(close=True)
             if route.too_long is not None:
-                route = route._replace(responder=Fixed(route.too_long(self._size)))
+                route = route._replace(responder=FixedHandler(route.too_long(self._size)))
         self._connection.answer(head, route.fields, route.responder, b"".join(self._parts), self._size)

@@ -17,7 +17,7 @@ STALLED_CHECKS: Final = 2  # in a row without progress; then a client counts as 
 _log = Logger()
 
 
-class Client(Protocol):
+class BufferedConnection(Protocol):
     """The connection of a client."""
 
     @property
@@ -48,9 +48,9 @@ class RequestMemory:
 
     def __init__(self) -> None:
         self.size_bytes = 0
-        self._counted: dict[Client, int] = {}
+        self._counted: dict[BufferedConnection, int] = {}
 
-    def count(self, client: Client) -> None:
+    def count(self, client: BufferedConnection) -> None:
         """Count a connection that has received data, and needs more than :data:`UNCOUNTED_BYTES`."""
         request_bytes = client.request_bytes
         self.size_bytes += request_bytes - self._counted.get(client, 0)
@@ -58,7 +58,7 @@ class RequestMemory:
         if self.size_bytes > MAX_REQUEST_MEMORY_BYTES:
             self._make_room()
 
-    def forget(self, client: Client) -> None:
+    def forget(self, client: BufferedConnection) -> None:
         """The connection is closed."""
         self.size_bytes -= self._counted.pop(client, 0)
 
@@ -97,11 +97,11 @@ class StalledOutput:
         size_bytes: of the stalled clients, after the last check.
     """
 
-    def __init__(self, clock: IReactorTime, clients: Callable[[], Collection[Client]]) -> None:
+    def __init__(self, clock: IReactorTime, clients: Callable[[], Collection[BufferedConnection]]) -> None:
         self.size_bytes = 0
         self._clock = clock
         self._clients = clients
-        self._backlogs: dict[Client, _Backlog] = {}
+        self._backlogs: dict[BufferedConnection, _Backlog] = {}
         self._timer: IDelayedCall | None = None
 
     def start(self) -> None:
@@ -140,7 +140,7 @@ class StalledOutput:
             self.size_bytes -= stalled[client]
             client.abort()
 
-    def _backlog_of(self, client: Client) -> _Backlog:
+    def _backlog_of(self, client: BufferedConnection) -> _Backlog:
         before = self._backlogs.get(client)
         # The size of the backlog does not show whether a client reads, because new responses may replace the old ones.
         if before is None or client.sent_bytes > before.sent_bytes:

@@ -36,7 +36,7 @@ from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.memory import UNCOUNTED_BYTES, RequestMemory, StalledOutput
 from twistedkv.protocols.porttimers import PortTimers
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.poller import SUPPORTED, Poller
 from twistedkv.protocols.sockets.sharedport import listen_tcp
 from twistedkv.protocols.sockets.transport import DirectTransport, ProtocolFactory
@@ -45,7 +45,7 @@ from twistedkv.protocols.tls.detector import TLSDetector
 from twistedkv.protocols.tls.layer import HandshakeLimiter, ServerContext, TLSTransport
 from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL
 from twistedkv.protocols.tls.revocation import RevocationWatch
-from twistedkv.scheduling.fairness import Sender
+from twistedkv.scheduling.fairness import ConnectionClient
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.transitions import Transitions
 
@@ -78,9 +78,9 @@ class AcceptedConnection(Protocol):
     """One accepted connection. Its first bytes decide whether it uses HTTP/2 or HTTP/1.1."""
 
     transport: Any  # a DirectTransport
-    sender: Sender  # of the transport
+    sender: ConnectionClient  # of the transport
 
-    def __init__(self, port: HTTPPort, client: Peer | None = None) -> None:
+    def __init__(self, port: HTTPPort, client: CallPeer | None = None) -> None:
         self._port = port
         self._client = client  # None: as the transport says
         self._write_batch = port.write_batch
@@ -153,19 +153,19 @@ class AcceptedConnection(Protocol):
 
     @property
     def request_bytes(self) -> int:
-        """See :class:`~twistedkv.protocols.memory.Client`."""
+        """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
         protocol = self._grpc or self._http1
         return 0 if protocol is None else protocol.request_bytes
 
     @property
     def blocked_bytes(self) -> int:
-        """See :class:`~twistedkv.protocols.memory.Client`."""
+        """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
         protocol = self._grpc or self._http1
         return 0 if protocol is None else protocol.blocked_bytes
 
     @property
     def sent_bytes(self) -> int:
-        """See :class:`~twistedkv.protocols.memory.Client`."""
+        """See :class:`~twistedkv.protocols.memory.BufferedConnection`."""
         protocol = self._grpc or self._http1
         return 0 if protocol is None else protocol.sent_bytes
 
@@ -212,17 +212,17 @@ class AcceptedConnection(Protocol):
         self._http1 = self._port.http1_factory(self._peer())
         self._http1.makeConnection(self.transport)
 
-    def _peer(self) -> Peer:
+    def _peer(self) -> CallPeer:
         peer = self._client or self._peer_of_transport()
         self.sender.client = peer.client
         return peer._replace(sender=self.sender)
 
-    def _peer_of_transport(self) -> Peer:
+    def _peer_of_transport(self) -> CallPeer:
         address = self.transport.getPeer()
         host, port = (address.host, address.port) if isinstance(address, IPv4Address | IPv6Address) else ("", 0)
         transport = self.transport
         name, certificate = transport.common_name, transport.certificate
-        return Peer(host, port, name, transport.secure, "", transport.lacks_certificate, certificate)
+        return CallPeer(host, port, name, transport.secure, "", transport.lacks_certificate, certificate)
 
     def _timed_out(self) -> None:
         self._timeout = None
@@ -329,8 +329,8 @@ class HTTPPort:
     def __init__(
         self,
         reactor: Reactor,
-        grpc_factory: Callable[[Peer], GrpcServerConnection] | None,
-        http1_factory: Callable[[Peer], HTTP1Connection],
+        grpc_factory: Callable[[CallPeer], GrpcServerConnection] | None,
+        http1_factory: Callable[[CallPeer], HTTP1Connection],
         write_batch: WriteBatch,
         outgoing: Collection[DirectTransport] = (),
         http1_refusal: bytes = HTTP1_REFUSAL,
@@ -385,7 +385,9 @@ class HTTPPort:
         return listener
 
     def replace_protocols(
-        self, grpc_factory: Callable[[Peer], GrpcServerConnection], http1_factory: Callable[[Peer], HTTP1Connection]
+        self,
+        grpc_factory: Callable[[CallPeer], GrpcServerConnection],
+        http1_factory: Callable[[CallPeer], HTTP1Connection],
     ) -> None:
         """Use these factories for new connections, and ask the connected clients to reconnect. Listeners stay open."""
         self.grpc_factory = grpc_factory
@@ -412,7 +414,7 @@ class HTTPPort:
         self.stalled_output.start()
         return self._build_either(context) if plaintext and context is not None else self.build(context)
 
-    def build(self, context: ServerContext | None, client: Peer | None = None) -> DirectTransport:
+    def build(self, context: ServerContext | None, client: CallPeer | None = None) -> DirectTransport:
         """Create the transport and protocol of a new connection.
 
         Args:

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from twistedkv.protocols.http2.limits import WINDOW_S
-from twistedkv.protocols.sockets.sweep import Abortable, sweep
+from twistedkv.protocols.sockets.sweep import AbortableConnection, sweep
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 
 TICK_S: Final = 0.05  # how often deadlines are checked
@@ -19,7 +19,7 @@ ACK_DELAY_S: Final = 0.02  # how long the answer to a ping for the bandwidth wai
 KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
 
 
-class Timed(Abortable, Protocol):
+class TimedConnection(AbortableConnection, Protocol):
     """What the timers need of a connection."""
 
     def expire(self, now_s: float) -> bool:
@@ -45,19 +45,19 @@ class PortTimers:
     def __init__(self, clock: IReactorTime, write_batch: WriteBatch) -> None:
         self._clock = clock
         self._write_batch = write_batch
-        self.connections: dict[Timed, None] = {}
-        self._held: dict[Timed, None] = {}  # not read until the next window
-        self._owing: dict[Timed, None] = {}  # may owe the answer to a ping
+        self.connections: dict[TimedConnection, None] = {}
+        self._held: dict[TimedConnection, None] = {}  # not read until the next window
+        self._owing: dict[TimedConnection, None] = {}  # may owe the answer to a ping
         self._ticking: IDelayedCall | None = None
         self._acking: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
         self._keepalive: IDelayedCall | None = None
 
-    def add(self, connection: Timed) -> None:
+    def add(self, connection: TimedConnection) -> None:
         """Include a connection in all later checks."""
         self.connections[connection] = None
 
-    def remove(self, connection: Timed) -> None:
+    def remove(self, connection: TimedConnection) -> None:
         """Forget a connection that was closed."""
         self.connections.pop(connection, None)
         self._held.pop(connection, None)
@@ -68,7 +68,7 @@ class PortTimers:
         if self._ticking is None:
             self._ticking = self._clock.callLater(TICK_S, self._tick)
 
-    def hold(self, connection: Timed) -> None:
+    def hold(self, connection: TimedConnection) -> None:
         """Let a client that sends too many control frames wait.
 
         All such clients are served at the same moments, however many there are, so that others seldom wait for them.
@@ -77,7 +77,7 @@ class PortTimers:
         if self._resuming is None:
             self._resuming = self._clock.callLater(WINDOW_S, self._resume_held)
 
-    def owe_ack(self, connection: Timed) -> None:
+    def owe_ack(self, connection: TimedConnection) -> None:
         """Have a ping answered soon, even if the connection has no other output."""
         self._owing[connection] = None
         if self._acking is None:
@@ -104,7 +104,7 @@ class PortTimers:
         self._ticking = None
         now_s = self._clock.seconds()
 
-        def expire(connection: Timed) -> None:
+        def expire(connection: TimedConnection) -> None:
             if connection.expire(now_s):
                 self.watch_deadlines()
 

@@ -15,35 +15,35 @@ from typing import Any, Final, NamedTuple, Protocol
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.methods import Method
 from twistedkv.pb.rpc_pb2 import RangeRequest
-from twistedkv.scheduling.fairness import MEMBER, Client, Sender, client_of
+from twistedkv.scheduling.fairness import MEMBER, Client, ConnectionClient, client_of
 from twistedkv.state.auth.caller import NOBODY, Caller
 
 _REQUIRE_LEADER: Final = ("hasleader", "true")  # metadata; etcd api/v3rpc/rpctypes/metadatafields.go
 NEEDS_LEADER: Final[Mapping[str, str]] = dict([_REQUIRE_LEADER])  # the metadata of a call that has nothing else
 
 
-class Login(NamedTuple):
+class VerifiedLogin(NamedTuple):
     """A user whose password the transport has checked. It is valid while the user has this hash of a password."""
 
     user: str
     password_hash: bytes
 
 
-class Head(NamedTuple):
+class CallHeaders(NamedTuple):
     """A request's headers. Requests with equal headers share one object, so do not modify it."""
 
     path: str
     metadata: Mapping[str, str]  # lower-case names; without pseudo headers and those of the transport
     timeout_s: float | None  # from grpc-timeout
-    credentials: str | Login = ""  # the header with the caller's token, as it was sent, or a checked password
+    credentials: str | VerifiedLogin = ""  # the header with the caller's token, as it was sent, or a checked password
 
     @classmethod
-    def of(cls, path: str, metadata: Mapping[str, str], timeout_s: float | None = None) -> Head:
+    def of(cls, path: str, metadata: Mapping[str, str], timeout_s: float | None = None) -> CallHeaders:
         """Find the credentials in the metadata. Clients of the JSON gateway send them as HTTP's ``Authorization``."""
         return cls(path, metadata, timeout_s, metadata.get("token") or metadata.get("authorization", ""))
 
 
-class Peer(NamedTuple):
+class CallPeer(NamedTuple):
     """The other end of a connection. All calls of a connection share one object."""
 
     host: str
@@ -53,7 +53,7 @@ class Peer(NamedTuple):
     user: str = ""  # whom all calls count as; only for connections inside this process
     lacks_certificate: bool = False  # clients of this port need one, so this one may only sign in to the console
     certificate: bytes = b""  # the verified client certificate, in DER
-    sender: Sender = Sender(MEMBER)  # set by the port
+    sender: ConnectionClient = ConnectionClient(MEMBER)  # set by the port
 
     @property
     def client(self) -> Client:
@@ -61,7 +61,7 @@ class Peer(NamedTuple):
         return client_of(self.user, self.common_name, self.host)
 
 
-class Cost(Enum):
+class CallCost(Enum):
     """What a call counts as for the rates of its user. A request that consists of several calls counts once."""
 
     OF_METHOD = "a write or a read, as its method says"
@@ -82,8 +82,8 @@ class Call:
     """
 
     method: ServerMethod
-    head: Head
-    peer: Peer
+    head: CallHeaders
+    peer: CallPeer
     message: bytes = b""
     caller: Caller = field(default=NOBODY, init=False)  # set before the handler is called if authentication is enabled
     # What the caller must be allowed to read for as long as the call is open; see twistedkv.api.opencalls.
@@ -97,7 +97,7 @@ class Call:
     # For the observer, set by handlers:
     readable_s: float = field(default=0.0, init=False)  # when a read could begin, if it had to wait
     readonly_txn: bool = field(default=False, init=False)
-    cost = Cost.OF_METHOD  # not a field, which every call would have to set
+    cost = CallCost.OF_METHOD  # not a field, which every call would have to set
 
     @property
     def client(self) -> Client:
@@ -256,7 +256,7 @@ class MethodTable:
         """Pass calls whose metadata requires a leader to ``handler``, which then calls the method's own handler."""
         self._with_leader = {path: ServerMethod(method, handler) for path, method in self.by_path.items()}
 
-    def find(self, head: Head) -> ServerMethod | None:
+    def find(self, head: CallHeaders) -> ServerMethod | None:
         """The method for a request; None if its path is unknown."""
         name, value = _REQUIRE_LEADER
         return (self._with_leader if head.metadata.get(name) == value else self.by_path).get(head.path)

@@ -7,7 +7,7 @@ from typing import Any, Protocol
 from twisted.internet.defer import Deferred
 
 
-class Upload(Protocol):
+class BodySink(Protocol):
     """Receives the body of one request in pieces."""
 
     def take(self, data: bytes) -> None:
@@ -18,7 +18,7 @@ class Upload(Protocol):
 
 
 class BodyReader:
-    """An :class:`Upload` for a coroutine. While it does not read, the connection is not read either.
+    """An :class:`BodySink` for a coroutine. While it does not read, the connection is not read either.
 
     Args:
         transport: the connection's.

@@ -27,19 +27,19 @@ _NOUNS: Final = {
 _log = Logger()
 
 
-class Limit(NamedTuple):
+class UserLimit(NamedTuple):
     """One limit of a user."""
 
     allowed: int
     only_warns: bool
 
 
-def limits_from(quotas: Sequence[Quota]) -> dict[str, Limit]:
+def limits_from(quotas: Sequence[Quota]) -> dict[str, UserLimit]:
     """The limits of these quotas by name. A later quota overrides an earlier one, and each limit keeps its ``warn``."""
-    return {name: Limit(allowed, quota.warn) for quota in quotas for name, allowed in limits_of(quota).items()}
+    return {name: UserLimit(allowed, quota.warn) for quota in quotas for name, allowed in limits_of(quota).items()}
 
 
-class Rate:
+class RateLimiter:
     """Counts a user's writes or reads, and limits them by a token bucket that holds the requests of one second.
 
     Attributes:
@@ -92,7 +92,7 @@ class Rate:
             self._count, self._end_s = 0, int(now_s) + 1
 
 
-class Account:
+class UserAccount:
     """The use and the limits of one user at this member.
 
     Attributes:
@@ -105,16 +105,16 @@ class Account:
     def __init__(self, user: str, now_s: Callable[[], float]) -> None:
         self.user = user
         self._now_s = now_s
-        self.limits: dict[str, Limit] = {}
-        self.writes = Rate()
-        self.reads = Rate()
+        self.limits: dict[str, UserLimit] = {}
+        self.writes = RateLimiter()
+        self.reads = RateLimiter()
         self.watches = 0
         self.refused = 0
         self.warned = 0
         self.grants = 0
         self._logged_s: float | None = None
 
-    def set_limits(self, limits: dict[str, Limit]) -> None:
+    def set_limits(self, limits: dict[str, UserLimit]) -> None:
         """Replace the limits. Watches and leases beyond them stay."""
         self.limits = limits
         for name, rate in (("writes", self.writes), ("reads", self.reads)):
@@ -132,7 +132,7 @@ class Account:
             warned=self.warned,
         )
 
-    def exceed(self, rate: Rate) -> None:
+    def exceed(self, rate: RateLimiter) -> None:
         """Raise the refusal of a request that ``rate`` has not taken, unless its limit only warns."""
         self._exceed("writes" if rate is self.writes else "reads")
         rate.count(self._now_s())
@@ -186,9 +186,9 @@ class WatchCount:
 
     __slots__ = ("_account", "_account_of", "_open")
 
-    def __init__(self, account_of: Callable[[str], Account | None] = lambda _: None) -> None:
+    def __init__(self, account_of: Callable[[str], UserAccount | None] = lambda _: None) -> None:
         self._account_of = account_of
-        self._account: Account | None = None
+        self._account: UserAccount | None = None
         self._open = 0
 
     def check(self, user: str) -> None:

@@ -33,7 +33,7 @@ NO_QUOTAS: Final = "the members that respond run etcd or an earlier release of t
 _TIMEOUT_S: Final = 3.0  # for the other members; a list is of use without them
 
 
-class Kind(Enum):
+class QuotaKind(Enum):
     """What a quota limits. The values are the fields of ``Quota.subject``."""
 
     PREFIX = "prefix"
@@ -42,7 +42,7 @@ class Kind(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Meter:
+class QuotaUsage:
     """The use of one limit."""
 
     name: str  # a field of Quota, such as "size_bytes"
@@ -85,12 +85,12 @@ class Meter:
 
 
 @dataclass(frozen=True, slots=True)
-class Subject:
+class QuotaSubject:
     """A prefix, a user or the default of users, with its limits and its use."""
 
-    kind: Kind
+    kind: QuotaKind
     name: bytes  # empty for the default
-    meters: Sequence[Meter]  # all that its kind has, with or without a limit
+    meters: Sequence[QuotaUsage]  # all that its kind has, with or without a limit
     has_quota: bool  # of its own
     warn: bool  # all its limits only count and log
     is_exempt: bool = False  # there are limits for this user, but it has the role root
@@ -100,12 +100,12 @@ class Subject:
     @property
     def text(self) -> str:
         """Such as ``the prefix "a/"``, in one line."""
-        if self.kind is Kind.EVERY_USER:
+        if self.kind is QuotaKind.EVERY_USER:
             return "every user"
         return f"the {self.kind.value} {quoted_name(self.name)}"
 
     @property
-    def limited(self) -> list[Meter]:
+    def limited(self) -> list[QuotaUsage]:
         """The meters that have a limit."""
         return [each for each in self.meters if each.limit is not None]
 
@@ -121,7 +121,7 @@ class QuotaReport:
         members: the names of those that have answered.
     """
 
-    subjects: Sequence[Subject] = ()
+    subjects: Sequence[QuotaSubject] = ()
     notes: Sequence[str] = ()
     unanswered: Mapping[str, str] = field(default_factory=dict)
     members: Sequence[str] = ()
@@ -231,29 +231,29 @@ def merge(answers: Mapping[str, ListQuotasResponse]) -> QuotaReport:
 
 def _subject(
     own: Quota | None, applied: Quota | None, default: Quota | None, uses: Mapping[str, Use], *, names_member: bool
-) -> Subject:
+) -> QuotaSubject:
     """At least one of ``own`` and ``applied`` is known."""
     expected = Quota()
     if default is not None and not (own is not None and own.HasField("prefix")):
         expected.MergeFrom(default)
     expected.MergeFrom(own or Quota())
     quota = applied or expected
-    kind = Kind(quota.WhichOneof("subject"))
+    kind = QuotaKind(quota.WhichOneof("subject"))
     limits, own_limits = limits_of(quota), limits_of(own or Quota())
 
-    def meters() -> Iterator[Meter]:
+    def meters() -> Iterator[QuotaUsage]:
         first = next(iter(uses), "")
-        for name in PREFIX_LIMITS if kind is Kind.PREFIX else USER_LIMITS:
+        for name in PREFIX_LIMITS if kind is QuotaKind.PREFIX else USER_LIMITS:
             amounts = {member: getattr(use, name) for member, use in uses.items()}
             member = max(amounts, key=amounts.__getitem__, default="") if name in PER_MEMBER else first
             used = amounts.get(member, 0)
             is_named = names_member and name in PER_MEMBER and used > 0
             is_default = name in limits and name not in own_limits
             source = (default if is_default else own) or quota  # each limit warns as the quota that it comes from
-            yield Meter(name, used, limits.get(name), is_default, source.warn, member if is_named else "")
+            yield QuotaUsage(name, used, limits.get(name), is_default, source.warn, member if is_named else "")
 
     found = list(meters())
-    return Subject(
+    return QuotaSubject(
         kind,
         quota.prefix or quota.user.encode(),
         found,

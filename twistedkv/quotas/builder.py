@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from twistedkv.quotas.members import OtherMembers
+from twistedkv.quotas.members import QuotaPeers
 from twistedkv.quotas.metrics import QuotaMetrics
 from twistedkv.quotas.prefixes import PrefixLimits
-from twistedkv.quotas.report import Report
+from twistedkv.quotas.report import UsageReporter
 from twistedkv.quotas.service import QuotaService
 from twistedkv.quotas.users import UserLimits
 from twistedkv.server.member import Member
@@ -16,12 +16,12 @@ class MemberQuotas:
     """The quotas at one member. They are enforced from :meth:`start` to :meth:`stop`."""
 
     def __init__(self, member: Member) -> None:
-        applier, members = member.state.applier, OtherMembers(member.cluster)
+        applier, members = member.state.applier, QuotaPeers(member.cluster)
         self.prefixes = PrefixLimits(applier=applier, reads=member.requests.reads, monotonic_s=member.host.monotonic_s)
 
         self.users = UserLimits(applier=applier, monotonic_s=member.host.monotonic_s)
 
-        self.report = Report(applier=applier, members=members, prefixes=self.prefixes, users=self.users)
+        self.report = UsageReporter(applier=applier, members=members, prefixes=self.prefixes, users=self.users)
         self.metrics = QuotaMetrics(
             applier=applier, prefixes=self.prefixes, users=self.users, slicer=member.host.slicer
         )

@@ -20,40 +20,40 @@ from twistedkv.storage.mvcc.index import KeyIndex
 MAX_MEASURED = 256  # pairs of a prefix and a deleted range in one write; each takes up to 50 µs. Others make no room.
 
 
-class Size(NamedTuple):
+class PrefixSize(NamedTuple):
     """An amount of both things that a prefix can limit, or a change of it. The names are those of ``Quota``."""
 
     size_bytes: int = 0
     keys: int = 0
 
-    def plus(self, other: Size) -> Size:
+    def plus(self, other: PrefixSize) -> PrefixSize:
         """The sum."""
-        return Size(self.size_bytes + other.size_bytes, self.keys + other.keys)
+        return PrefixSize(self.size_bytes + other.size_bytes, self.keys + other.keys)
 
-    def minus(self, other: Size) -> Size:
+    def minus(self, other: PrefixSize) -> PrefixSize:
         """The difference."""
-        return Size(self.size_bytes - other.size_bytes, self.keys - other.keys)
+        return PrefixSize(self.size_bytes - other.size_bytes, self.keys - other.keys)
 
-    def at_least(self, other: Size) -> Size:
+    def at_least(self, other: PrefixSize) -> PrefixSize:
         """The larger amount of each."""
-        return Size(max(self.size_bytes, other.size_bytes), max(self.keys, other.keys))
+        return PrefixSize(max(self.size_bytes, other.size_bytes), max(self.keys, other.keys))
 
 
-NOTHING: Final = Size()
+NOTHING: Final = PrefixSize()
 
 
-def size_of_range(index: KeyIndex, key: bytes, range_end: bytes) -> Size:
+def size_of_range(index: KeyIndex, key: bytes, range_end: bytes) -> PrefixSize:
     """What the keys of a range use now."""
     keys, size_bytes = index.size(key, range_end)
-    return Size(size_bytes, keys)
+    return PrefixSize(size_bytes, keys)
 
 
-def growth_of_key(index: KeyIndex, key: bytes, value_bytes: int) -> Size:
+def growth_of_key(index: KeyIndex, key: bytes, value_bytes: int) -> PrefixSize:
     """What a put would add now; negative if it makes the value shorter."""
     _, at, chunk = index.find(key)
     if chunk is None:
-        return Size(len(key) + value_bytes, 1)
-    return Size(value_bytes - chunk.numbers[at * WIDTH + VALUE_BYTES], 0)
+        return PrefixSize(len(key) + value_bytes, 1)
+    return PrefixSize(value_bytes - chunk.numbers[at * WIDTH + VALUE_BYTES], 0)
 
 
 def puts_in(operations: Sequence[Operation]) -> Iterator[PutRequest]:
@@ -68,7 +68,7 @@ def puts_in(operations: Sequence[Operation]) -> Iterator[PutRequest]:
 
 
 @dataclass(kw_only=True, eq=False)
-class Growth:
+class GrowthEstimator:
     """Measures one write against the current keys. Use each object once.
 
     Args:
@@ -86,20 +86,20 @@ class Growth:
     prefixes: Collection[bytes]
     prefixes_of: Callable[[bytes], Sequence[bytes]]
     spent: KeySet
-    reserved_for: Callable[[bytes], Size] = lambda key: NOTHING
+    reserved_for: Callable[[bytes], PrefixSize] = lambda key: NOTHING
 
     def __post_init__(self) -> None:
         self.freed = KeySet()
         self.needs_room = False
         self._to_measure = MAX_MEASURED
 
-    def of(self, operations: Sequence[Operation]) -> dict[bytes, Size]:
+    def of(self, operations: Sequence[Operation]) -> dict[bytes, PrefixSize]:
         """The most that these operations can add to each prefix; those that they leave alone may be missing."""
         return self._of_branch(operations, [self.spent, KeySet()])
 
-    def _of_branch(self, operations: Sequence[Operation], gone: list[KeySet]) -> dict[bytes, Size]:
+    def _of_branch(self, operations: Sequence[Operation], gone: list[KeySet]) -> dict[bytes, PrefixSize]:
         """``gone`` has the keys that cannot make room again. Its last set receives those of this branch."""
-        total: dict[bytes, Size] = {}
+        total: dict[bytes, PrefixSize] = {}
         for operation in operations:
             if type(operation) is PutRequest:
                 added = self._of_put(operation, gone)
@@ -113,7 +113,7 @@ class Growth:
                 total[prefix] = size.plus(total.get(prefix, NOTHING))
         return total
 
-    def _of_txn(self, txn: Transaction, gone: list[KeySet]) -> dict[bytes, Size]:
+    def _of_txn(self, txn: Transaction, gone: list[KeySet]) -> dict[bytes, PrefixSize]:
         gone_then, gone_else = KeySet(), KeySet()
         then = self._of_branch(txn.success, [*gone, gone_then])
         otherwise = self._of_branch(txn.failure, [*gone, gone_else])
@@ -121,7 +121,7 @@ class Growth:
         gone[-1].update(gone_else)
         return {each: then.get(each, NOTHING).at_least(otherwise.get(each, NOTHING)) for each in then | otherwise}
 
-    def _of_put(self, put: PutRequest, gone: list[KeySet]) -> dict[bytes, Size]:
+    def _of_put(self, put: PutRequest, gone: list[KeySet]) -> dict[bytes, PrefixSize]:
         key = put.key
         prefixes = [each for each in self.prefixes_of(key) if each in self.prefixes]
         if put.ignore_value or not prefixes:
@@ -129,7 +129,7 @@ class Growth:
         value_bytes, end = len(put.value), key + b"\0"
         if any(each.overlaps(key, end) for each in gone):
             self.needs_room = True
-            return dict.fromkeys(prefixes, Size(len(key) + value_bytes, 1))
+            return dict.fromkeys(prefixes, PrefixSize(len(key) + value_bytes, 1))
         gone[-1].add(key, end)
         size = growth_of_key(self.index, key, value_bytes)
         if size.size_bytes < 0:
@@ -139,7 +139,7 @@ class Growth:
             size = size.minus(self.reserved_for(key)).at_least(NOTHING)
         return dict.fromkeys(prefixes, size)
 
-    def _of_delete(self, delete: DeleteRangeRequest, gone: list[KeySet]) -> dict[bytes, Size]:
+    def _of_delete(self, delete: DeleteRangeRequest, gone: list[KeySet]) -> dict[bytes, PrefixSize]:
         key, range_end = delete.key, delete.range_end
         end = None if range_end == FROM_KEY else range_end or key + b"\0"
         if any(each.overlaps(key, end) for each in gone):

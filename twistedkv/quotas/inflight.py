@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from twistedkv.quotas.growth import NOTHING, Size, growth_of_key
+from twistedkv.quotas.growth import NOTHING, PrefixSize, growth_of_key
 from twistedkv.scheduling.fairness import Client
 from twistedkv.server.waiters import Waiter
 from twistedkv.state.keyset import KeySet
@@ -30,7 +30,7 @@ class WriteWaiter(Waiter[bytes], Protocol):
 @dataclass(eq=False, slots=True)
 class _Key:
     value_bytes: list[int] = field(default_factory=list)  # of each put in flight
-    reserved: Size = NOTHING  # what the largest of them would add
+    reserved: PrefixSize = NOTHING  # what the largest of them would add
 
 
 class InFlight:
@@ -45,13 +45,13 @@ class InFlight:
     """
 
     def __init__(self, store: Store, prefixes_of: Callable[[bytes], Sequence[bytes]]) -> None:
-        self.reserved: dict[bytes, Size] = {}
+        self.reserved: dict[bytes, PrefixSize] = {}
         self.spent = KeySet()
         self._store = store
         self._prefixes_of = prefixes_of
         self._keys: dict[bytes, _Key] = {}
 
-    def reserved_for(self, key: bytes) -> Size:
+    def reserved_for(self, key: bytes) -> PrefixSize:
         """The room that is reserved for one key."""
         found = self._keys.get(key)
         return NOTHING if found is None else found.reserved
@@ -97,13 +97,13 @@ class InFlight:
             self._count(key, needed.minus(found.reserved))
             found.reserved = needed
 
-    def _count(self, key: bytes, change: Size) -> None:
+    def _count(self, key: bytes, change: PrefixSize) -> None:
         for prefix in self._prefixes_of(key):
             self.reserved[prefix] = change.plus(self.reserved.get(prefix, NOTHING))
 
 
 @dataclass(eq=False, slots=True)
-class Reservation:
+class WriteReservation:
     """Waits for a proposal in place of ``waiter``, and gives up the write's room when it passes the answer on.
 
     A write whose client has gone is applied all the same, so it keeps its room until then.

@@ -11,7 +11,7 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.peer.identity import VERSION_PATH
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.server.bootstrap.founding import parse_versions
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 from twistedkv.state.cluster.levels import FIRST_LEVEL, QUOTAS
 from twistedkv.state.cluster.members import MemberInfo
 
@@ -19,10 +19,10 @@ ASK_TIMEOUT_S: Final = 2.0  # below the default timeout of clients, so that they
 
 
 @dataclass(frozen=True)
-class OtherMembers:
+class QuotaPeers:
     """The members of the cluster, except this one."""
 
-    cluster: Cluster
+    cluster: ClusterParts
 
     async def check_support(self) -> None:
         """Check that no member would stop if the cluster's feature level were raised to ``QUOTAS``.

@@ -21,8 +21,8 @@ from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import Quota, Use
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.protocols.rpc import Call
-from twistedkv.quotas.growth import NOTHING, Growth, Size, puts_in, size_of_range
-from twistedkv.quotas.inflight import InFlight, Puts, Reservation, WriteWaiter
+from twistedkv.quotas.growth import NOTHING, GrowthEstimator, PrefixSize, puts_in, size_of_range
+from twistedkv.quotas.inflight import InFlight, Puts, WriteReservation, WriteWaiter
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.state.apply import Applier
 from twistedkv.state.keyset import KeySet
@@ -40,12 +40,12 @@ class _Limit:
     """The quota of a prefix, and what this member knows about its use."""
 
     prefix: bytes
-    allowed: Size = NOTHING
+    allowed: PrefixSize = NOTHING
     only_warns: bool = False
     prefixes: tuple[bytes, ...] = ()  # this one, and the shorter ones with a quota that it begins with
-    counted: Size = NOTHING
+    counted: PrefixSize = NOTHING
     counted_revision: int = 0  # 0 until it is counted
-    put_before: Size = NOTHING  # all that this member had put by then
+    put_before: PrefixSize = NOTHING  # all that this member had put by then
     refused: int = 0
     warned: int = 0
     logged_s: float | None = None
@@ -132,7 +132,7 @@ class PrefixLimits:
                 each.limit.warned += 1
                 self._log_excess(each)
             self._in_flight.add(puts, spent)
-            propose(Reservation(self._in_flight, puts, spent, waiter, call.client))
+            propose(WriteReservation(self._in_flight, puts, spent, waiter, call.client))
         elif is_current:
             self._refuse(call, refusal)
         else:  # the client may have made room, or raised the limit, at a member that is ahead of this one
@@ -176,26 +176,26 @@ class PrefixLimits:
         prefixes = self._limits[self._sorted[at - 1]].prefixes if at else ()
         return prefixes if prefixes and key.startswith(prefixes[0]) else tuple(filter(key.startswith, prefixes))
 
-    def _count(self, limit: _Limit) -> Size:
+    def _count(self, limit: _Limit) -> PrefixSize:
         """The exact use. It takes a step for each chunk of the prefix, about 50 µs for a million keys."""
         store, counts = self.applier.store, self.applier.executor.counts
         if limit.counted_revision != store.revision:
             limit.counted = size_of_range(store.index, *prefix_range(limit.prefix))
-            limit.counted_revision, limit.put_before = store.revision, Size(counts.put_bytes, counts.puts)
+            limit.counted_revision, limit.put_before = store.revision, PrefixSize(counts.put_bytes, counts.puts)
         return limit.counted
 
     # --- checking ------------------------------------------------------------------------------------
 
     def _tight_prefixes(self, puts: Puts) -> set[bytes]:
         """The prefixes that would be beyond their limits if all these puts created keys."""
-        added: dict[bytes, Size] = {}
+        added: dict[bytes, PrefixSize] = {}
         for key, value_bytes in puts:
-            size = Size(len(key) + value_bytes, 1)
+            size = PrefixSize(len(key) + value_bytes, 1)
             for prefix in self._prefixes_of(key):
                 added[prefix] = size.plus(added[prefix]) if prefix in added else size
         return {prefix for prefix, size in added.items() if not self._has_room(self._limits[prefix], size)}
 
-    def _has_room(self, limit: _Limit, added: Size) -> bool:
+    def _has_room(self, limit: _Limit, added: PrefixSize) -> bool:
         """A prefix is only counted again if it would be full had it received every put since it was last counted."""
         counts, reserved = self.applier.executor.counts, self._in_flight.reserved.get(limit.prefix, NOTHING)
         spare_bytes = limit.allowed.size_bytes - reserved.size_bytes - added.size_bytes
@@ -213,7 +213,11 @@ class PrefixLimits:
         """The limits that a write would exceed, one for each prefix; and the keys that make room for it."""
         in_flight = self._in_flight
         measure = partial(
-            Growth, index=self.applier.store.index, prefixes=tight, prefixes_of=self._prefixes_of, spent=in_flight.spent
+            GrowthEstimator,
+            index=self.applier.store.index,
+            prefixes=tight,
+            prefixes_of=self._prefixes_of,
+            spent=in_flight.spent,
         )
         growth = measure()
         growing = {prefix: size for prefix, size in growth.of((request,)).items() if max(size) > 0}
@@ -236,7 +240,7 @@ class PrefixLimits:
         try:
             self.applier.auth.check_read(call.caller, *prefix_range(excess.limit.prefix))
         except KVError:
-            what = "bytes" if Size._fields[excess.field] == "size_bytes" else "keys"
+            what = "bytes" if PrefixSize._fields[excess.field] == "size_bytes" else "keys"
             return QuotaExceededError(f"a prefix that this request writes to has no room for more {what}")
         return QuotaExceededError(_described(excess))
 
@@ -252,8 +256,8 @@ class PrefixLimits:
             )
 
 
-def _allowed_by(quota: Quota) -> Size:
-    return Size(
+def _allowed_by(quota: Quota) -> PrefixSize:
+    return PrefixSize(
         quota.size_bytes if quota.HasField("size_bytes") else _NO_LIMIT,
         quota.keys if quota.HasField("keys") else _NO_LIMIT,
     )
@@ -261,7 +265,7 @@ def _allowed_by(quota: Quota) -> Size:
 
 def _described(excess: _Excess) -> str:
     limit, field = excess.limit, excess.field
-    text = size_text if Size._fields[field] == "size_bytes" else _keys_text
+    text = size_text if PrefixSize._fields[field] == "size_bytes" else _keys_text
     in_flight = f", writes in progress add {text(excess.reserved)}," if excess.reserved else ","
     # Sizes are rounded, which could hide the excess.
     over = limit.counted[field] + excess.reserved + excess.added - limit.allowed[field]

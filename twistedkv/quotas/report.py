@@ -7,7 +7,7 @@ from typing import Final
 
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, QuotaUse
-from twistedkv.quotas.members import OtherMembers
+from twistedkv.quotas.members import QuotaPeers
 from twistedkv.quotas.prefixes import PrefixLimits
 from twistedkv.quotas.users import UserLimits
 from twistedkv.scheduling.slices import Steps
@@ -18,11 +18,11 @@ _QUOTAS_PER_SLICE: Final = 20
 
 
 @dataclass(frozen=True, kw_only=True)
-class Report:
+class UsageReporter:
     """The quotas and their use, as this member knows them."""
 
     applier: Applier
-    members: OtherMembers
+    members: QuotaPeers
     prefixes: PrefixLimits
     users: UserLimits
 

@@ -11,8 +11,8 @@ from twistedkv.errors import Code, RPCError, UserNotFoundError
 from twistedkv.pb.methods import LIST_QUOTAS, SET_QUOTA
 from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest, SetQuotaResponse
 from twistedkv.protocols.rpc import Call, ServerMethod
-from twistedkv.quotas.members import OtherMembers
-from twistedkv.quotas.report import Report
+from twistedkv.quotas.members import QuotaPeers
+from twistedkv.quotas.report import UsageReporter
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -35,11 +35,11 @@ class QuotaService:
     applier: Applier
     has_leader: Callable[[], bool]
     headers: ResponseHeaders
-    members: OtherMembers
+    members: QuotaPeers
     proposer: Proposer
     random: Random
     reads: ReadIndexQueue
-    report: Report
+    report: UsageReporter
     slicer: Slicer
 
     def __post_init__(self) -> None:

@@ -14,8 +14,8 @@ from typing import Final
 from twistedkv.pb import methods
 from twistedkv.pb.quotas_pb2 import Quota, Use, UserUse
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, LeaseGrantRequest, TxnRequest
-from twistedkv.protocols.rpc import Call, Check, Cost, Handler, ServerMethod
-from twistedkv.quotas.accounts import Account, Limit, WatchCount, limits_from
+from twistedkv.protocols.rpc import Call, CallCost, Check, Handler, ServerMethod
+from twistedkv.quotas.accounts import UserAccount, UserLimit, WatchCount, limits_from
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.mvcc.chunks import LEASE, WIDTH
@@ -45,8 +45,8 @@ _READS: Final = frozenset(
     )
 )
 _MAX_EXAMINED: Final = 1_000  # operations of a transaction; one that has more counts as a write
-_FREE: Final = Cost.NOTHING
-_WRITE: Final = Cost.WRITE
+_FREE: Final = CallCost.NOTHING
+_WRITE: Final = CallCost.WRITE
 
 
 @dataclass(kw_only=True, eq=False)
@@ -57,10 +57,10 @@ class UserLimits:
     monotonic_s: Callable[[], float]
 
     def __post_init__(self) -> None:
-        self._accounts: dict[str, Account] = {}  # only of users who exist, which limits their number
-        self._current: dict[str, Account] = {}  # those whose limits were set since quotas or users last changed
+        self._accounts: dict[str, UserAccount] = {}  # only of users who exist, which limits their number
+        self._current: dict[str, UserAccount] = {}  # those whose limits were set since quotas or users last changed
         # Certificates can have names that are not users. Those may only grant leases, and share the default limits.
-        self._unknown_users = Account("", self.monotonic_s)
+        self._unknown_users = UserAccount("", self.monotonic_s)
         self._deleted = Use()  # the refusals and warnings of users who no longer exist
 
     def start(self) -> None:
@@ -93,7 +93,7 @@ class UserLimits:
 
     def totals(self) -> Use:
         """The requests that were refused and warned, also those of users who no longer exist."""
-        counted: tuple[Account | Use, ...] = (*self._accounts.values(), self._unknown_users, self._deleted)
+        counted: tuple[UserAccount | Use, ...] = (*self._accounts.values(), self._unknown_users, self._deleted)
         return Use(refused=sum(each.refused for each in counted), warned=sum(each.warned for each in counted))
 
     def names(self) -> list[str]:
@@ -120,21 +120,21 @@ class UserLimits:
             self._deleted.refused += account.refused
             self._deleted.warned += account.warned
 
-    def _account_of(self, user: str) -> Account:
+    def _account_of(self, user: str) -> UserAccount:
         account = self._current.get(user)
         if account is None:
             if self.applier.auth.find(user) is None:
                 account = self._unknown_users
             else:
-                account = self._accounts.get(user) or Account(user, self.monotonic_s)
+                account = self._accounts.get(user) or UserAccount(user, self.monotonic_s)
                 self._current[user] = self._accounts[user] = account
             account.set_limits(self._limits_of(account.user))
         return account
 
-    def _account_of_watcher(self, user: str) -> Account | None:
+    def _account_of_watcher(self, user: str) -> UserAccount | None:
         return self._account_of(user) if user and self.applier.auth.enabled else None
 
-    def _limits_of(self, user: str) -> dict[str, Limit]:
+    def _limits_of(self, user: str) -> dict[str, UserLimit]:
         if self.applier.auth.has_role(user, ROOT):
             return {}
         found = map(self.applier.quotas.find, (Quota(every_user=True), Quota(user=user)))
@@ -223,7 +223,7 @@ class _Grant(Call):
 
     __slots__ = ("_account", "_call")
 
-    def __init__(self, call: Call, account: Account) -> None:
+    def __init__(self, call: Call, account: UserAccount) -> None:
         super().__init__(call.method, call.head, call.peer, call.message)
         self.caller = call.caller
         self._call = call

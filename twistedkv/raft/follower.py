@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.log import count_within
 from twistedkv.raft.messages import Entry, Message, MessageType, ProposalDropped, ReadState, Snapshot
-from twistedkv.raft.state import NO_MEMBER, RaftState, Stuck
+from twistedkv.raft.state import NO_MEMBER, RaftState, StuckReason
 
 
 class Follower:
@@ -73,7 +73,7 @@ class Follower:
         response = Message(MessageType.HEARTBEAT_RESPONSE, state.leader, context=context)
         response.index = int(not state.has_clients)
         response.reject = state.is_full
-        response.reject_hint = int(state.stuck is not Stuck.NO)
+        response.reject_hint = int(state.stuck is not StuckReason.NO)
         state.send(response)
 
     def _append(self, message: Message) -> None:

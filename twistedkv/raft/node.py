@@ -38,7 +38,7 @@ from twistedkv.raft.messages import (
     SoftState,
 )
 from twistedkv.raft.quorum import VoteResult
-from twistedkv.raft.state import NO_MEMBER, RaftState, Stuck
+from twistedkv.raft.state import NO_MEMBER, RaftState, StuckReason
 from twistedkv.raft.validation import is_valid
 
 _LAST_TERM: Final = (1 << 64) - 1  # the wire format has no higher one
@@ -139,12 +139,12 @@ class RaftNode(RaftState):
 
     def _defers_to_others(self) -> bool:
         """Whether this node starts no election although its timeout has passed, because it is stuck."""
-        if self.stuck is Stuck.APPLYING:
+        if self.stuck is StuckReason.APPLYING:
             # Not for ever: the others may be stuck, too, or may lack entries that only this node can give them.
             # The election timer cannot tell for how long, because each of their new terms resets it.
             return self._leaderless_ticks < _DEFERENCE_TIMEOUTS * self.config.election_ticks
         # It could not store its own vote, and its higher term would depose the leader when the disk is back.
-        return self.stuck is Stuck.WRITING
+        return self.stuck is StuckReason.WRITING
 
     def campaign(self, *, transfer: bool = False) -> None:
         """Start an election, unless this node leads, cannot lead, or has yet to apply a committed membership change.
@@ -383,7 +383,7 @@ class RaftNode(RaftState):
             self._count_vote(self._as_candidate, message)
         elif kind is not MessageType.TIMEOUT_NOW:
             self._as_follower.step(message)
-        elif self.leader in (sender, NO_MEMBER) and self.stuck is Stuck.NO:
+        elif self.leader in (sender, NO_MEMBER) and self.stuck is StuckReason.NO:
             self.campaign(transfer=True)
 
     def _has_lease(self) -> bool:

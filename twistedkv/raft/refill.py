@@ -5,7 +5,7 @@ member has acknowledged can be lost, however many members are in this situation 
 
 To get the state, it tells the leader that it has no entries. Claiming less than the truth is safe. Every leader, also
 one of etcd, then sends a snapshot, or the log from its first entry. If such members are the majority, that is not
-always enough, because the others need them to elect a leader and to commit: see :class:`Mode`.
+always enough, because the others need them to elect a leader and to commit: see :class:`RecoveryMode`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _FROM_LEADER: Final = frozenset({MessageType.APPEND, MessageType.HEARTBEAT})
 _RESPONSES: Final = frozenset({*RESPONSE_TO.values(), MessageType.APPEND_RESPONSE, MessageType.HEARTBEAT_RESPONSE})
 
 
-class Mode(Enum):
+class RecoveryMode(Enum):
     """How the member takes part in its cluster."""
 
     # It claims to have no entries, and never campaigns.
@@ -49,13 +49,13 @@ class Mode(Enum):
 
 
 _TRANSITIONS: Final = {
-    Mode.ASKING: Transitions(Mode.FOLLOWING, Mode.LENDING),
-    Mode.FOLLOWING: Transitions(Mode.ASKING, Mode.LENDING),
-    Mode.LENDING: Transitions(Mode.ASKING),
+    RecoveryMode.ASKING: Transitions(RecoveryMode.FOLLOWING, RecoveryMode.LENDING),
+    RecoveryMode.FOLLOWING: Transitions(RecoveryMode.ASKING, RecoveryMode.LENDING),
+    RecoveryMode.LENDING: Transitions(RecoveryMode.ASKING),
 }
 
 
-class Refill(RaftNode):
+class RecoveringNode(RaftNode):
     """A node that is driven like any other, except that its driver ignores committed entries and takes snapshots.
 
     Args:
@@ -76,7 +76,7 @@ class Refill(RaftNode):
     ) -> None:
         # A node without a configuration votes, but does not campaign.
         super().__init__(config, log, hard_state, ConfState(), applied=log.compacted)
-        self.mode = Mode.ASKING
+        self.mode = RecoveryMode.ASKING
         self.beginning: list[Entry] = []
         self._first_configuration = Configuration.of(conf_state)
         self._is_connected = is_connected
@@ -108,14 +108,14 @@ class Refill(RaftNode):
         """Whether the member's log continues a snapshot that has arrived. If not, it works towards a later one."""
         if index >= self.log.compacted:
             return True
-        if self.mode is Mode.ASKING:
-            self._become(Mode.FOLLOWING)
+        if self.mode is RecoveryMode.ASKING:
+            self._become(RecoveryMode.FOLLOWING)
         return False
 
     def tick(self) -> None:
         """Advance the time by one tick."""
         self._ticks += 1
-        if self.mode is Mode.LENDING and self._ticks >= self._lending_ends_at:
+        if self.mode is RecoveryMode.LENDING and self._ticks >= self._lending_ends_at:
             self._stop_lending()
         super().tick()
         if self.role is Role.LEADER:
@@ -133,7 +133,7 @@ class Refill(RaftNode):
         elif message.type in _RESPONSES:
             super().step(message)
 
-    def _become(self, mode: Mode) -> None:
+    def _become(self, mode: RecoveryMode) -> None:
         self.mode = _TRANSITIONS[self.mode][mode]
 
     # --- asking and following ----------------------------------------------------------------------
@@ -143,13 +143,13 @@ class Refill(RaftNode):
             super().step(message)  # the answer makes the sender step down
             return
         self._leader_heard_at = self._ticks
-        if self.mode is Mode.LENDING:
+        if self.mode is RecoveryMode.LENDING:
             self._stop_lending()
         is_known = (message.term, message.sender) == (self.term, self.leader)
-        if self.mode is Mode.FOLLOWING:
+        if self.mode is RecoveryMode.FOLLOWING:
             super().step(message)
             if self.log.term(self.log.committed) == self.term:
-                self._become(Mode.ASKING)
+                self._become(RecoveryMode.ASKING)
         elif message.type is MessageType.HEARTBEAT:
             self._acknowledge_leader(message, message.context)
             if message.commit > len(self.beginning):  # a leader commits no more than it knows a member to have
@@ -195,11 +195,11 @@ class Refill(RaftNode):
 
     def _maybe_lend(self, request: Message) -> None:
         """Begin to lend the log if the sender of a vote request lacks entries, and all of them are in this log."""
-        if self.mode is Mode.LENDING or not self.is_leaderless:
+        if self.mode is RecoveryMode.LENDING or not self.is_leaderless:
             return
         is_behind = not self.log.is_up_to_date(request.index, request.log_term)
         if is_behind and request.index >= self.log.compacted and self._knows_configuration():
-            self._become(Mode.LENDING)
+            self._become(RecoveryMode.LENDING)
             self._borrower = request.sender
             self._lending_ends_at = self._ticks + LENDING_TIMEOUTS * self.config.election_ticks
             self.set_configuration(self._first_configuration)
@@ -214,6 +214,6 @@ class Refill(RaftNode):
         return is_unchanged and not self._first_configuration.is_joint
 
     def _stop_lending(self) -> None:
-        self._become(Mode.ASKING)
+        self._become(RecoveryMode.ASKING)
         self._become_follower(self.term, NO_MEMBER)
         self.set_configuration(Configuration.of(ConfState()))

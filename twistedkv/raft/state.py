@@ -26,7 +26,7 @@ _AFTER_SYNC = frozenset(
 )
 
 
-class Stuck(Enum):
+class StuckReason(Enum):
     """What a member cannot do although it runs. The driver decides that; the value is for messages."""
 
     NO = "works"
@@ -34,7 +34,7 @@ class Stuck(Enum):
     WRITING = "cannot write its log"
 
 
-class Outbox:
+class MessageOutbox:
     """The messages of a node until its driver takes them, separated by whether they must wait for the disk.
 
     Most need not wait: a leader's appends only count when others have stored them (Raft thesis §10.2.1), and no member
@@ -102,11 +102,11 @@ class RaftState:
         self.term = hard_state.term
         self.vote = hard_state.vote
         self.leader = NO_MEMBER
-        self.stuck = Stuck.NO
+        self.stuck = StuckReason.NO
         self.has_clients = True  # see RaftNode.report_clients()
         self._state_index = NO_LIMIT  # see report_applied()
         self.progress: dict[int, Progress] = {}
-        self.outbox = Outbox(config.id)
+        self.outbox = MessageOutbox(config.id)
         self.connect(take_snapshot=lambda member: None)
         # The commit index is not synced on its own, so ``applied`` can be higher; what was applied was also committed.
         log.commit_to(max(hard_state.commit, applied))
@@ -128,7 +128,7 @@ class RaftState:
         self.take_snapshot = take_snapshot
         self.can_take = can_take
 
-    def report_stuck(self, stuck: Stuck) -> None:
+    def report_stuck(self, stuck: StuckReason) -> None:
         """Report what this member cannot do. A member that is stuck leaves the leadership to those that are not."""
         self.stuck = stuck
 

@@ -27,7 +27,7 @@ def client_of(user: str, common_name: str | None, host: str) -> Client:
     return "certificate " + common_name if common_name else "address " + host
 
 
-class Sender:
+class ConnectionClient:
     """The client of a connection, for the turns of its input and output: the user of its last call, if that had one."""
 
     __slots__ = ("client", "user")
@@ -42,7 +42,7 @@ class Sender:
             self.user, self.client = user, client_of(user, None, "")
 
 
-class Contention:
+class ContentionDetector:
     """Knows whether more than one client has used the member lately.
 
     Smaller portions of work make the waits shorter, but cost throughput. So they are only used while that helps

@@ -13,7 +13,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.errors import StoppedError
-from twistedkv.scheduling.fairness import MEMBER, Client, Contention, FairQueue
+from twistedkv.scheduling.fairness import MEMBER, Client, ContentionDetector, FairQueue
 from twistedkv.scheduling.slices import SLICE, SliceSize, Steps
 
 T = TypeVar("T")
@@ -51,7 +51,7 @@ class Slicer:
     budget_s: float = BUDGET_S
     pause_s: float = 0.0
     timer: Callable[[], float] = perf_counter
-    contention: Contention = field(default_factory=lambda: Contention(perf_counter))
+    contention: ContentionDetector = field(default_factory=lambda: ContentionDetector(perf_counter))
     shared_budget_s: float = SHARED_BUDGET_S
 
     def __post_init__(self) -> None:

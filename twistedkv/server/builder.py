@@ -1,7 +1,7 @@
 """Builds a member from its parts. Read this module first to understand the architecture of the server.
 
 :func:`build_member` is the table of contents: it names every part and what the part works with. The process, the tests
-and the simulation all build members here, with different :class:`~twistedkv.server.parts.Host` objects.
+and the simulation all build members here, with different :class:`~twistedkv.server.parts.HostEnvironment` objects.
 ``ARCHITECTURE.md`` follows a request through the parts.
 """
 
@@ -21,28 +21,28 @@ from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import Entry, Snapshot
 from twistedkv.raft.node import RaftNode
-from twistedkv.server.auth.tokens import Tokens
+from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.clients import ClientActivity
 from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
-from twistedkv.server.core.proposals import Proposals, Proposer
+from twistedkv.server.core.proposals import ProposalQueue, Proposer
 from twistedkv.server.core.raftdriver import RaftDriver
-from twistedkv.server.core.reactions import Reactions
+from twistedkv.server.core.reactions import MemberEvents
 from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.server.core.replication import Replication
+from twistedkv.server.core.replication import Replicator
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.ids import RequestIds, owner_records
 from twistedkv.server.member import Member
-from twistedkv.server.parts import Cluster, Host, MemberWAL, Requests
+from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
 from twistedkv.server.persistence.database import MemberDatabase, MemberState
-from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.sizelimit import SizeLimit
-from twistedkv.server.persistence.sweeper import Sweeper
+from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.persistence.walwriter import WALWriter
@@ -53,16 +53,16 @@ from twistedkv.server.snapshot.sender import OutgoingSnapshots
 from twistedkv.server.versions.reported import META_LATER_MEMBERS, OtherVersions, ReportedRelease
 from twistedkv.server.versions.v2guard import V2Guard
 from twistedkv.server.waiters import ApplyWait, RequestWaiters
-from twistedkv.server.watch.delivery import Delivery
+from twistedkv.server.watch.delivery import EventDelivery
 from twistedkv.server.watch.hub import WatchHub
-from twistedkv.state.apply import Applier, Loaded
+from twistedkv.state.apply import Applier, LoadedState
 from twistedkv.state.auth.caller import header_of
 from twistedkv.state.watch.events import ResponseEncoder
 from twistedkv.storage.backend import Backend, Bucket
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DurableWAL
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 _REQUEST_TIMEOUT_S: Final = 5.0  # plus two election timeouts; etcd server/config/config.go, ReqTimeout
 GRPC_OVERHEAD_BYTES: Final = 512 << 10  # added to the request limit; etcd embed/etcd.go, grpcOverheadBytes
@@ -75,20 +75,20 @@ class MemberStorage:
     member_id: int
     cluster_id: int
     backend: Backend
-    loaded: Loaded
+    loaded: LoadedState
     wal: DurableWAL
-    recovered: Recovered
+    recovered: RecoveredLog
     keyring: Keyring | None  # with which the backend and the WAL encrypt
     history: bytes = b""  # see twistedkv.server.ids.new_history
 
 
 def build_member(
-    host: Host,
+    host: HostEnvironment,
     storage: MemberStorage,
     raft: RaftConfig,
-    tokens: Tokens,
+    tokens: TokenProvider,
     applier_type: type[Applier] = Applier,
-    reactions_type: type[Reactions] = Reactions,
+    reactions_type: type[MemberEvents] = MemberEvents,
 ) -> Member:
     """Create and connect the parts of a member. Call :meth:`Member.start` to start it.
 
@@ -213,11 +213,11 @@ def build_member(
 
 
 def _build_state(
-    host: Host,
+    host: HostEnvironment,
     storage: MemberStorage,
     life: Lifecycle,
     applier_type: type[Applier],
-    tokens: Tokens,
+    tokens: TokenProvider,
     needs_hashes: Callable[[], bool],
 ) -> MemberState:
     loaded = storage.loaded
@@ -234,13 +234,13 @@ def _build_state(
     database = MemberDatabase(
         applier, storage.backend, host.worker, host.reactor, host.metrics, life.halt, times, storage.keyring
     )
-    sweeper = Sweeper(
+    sweeper = CompactionSweeper(
         applier.store, database.run_after_flush, host.reactor, loaded.compaction_done, host.metrics, needs_hashes
     )
     return MemberState(applier, database, sweeper, host.wall_s)
 
 
-def connect_tokens(applier: Applier, tokens: Tokens) -> None:
+def connect_tokens(applier: Applier, tokens: TokenProvider) -> None:
     """Report logins to ``tokens``, and the changes that make tokens invalid, as they are applied."""
     auth = applier.auth
 
@@ -253,7 +253,9 @@ def connect_tokens(applier: Applier, tokens: Tokens) -> None:
     auth.on_changed.append(clear_if_disabled)
 
 
-def _build_wal(host: Host, storage: MemberStorage, life: Lifecycle, state: MemberState, raft: RaftConfig) -> MemberWAL:
+def _build_wal(
+    host: HostEnvironment, storage: MemberStorage, life: Lifecycle, state: MemberState, raft: RaftConfig
+) -> MemberWAL:
     config, recovered, applied = host.config, storage.recovered, storage.loaded.applied_meta
     # The WAL records a commit index only with the next batch, so the database may have a later one.
     commit = max(recovered.hard_state.commit, applied.index)
@@ -278,12 +280,14 @@ def _build_wal(host: Host, storage: MemberStorage, life: Lifecycle, state: Membe
     return MemberWAL(node, writer, compactor)
 
 
-def _build_cluster(host: Host, storage: MemberStorage, life: Lifecycle, state: MemberState, wal: MemberWAL) -> Cluster:
+def _build_cluster(
+    host: HostEnvironment, storage: MemberStorage, life: Lifecycle, state: MemberState, wal: MemberWAL
+) -> ClusterParts:
     node, applier, data_dir = wal.node, state.applier, host.config.data_dir
     incoming = IncomingSnapshots(
         data_dir, host.worker, examine_snapshot, host.metrics, state.database.keyring is not None
     )
-    replication = Replication(storage.member_id, node, applier, incoming, life, wal.writer.ownership)
+    replication = Replicator(storage.member_id, node, applier, incoming, life, wal.writer.ownership)
     peers = host.connect(replication)
     others = OtherVersions(applier, peers, storage.loaded.meta.get(META_LATER_MEMBERS, b""))
     release = ReportedRelease(applier, others)
@@ -314,7 +318,7 @@ def _build_cluster(host: Host, storage: MemberStorage, life: Lifecycle, state: M
 
     node.connect(take_snapshot=describe_snapshot, can_take=can_take)
     header = HeaderEncoder(storage.cluster_id, storage.member_id)
-    return Cluster(
+    return ClusterParts(
         member_id=storage.member_id,
         cluster_id=storage.cluster_id,
         header=header,
@@ -328,8 +332,13 @@ def _build_cluster(host: Host, storage: MemberStorage, life: Lifecycle, state: M
 
 
 def _build_requests(
-    host: Host, storage: MemberStorage, life: Lifecycle, state: MemberState, wal: MemberWAL, cluster: Cluster
-) -> Requests:
+    host: HostEnvironment,
+    storage: MemberStorage,
+    life: Lifecycle,
+    state: MemberState,
+    wal: MemberWAL,
+    cluster: ClusterParts,
+) -> RequestParts:
     config, reactor, metrics, applier, node = host.config, host.reactor, host.metrics, state.applier, wal.node
     election_s = config.election_timeout_ms / 1000
     timeout_s = _REQUEST_TIMEOUT_S + 2 * election_s
@@ -338,7 +347,7 @@ def _build_requests(
     waiting = RequestWaiters(timeout_s)
     database_limit = SizeLimit(Capabilities.of(storage.backend).size_refusal, reactor)
     database_limit.warn_if_below(config.max_request_bytes)
-    proposals = Proposals(
+    proposals = ProposalQueue(
         node=node,
         peers=cluster.peers,
         membership=applier.membership,
@@ -390,7 +399,7 @@ def _build_requests(
     encoder = ResponseEncoder(cluster.header, config.max_request_bytes + GRPC_OVERHEAD_BYTES)
     hub = WatchHub(
         store=applier.store,
-        delivery=Delivery(encoder, lambda: node.term, host.slicer, life.halt),
+        delivery=EventDelivery(encoder, lambda: node.term, host.slicer, life.halt),
         database=state.database,
         reactor=reactor,
         random=Random(cluster.member_id ^ started_ms),
@@ -399,7 +408,7 @@ def _build_requests(
     alarm = InternalRaftRequest(
         alarm=AlarmRequest(action=AlarmRequest.ACTIVATE, memberID=cluster.member_id, alarm=NOSPACE)
     )
-    quota = Quota(
+    quota = DatabaseQuota(
         limit_bytes=config.quota_backend_bytes,
         measure=state.database.measure,
         backlog_bytes=lambda: state.database.backlog_bytes,
@@ -410,6 +419,6 @@ def _build_requests(
     )
     reads = ReadIndexQueue(reactor, timeout_s, ids.next, life, wal.writer.ownership)
     apply_wait = ApplyWait(applier, reactor, timeout_s)
-    return Requests(
+    return RequestParts(
         ids, timeout_s, waiting, proposals, proposer, reads, apply_wait, hub, leases, quota, ReadMemory(reactor)
     )

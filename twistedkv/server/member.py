@@ -16,8 +16,8 @@ from twistedkv.raft.messages import Role
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.raftdriver import RaftDriver
-from twistedkv.server.core.reactions import Reactions
-from twistedkv.server.parts import Cluster, Host, MemberWAL, Requests
+from twistedkv.server.core.reactions import MemberEvents
+from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
 from twistedkv.server.persistence.database import MemberState
 
 
@@ -25,13 +25,13 @@ from twistedkv.server.persistence.database import MemberState
 class Member:
     """One running member of the cluster: its parts, its life cycle, and its role in the cluster."""
 
-    host: Host
+    host: HostEnvironment
     life: Lifecycle
     state: MemberState
     wal: MemberWAL
-    cluster: Cluster
-    requests: Requests
-    reactions: Reactions
+    cluster: ClusterParts
+    requests: RequestParts
+    reactions: MemberEvents
     raft_driver: RaftDriver
     installer: SnapshotInstaller
 

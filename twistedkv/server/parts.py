@@ -10,19 +10,19 @@ from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.config.options import Config
 from twistedkv.pb.encode import HeaderEncoder
-from twistedkv.protocols.peer.interfaces import Transport
-from twistedkv.protocols.peer.receiver import Receiver
+from twistedkv.protocols.peer.interfaces import PeerTransport
+from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.leaseclock import LeaseClock
-from twistedkv.server.core.proposals import Proposals, Proposer
+from twistedkv.server.core.proposals import ProposalQueue, Proposer
 from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.server.core.replication import Replication
+from twistedkv.server.core.replication import Replicator
 from twistedkv.server.ids import RequestIds
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.persistence.worker import StorageWorker
@@ -35,7 +35,7 @@ from twistedkv.state.cluster.members import Membership
 
 
 @dataclass(frozen=True, slots=True)
-class Host:
+class HostEnvironment:
     """The environment of a member: clocks, threads and network. Tests and simulations provide their own."""
 
     config: Config
@@ -44,7 +44,9 @@ class Host:
     metrics: Metrics
     worker: StorageWorker  # the thread that owns the database
     wal_worker: StorageWorker  # the thread that writes the WAL
-    connect: Callable[[Receiver], Transport]  # returns the transport to the other members, which calls the receiver
+    connect: Callable[
+        [PeerReceiver], PeerTransport
+    ]  # returns the transport to the other members, which calls the receiver
     on_failure: Callable[[BaseException], None]  # called once, after the member has stopped because of an error
     monotonic_s: Callable[[], float]  # the clock for leases
     wall_s: Callable[[], float]  # the time of day in seconds since 1970
@@ -62,17 +64,17 @@ class MemberWAL:
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class ClusterParts:
     """This member's identity, and its connections to the other members."""
 
     member_id: int
     cluster_id: int
     header: HeaderEncoder
     membership: Membership  # as of the last applied entry
-    peers: Transport
+    peers: PeerTransport
     release: ReportedRelease
     guard: V2Guard
-    replication: Replication
+    replication: Replicator
     incoming: IncomingSnapshots
 
     def other_ids(self) -> list[int]:
@@ -89,17 +91,17 @@ class Cluster:
 
 
 @dataclass(frozen=True, slots=True)
-class Requests:
+class RequestParts:
     """The parts that process client requests."""
 
     ids: RequestIds
     timeout_s: float  # for each request
     waiting: RequestWaiters  # callers of proposed requests
-    proposals: Proposals
+    proposals: ProposalQueue
     proposer: Proposer
     reads: ReadIndexQueue
     apply_wait: ApplyWait
     hub: WatchHub
     leases: LeaseClock
-    quota: Quota
+    quota: DatabaseQuota
     read_memory: ReadMemory

@@ -12,10 +12,10 @@ from urllib.parse import unquote
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 
-from twistedkv.protocols.http import PAGE_NOT_FOUND, Answer, error_text, not_allowed
-from twistedkv.protocols.peer.interfaces import HeaderFields, Reply
+from twistedkv.protocols.http import PAGE_NOT_FOUND, CompleteResponse, error_text, not_allowed
+from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply
 from twistedkv.scheduling.deferreds import all_of
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 
 MAX_BODY_BYTES: Final = 64 * 1024  # a request has about 20 bytes
 
@@ -33,7 +33,7 @@ class PeerRequest(NamedTuple):
     body: bytes
 
 
-PeerHandler = Callable[[PeerRequest], Awaitable[Answer]]
+PeerHandler = Callable[[PeerRequest], Awaitable[CompleteResponse]]
 
 
 class PeerSite:
@@ -46,11 +46,11 @@ class PeerSite:
         """Register a handler. If the path ends with a slash, the handler gets all paths below it."""
         self._handlers[path] = (method, handler)
 
-    def answer(self, method: str, path: str, body: bytes) -> Deferred[Answer]:
+    def answer(self, method: str, path: str, body: bytes) -> Deferred[CompleteResponse]:
         """Answer a request. Pass this to :meth:`twistedkv.protocols.peer.peers.Peers.serve`."""
         return Deferred.fromCoroutine(self._answer(method, PeerRequest(unquote(path), body)))
 
-    async def _answer(self, method: str, request: PeerRequest) -> Answer:
+    async def _answer(self, method: str, request: PeerRequest) -> CompleteResponse:
         if len(request.body) > MAX_BODY_BYTES:
             return _TOO_LONG
         path = request.path
@@ -61,9 +61,9 @@ class PeerSite:
 
 
 async def ask_others(
-    cluster: Cluster,
+    cluster: ClusterParts,
     path: str,
-    read: Callable[[Reply], T],
+    read: Callable[[PeerReply], T],
     body: bytes = b"",
     fields: HeaderFields = (),
     timeout_s: float = 5.0,

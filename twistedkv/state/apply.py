@@ -25,7 +25,7 @@ from twistedkv.state.auth.checks import PermissionChecker, auth_field
 from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import (
-    CERTIFICATE_REGISTER,
+    CERTIFICATE_REGISTRY,
     FIRST_LEVEL,
     QUOTAS,
     RANGES_CHECKED_BY_ALL,
@@ -35,13 +35,13 @@ from twistedkv.state.cluster.levels import (
     series_in,
 )
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.cluster.quotas import Quotas
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.quotas import QuotaStore
+from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.state.lease import Lessor, encode_record, record_key
 from twistedkv.state.oldreads import are_checked_by_all, without_ranges
 from twistedkv.state.operations import Transaction, txn_cost
 from twistedkv.state.responses import ApplyResult
-from twistedkv.state.txn import Executor
+from twistedkv.state.txn import RequestExecutor
 from twistedkv.state.v2.clusternodes import add_member, remove_member, set_attributes, set_version, update_member
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.large import apply_in_slices
@@ -98,7 +98,7 @@ class Alarms:
         return self._raised.pop((kind, member), None)
 
 
-class Loaded(NamedTuple):
+class LoadedState(NamedTuple):
     """A complete replicated state, loaded from a database into new objects: the arguments of Applier, and more."""
 
     store: Store
@@ -110,8 +110,8 @@ class Loaded(NamedTuple):
     v2: V2Store
     auth: AuthStore
     feature_level: int
-    register: Register
-    quotas: Quotas
+    register: CertificateRegistry
+    quotas: QuotaStore
     meta: dict[bytes, bytes]  # all records of Bucket.META
     last_second: int  # Unix time of the last change of the store; 0 if unknown
 
@@ -160,8 +160,8 @@ class Applier:
         v2: V2Store | None = None,
         auth: AuthStore | None = None,
         feature_level: int = FIRST_LEVEL,
-        register: Register | None = None,
-        quotas: Quotas | None = None,
+        register: CertificateRegistry | None = None,
+        quotas: QuotaStore | None = None,
     ) -> None:
         self.store = store
         self.lessor = lessor
@@ -172,20 +172,20 @@ class Applier:
         self.v2 = v2 or V2Store(V2Hub())
         self.auth = auth or AuthStore(store.record)
         self.feature_level = feature_level
-        self.register = register or Register()
-        self.quotas = quotas or Quotas()
+        self.register = register or CertificateRegistry()
+        self.quotas = quotas or QuotaStore()
         self.series = ""  # until an entry sets it
         self.checks = PermissionChecker(self.auth, lessor)
         self._downgrade_observers: list[Callable[[], object]] = []
         self._issue_token: Callable[[str, str], str] = lambda user, token: token
-        self.executor = Executor(store, lessor)
+        self.executor = RequestExecutor(store, lessor)
         self.applied_index = 0  # of the last applied entry
         self.applied_term = 0  # of the same entry
         self.revision_before = store.revision  # of the store, when the last request began to be applied
         self.is_applying = False  # between the steps of the next entry, when leases may lack keys
 
     @classmethod
-    def of(cls, state: Loaded) -> Self:
+    def of(cls, state: LoadedState) -> Self:
         """An applier that takes over ``state``; do not use ``state`` afterwards."""
         applier = cls(*state[:-2])
         applier.applied_index, applier.applied_term, _ = state.applied_meta
@@ -273,7 +273,7 @@ class Applier:
         elif request.HasField("range"):
             self._raise_level(level_in(request.range))
             self._set_series(series_in(request.range))
-            if self.feature_level >= CERTIFICATE_REGISTER:
+            if self.feature_level >= CERTIFICATE_REGISTRY:
                 self.register.apply(request.range, self.store.record)
             if self.feature_level >= QUOTAS:
                 self.quotas.apply(request.range, self.auth.has_user, self.store.record)
@@ -312,7 +312,7 @@ class Applier:
         else:
             update_member(self.v2, member)
 
-    def restore(self, state: Loaded) -> None:
+    def restore(self, state: LoadedState) -> None:
         """Replace the content with ``state``, a later state of the same cluster; do not use ``state`` afterwards.
 
         Store, lessor, alarms, membership, executor and v2 remain the same objects; only their content is replaced. If

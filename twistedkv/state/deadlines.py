@@ -11,7 +11,7 @@ from sortedcontainers import SortedList
 RETRY_S = 3.0  # etcd lessor.go, defaultExpiredleaseRetryInterval
 
 
-class Deadlines:
+class LeaseDeadlines:
     """When each lease expires, on the caller's clock. Expired leases stay until :meth:`forget` removes them.
 
     Renewing a lease only updates a dictionary, and its place in the queue is corrected when it reaches the front.

@@ -17,7 +17,7 @@ MAX_TTL_S = 9_000_000_000  # etcd lessor.go, MaxLeaseTTL: more would overflow Go
 _NO_KEYS: frozenset[bytes] = frozenset()  # shared, because an empty set would take more memory than the rest of a lease
 
 
-class GrantedLease:
+class StoredLease:
     """One lease and the keys attached to it."""
 
     __slots__ = ("highest", "id", "keys", "lowest", "owner", "remaining_ttl_s", "ttl_s")
@@ -62,31 +62,31 @@ class Lessor:
         owned: the number of leases of each user who has any.
     """
 
-    def __init__(self, min_ttl_s: int = 1, leases: Iterable[GrantedLease] = ()) -> None:
+    def __init__(self, min_ttl_s: int = 1, leases: Iterable[StoredLease] = ()) -> None:
         self.granted = 0  # since the start
         self.revoked = 0
-        self._on_granted: Callable[[GrantedLease], None] = lambda lease: None
-        self._on_revoked: Callable[[GrantedLease], None] = self._on_granted
+        self._on_granted: Callable[[StoredLease], None] = lambda lease: None
+        self._on_revoked: Callable[[StoredLease], None] = self._on_granted
         self.min_ttl_s = min_ttl_s
         self._leases = {lease.id: lease for lease in leases}
         self.owned: dict[str, int] = {}
         for lease in self._leases.values():
             self._count(lease.owner, 1)
 
-    def subscribe(self, on_granted: Callable[[GrantedLease], None], on_revoked: Callable[[GrantedLease], None]) -> None:
+    def subscribe(self, on_granted: Callable[[StoredLease], None], on_revoked: Callable[[StoredLease], None]) -> None:
         """Call these functions for each lease that is granted or revoked from now on. There is only one subscriber."""
         self._on_granted, self._on_revoked = on_granted, on_revoked
 
     def __len__(self) -> int:
         return len(self._leases)
 
-    def __iter__(self) -> Iterator[GrantedLease]:
+    def __iter__(self) -> Iterator[StoredLease]:
         return iter(self._leases.values())
 
     def __contains__(self, lease_id: int) -> bool:
         return lease_id in self._leases
 
-    def get(self, lease_id: int) -> GrantedLease:
+    def get(self, lease_id: int) -> StoredLease:
         """The lease with this id."""
         lease = self._leases.get(lease_id)
         if lease is None:
@@ -102,7 +102,7 @@ class Lessor:
         if lease_id and lease_id not in self._leases:
             raise LeaseNotFoundError
 
-    def grant(self, lease_id: int, ttl_s: int, owner: str = "") -> GrantedLease:
+    def grant(self, lease_id: int, ttl_s: int, owner: str = "") -> StoredLease:
         """Create a lease. The id 0 is refused, because it means no lease."""
         if not lease_id:
             raise LeaseNotFoundError
@@ -110,13 +110,13 @@ class Lessor:
             raise LeaseTTLTooLargeError
         if lease_id in self._leases:
             raise LeaseExistsError
-        lease = self._leases[lease_id] = GrantedLease(lease_id, max(ttl_s, self.min_ttl_s), owner=owner)
+        lease = self._leases[lease_id] = StoredLease(lease_id, max(ttl_s, self.min_ttl_s), owner=owner)
         self.granted += 1
         self._count(owner, 1)
         self._on_granted(lease)
         return lease
 
-    def revoke(self, lease_id: int) -> GrantedLease:
+    def revoke(self, lease_id: int) -> StoredLease:
         """Remove a lease. The caller deletes its keys."""
         lease = self.get(lease_id)
         del self._leases[lease_id]
@@ -147,7 +147,7 @@ class Lessor:
             if not _same(lease, before.get(lease.id)):
                 self._on_granted(lease)
 
-    def checkpoint(self, lease_id: int, remaining_ttl_s: int) -> GrantedLease | None:
+    def checkpoint(self, lease_id: int, remaining_ttl_s: int) -> StoredLease | None:
         """Record a lease's remaining TTL (0: the full TTL); returns None if the lease no longer exists."""
         lease = self._leases.get(lease_id)
         if lease is not None:
@@ -170,7 +170,7 @@ class Lessor:
                 del self.owned[owner]
 
 
-def _same(lease: GrantedLease, other: GrantedLease | None) -> bool:
+def _same(lease: StoredLease, other: StoredLease | None) -> bool:
     return other is not None and lease.ttl_s == other.ttl_s
 
 
@@ -185,14 +185,14 @@ def record_key(lease_id: int) -> bytes:
     return lease_id.to_bytes(8, "big", signed=True)
 
 
-def encode_record(lease: GrantedLease) -> bytes:
+def encode_record(lease: StoredLease) -> bytes:
     """A lease's record: ``leasepb.Lease``, without its keys."""
     record = LeaseRecord(ID=lease.id, TTL=lease.ttl_s, RemainingTTL=lease.remaining_ttl_s, owner=lease.owner)
     return record.SerializeToString()
 
 
-def load_leases(records: Mapping[bytes, bytes]) -> Iterator[GrantedLease]:
+def load_leases(records: Mapping[bytes, bytes]) -> Iterator[StoredLease]:
     """Decode all records. The leases have no keys yet."""
     for encoded in records.values():
         record = LeaseRecord.FromString(encoded)
-        yield GrantedLease(record.ID, record.TTL, record.RemainingTTL, record.owner)
+        yield StoredLease(record.ID, record.TTL, record.RemainingTTL, record.owner)

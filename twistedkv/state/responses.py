@@ -20,8 +20,8 @@ from twistedkv.pb.encode import (
     txn_response_head,
 )
 from twistedkv.scheduling.slices import SliceSize, Steps
-from twistedkv.storage.mvcc.chunks import Chunk, length
-from twistedkv.storage.mvcc.ranges import Selection, encoded
+from twistedkv.storage.mvcc.chunks import IndexChunk, length
+from twistedkv.storage.mvcc.ranges import RangeSelection, encoded
 
 SMALL_BYTES: Final = 32 << 10  # a larger pair is not copied at once, because a turn may have thousands of requests
 
@@ -36,13 +36,13 @@ class ApplyResult(NamedTuple):
     body: Body
 
 
-def range_body(selecting: Steps[Selection], keys_only: bool, size: SliceSize) -> Steps[list[bytes]]:
+def range_body(selecting: Steps[RangeSelection], keys_only: bool, size: SliceSize) -> Steps[list[bytes]]:
     """A ``RangeResponse``."""
     chunks, total, more = yield from selecting
     return [*(yield from encoded(chunks, RANGE_PAIRS, size, keys_only)), range_end(total, more)]
 
 
-def put_body(previous: Sequence[Chunk], size: SliceSize) -> Body:
+def put_body(previous: Sequence[IndexChunk], size: SliceSize) -> Body:
     """A ``PutResponse`` with the previous pair, if there was one."""
     if not previous:
         return b""
@@ -50,7 +50,7 @@ def put_body(previous: Sequence[Chunk], size: SliceSize) -> Body:
     return prefixed(PREVIOUS_PAIR, pair) if pair else encoded(previous, PREVIOUS_PAIR, size)
 
 
-def delete_body(removed: Sequence[Chunk], prev_kv: bool, size: SliceSize) -> Body:
+def delete_body(removed: Sequence[IndexChunk], prev_kv: bool, size: SliceSize) -> Body:
     """A ``DeleteRangeResponse``."""
     count = deleted_count(length(removed))
     if not prev_kv or not removed:
@@ -75,7 +75,7 @@ def txn_body(succeeded: bool, responses: list[Body]) -> Body:
     return b"".join(bodies)  # type: ignore[arg-type]
 
 
-def _small_pair(chunks: Sequence[Chunk]) -> bytes | None:
+def _small_pair(chunks: Sequence[IndexChunk]) -> bytes | None:
     """The only pair in ``chunks``, if it is small and in memory."""
     pair = chunks[0].pairs[0]
     return pair if len(chunks) == len(chunks[0]) == 1 and pair and len(pair) < SMALL_BYTES else None

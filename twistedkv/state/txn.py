@@ -30,7 +30,7 @@ from twistedkv.state.responses import (
     txn_response,
 )
 from twistedkv.storage.backend import SUB_BITS, SUB_MASK
-from twistedkv.storage.mvcc.chunks import LEASE, REVISION, Evicted, pieces, split
+from twistedkv.storage.mvcc.chunks import LEASE, REVISION, EvictedValue, pieces, split
 from twistedkv.storage.mvcc.fetching import pair_of
 from twistedkv.storage.mvcc.ranges import FIELDS, column_of, has_filter
 from twistedkv.storage.mvcc.store import FEW_KEYS, Store
@@ -64,7 +64,7 @@ class OperationCounts:
     put_bytes: int = 0  # of keys and values
 
 
-class Executor:
+class RequestExecutor:
     """Executes requests on the store, with the same result on every member. Requests that are refused change nothing.
 
     No other write may run between the steps of a write. The keys of leases are only correct again when it has ended.
@@ -170,7 +170,7 @@ class Executor:
         return self._frozen_txn(txn)
 
     def _frozen_txn(self, txn: Transaction) -> Steps[ApplyResult]:
-        executor = Executor(self.store.frozen(ranges_read(txn)), self.lessor, self.counts)
+        executor = RequestExecutor(self.store.frozen(ranges_read(txn)), self.lessor, self.counts)
         return (yield from executor.txn(txn))
 
     # --- preparing ---------------------------------------------------------------------------------
@@ -315,9 +315,9 @@ class Executor:
         self.counts.ranges += 1
         return steps
 
-    def _large_pair(self, key: bytes, pair: bytes | Evicted) -> Steps[list[bytes]]:
+    def _large_pair(self, key: bytes, pair: bytes | EvictedValue) -> Steps[list[bytes]]:
         """The response for a single key. If its value was evicted it is cached again, as it may be read often."""
-        if isinstance(pair, Evicted):
+        if isinstance(pair, EvictedValue):
             revision, pair = pair.revision, (yield from pair_of(pair, key))
             self.store.index.admit(key, revision, pair)
         return [one_pair_body(pair)]

@@ -19,7 +19,7 @@ from twistedkv.storage.backend import Bucket
 NODE: Final = struct.Struct(">BQQqI")
 
 
-class Fields(NamedTuple):
+class RecordFields(NamedTuple):
     """The fields of the records of one bucket. Text is in bytes, because a database may lack some characters."""
 
     types: Mapping[str, type]  # by name
@@ -52,11 +52,13 @@ def _member(record: bytes) -> tuple[object, ...]:
     return *(text.encode("utf-8", "surrogateescape") or None for text in texts), member.get("isLearner") is True
 
 
-FIELDS: Final[Mapping[Bucket, Fields]] = {
-    Bucket.LEASES: Fields({"id": int, "ttl": int}, _lease),
+FIELDS: Final[Mapping[Bucket, RecordFields]] = {
+    Bucket.LEASES: RecordFields({"id": int, "ttl": int}, _lease),
     # long_path is None if the path is the key. The value is the end of the record; a directory has no value_bytes.
-    Bucket.DIRECTORY: Fields(
+    Bucket.DIRECTORY: RecordFields(
         {"created_index": int, "modified_index": int, "expires_ns": int, "long_path": bytes, "value_bytes": int}, _node
     ),
-    Bucket.MEMBERS: Fields({"name": bytes, "peer_urls": bytes, "client_urls": bytes, "is_learner": bool}, _member),
+    Bucket.MEMBERS: RecordFields(
+        {"name": bytes, "peer_urls": bytes, "client_urls": bytes, "is_learner": bool}, _member
+    ),
 }

@@ -4,7 +4,8 @@ from twistedkv.storage.wal.base import DiskFullError, WALFailedError
 from twistedkv.storage.wal.base import DurableWAL as DurableLog
 from twistedkv.storage.wal.base import WALLocation as LogLocation
 from twistedkv.storage.wal.base import WALUnavailableError as LogUnavailableError
-from twistedkv.storage.wal.format import RecordType, Recovered, WALError
+from twistedkv.storage.wal.format import RecordType, WALError
+from twistedkv.storage.wal.format import RecoveredLog as Recovered
 
 __all__ = [
     "DiskFullError",

@@ -16,7 +16,7 @@ from twistedkv.config.load import load_config
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.server.bootstrap.firststart import found_or_join
-from twistedkv.server.bootstrap.founding import BootstrapError, Founding
+from twistedkv.server.bootstrap.founding import BootstrapError, BootstrapPlan
 
 
 class BesideEtcdTests(ServerCase, TestCase):
@@ -45,7 +45,7 @@ class BesideEtcdTests(ServerCase, TestCase):
         """Run etcdctl, and return its output."""
         return answer_later(self.servers[0], *arguments, "-w", "json")
 
-    def found(self, name: str, url: str, cluster: str, state: str) -> Deferred[Founding]:
+    def found(self, name: str, url: str, cluster: str, state: str) -> Deferred[BootstrapPlan]:
         flags = {"name": name, "initial-advertise-peer-urls": url, "initial-cluster": cluster}
         config = load_config({**flags, "initial-cluster-state": state}, {})
         files = TLSConfig(str(self.tls.server_cert), str(self.tls.server_key), str(self.tls.ca))

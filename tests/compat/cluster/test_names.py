@@ -14,7 +14,7 @@ from tests.support.revocation import revocation_list
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import start_together
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess, free_ports
-from twistedkv.app.pki.files.directory import Pair
+from twistedkv.app.pki.files.directory import KeyPairFiles
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(3) + b"\x04" + bytes(5)  # with an empty SETTINGS frame
 
@@ -97,7 +97,7 @@ class CertificateNamesTests(ServerCase):
                 self.assertIs(self.is_served(server.http_port, pair), is_served, server.label)
                 self.assertIs(self.is_served(server.port, pair, "h2"), is_served, server.label)
 
-    def is_served(self, port: int, pair: Pair, protocol: str = "http/1.1") -> bool:
+    def is_served(self, port: int, pair: KeyPairFiles, protocol: str = "http/1.1") -> bool:
         context = ssl.create_default_context(cafile=str(self.root.certificate))
         context.load_cert_chain(pair.certificate, pair.key)
         context.set_alpn_protocols([protocol])
@@ -130,7 +130,7 @@ class CertificateNamesTests(ServerCase):
             for command in (etcdctl, ours):
                 self.assertIs(self.accepts(command, pair, host), accepted, (names, host, command[0]))
 
-    def accepts(self, command: tuple[str, ...], pair: Pair, host: str) -> bool:
+    def accepts(self, command: tuple[str, ...], pair: KeyPairFiles, host: str) -> bool:
         """Whether a command accepts a server at this host that has this certificate."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(pair.certificate, pair.key)

@@ -20,7 +20,7 @@ from tests.support.pki import ensure_certificates
 from tests.support.servers.case import ServerCase
 from tests.support.servers.follower import Follower
 from tests.support.servers.processes import EtcdProcess, TLSFiles, free_ports
-from twistedkv.app.pki.files.directory import Certificates, Pair
+from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.pb.encode import varint
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.wire import encode_message
@@ -29,7 +29,7 @@ from twistedkv.state.cluster.members import cluster_id, member_id
 STRANGER = 0xBAD
 
 
-def context(made: Certificates, with_certificate: bool = True) -> ssl.SSLContext:
+def context(made: CertificateFiles, with_certificate: bool = True) -> ssl.SSLContext:
     """Create the TLS context of a member."""
     found = ssl.create_default_context(cafile=str(made.ca.certificate))
     if with_certificate:
@@ -44,7 +44,7 @@ def is_whole(answer: bytes) -> bool:
     return bool(end) and (not found or len(body) >= int(length.split(b"\r\n")[0]))
 
 
-def ask(port: int, made: Certificates, request: bytes) -> bytes:
+def ask(port: int, made: CertificateFiles, request: bytes) -> bytes:
     """Send a request on a new connection, and read until the response is complete, or nothing more arrives."""
     with (
         socket.create_connection(("127.0.0.1", port), 10) as plain,
@@ -160,7 +160,7 @@ class RefusalTests(ServerCase, TestCase):
     def test_certificates_for_other_addresses(self) -> Any:
         """Both refuse a peer that connects from an address that is not in its certificate."""
 
-        def is_heard(port: int, pair: Pair) -> bool:
+        def is_heard(port: int, pair: KeyPairFiles) -> bool:
             side = context(self.made, False)
             side.load_cert_chain(pair.certificate, pair.key)
             with (

@@ -42,7 +42,7 @@ from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles.writer import StateCopy
 from twistedkv.server.snapshot.load import examine_snapshot, load_state, read_snapshot
-from twistedkv.state.apply import Loaded
+from twistedkv.state.apply import LoadedState
 from twistedkv.state.cluster.members import MemberInfo, bootstrap_changes, promotion
 from twistedkv.state.v2.clusternodes import add_member, remove_member, set_attributes, set_version, update_member
 from twistedkv.state.v2.text import decode, encode
@@ -157,7 +157,7 @@ class SnapshotCase(ServerCase, TestCase):
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 
-    def compare(self, client: GrpcioClient, backend: Backend, loaded: Loaded) -> None:
+    def compare(self, client: GrpcioClient, backend: Backend, loaded: LoadedState) -> None:
         """Check that a server has the same keys, hash, leases and alarms as we do."""
         store = loaded.store
         found = self.call(client, EVERYTHING)
@@ -337,7 +337,7 @@ class ToEtcdTests(SnapshotCase):
             leader.drive()
         yield leader.when(lambda: leader.node.leader == target)
 
-    def compare_v2(self, etcd: EtcdProcess, loaded: Loaded) -> None:
+    def compare_v2(self, etcd: EtcdProcess, loaded: LoadedState) -> None:
         """Check that the server has the same key of the v2 API as we do, with its expiry and its history."""
         kept = loaded.v2.node("/1/dir/k")
         assert kept is not None

@@ -16,14 +16,14 @@ from twistedkv.client import Client
 from twistedkv.console.actions import latest
 from twistedkv.console.encoding import base64_of
 from twistedkv.console.past import deletions
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import NoSpaceError
 from twistedkv.keyspace.plans import kinds
-from twistedkv.keyspace.plans.applying import Application, StoppedError
-from twistedkv.keyspace.plans.kinds import EVERYTHING, Edit
-from twistedkv.keyspace.plans.outcome import Outcome
-from twistedkv.keyspace.plans.plan import Reason
-from twistedkv.keyspace.plans.planner import Leases, Planner
+from twistedkv.keyspace.plans.applying import PlanExecutor, PlanStoppedError
+from twistedkv.keyspace.plans.kinds import EVERYTHING, ValueEdit
+from twistedkv.keyspace.plans.outcome import TransactionProbe
+from twistedkv.keyspace.plans.plan import OmissionReason
+from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
@@ -32,7 +32,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 
 
 def planner(kv: Client) -> Planner:
-    return Planner(channel=kv.channel, leases=Leases(live=True), limit_bytes=None)
+    return Planner(channel=kv.channel, leases=LeasePolicy(live=True), limit_bytes=None)
 
 
 async def put_leased(kv: Client, key: bytes) -> int:
@@ -60,21 +60,21 @@ class Etcd35Tests(ServerCase, TestCase):
             records = [KeyValue(key=b"a/%02d" % number, value=bytes(number * 100)) for number in range(30)]
             records += [KeyValue(key=b"a/large%d" % size, value=bytes(size)) for size in (10_000, 2_000_000)]
             plan = await kinds.plan_import(planner(kv), batches(*records))
-            self.assertEqual(omitted(plan), {Reason.TOO_LARGE: [b"a/large10000", b"a/large2000000"]})
-            self.assertEqual((await apply_all(Application(kv.channel, plan))).done, 30)
+            self.assertEqual(omitted(plan), {OmissionReason.TOO_LARGE: [b"a/large10000", b"a/large2000000"]})
+            self.assertEqual((await apply_all(PlanExecutor(kv.channel, plan))).done, 30)
 
             plan = await kinds.plan_delete(planner(kv), b"a/")
             await kv.put("a/15x", "")
-            with self.assertRaisesRegex(StoppedError, "a/15x"):
-                await apply_all(Application(kv.channel, plan))
+            with self.assertRaisesRegex(PlanStoppedError, "a/15x"):
+                await apply_all(PlanExecutor(kv.channel, plan))
 
             plan = await kinds.plan_delete(planner(kv), b"a/")
             await kv.put("other", "")
-            receipt = (await apply_all(Application(kv.channel, plan))).receipt
-            outcome = Outcome(kv.channel, plan.units.request(plan.parts[0]), plan.revision)
+            receipt = (await apply_all(PlanExecutor(kv.channel, plan))).receipt
+            outcome = TransactionProbe(kv.channel, plan.units.request(plan.parts[0]), plan.revision)
             self.assertEqual(await outcome.applied_at(plan.revision), receipt.last_revision)
             undo = await kinds.plan_undo(planner(kv), receipt)
-            self.assertEqual((await apply_all(Application(kv.channel, undo))).done, 31)
+            self.assertEqual((await apply_all(PlanExecutor(kv.channel, undo))).done, 31)
 
     async def test_preview_raises_no_alarm(self) -> None:
         """Not even for a key with a lease whose name alone exceeds the quota."""
@@ -84,14 +84,14 @@ class Etcd35Tests(ServerCase, TestCase):
             self.assertEqual(plan.count, 2)
             self.assertEqual(list((await kv.call(methods.ALARM, pb.AlarmRequest())).alarms), [])
             with self.assertRaises(NoSpaceError):
-                await apply_all(Application(kv.channel, plan))
+                await apply_all(PlanExecutor(kv.channel, plan))
 
     async def test_restricted_user(self) -> None:
         """Forbidden keys and leases are left out, and the plan outlives its token."""
         server = self.server()
         async with client_of(server) as kv:
             others = (b"a/own", b"read/", b"secret")
-            edits = {b"a/new/" + key: Edit(b"v", lease=await put_leased(kv, key)) for key in others}
+            edits = {b"a/new/" + key: ValueEdit(b"v", lease=await put_leased(kv, key)) for key in others}
             await kv.call(methods.ROLE_ADD, pb.AuthRoleAddRequest(name="ann"))
             for kind, prefix in ((Permission.READWRITE, b"a/"), (Permission.READ, b"read/")):
                 permission = Permission(permType=kind, key=prefix, range_end=prefix_end(prefix))
@@ -104,11 +104,11 @@ class Etcd35Tests(ServerCase, TestCase):
             client_of(server, user="ann", password=PASSWORD) as kv,
             client_of(server, user="root", password=PASSWORD) as root,
         ):
-            plan = await kinds.plan_edits(planner(kv), edits | {b"read/": Edit(b"v")})
-            self.assertEqual(omitted(plan), {Reason.FORBIDDEN: [b"a/new/read/", b"a/new/secret", b"read/"]})
+            plan = await kinds.plan_edits(planner(kv), edits | {b"read/": ValueEdit(b"v")})
+            self.assertEqual(omitted(plan), {OmissionReason.FORBIDDEN: [b"a/new/read/", b"a/new/secret", b"read/"]})
             ends_tokens = pb.AuthUserChangePasswordRequest(name="ann", password=PASSWORD)
             await root.call(methods.USER_CHANGE_PASSWORD, ends_tokens)
-            self.assertEqual((await apply_all(Application(kv.channel, plan))).done, 1)
+            self.assertEqual((await apply_all(PlanExecutor(kv.channel, plan))).done, 1)
 
     async def test_deleted_folder_with_a_lease(self) -> None:
         """A key with a lease does not keep a folder alive, and need not come back with it."""
@@ -120,13 +120,13 @@ class Etcd35Tests(ServerCase, TestCase):
             for prefix in (b"app/a/", b"app/b/"):
                 await delete_folder(kv, prefix)
             search = {"deletedIn": base64_of(b"app/")}
-            found = await latest.read_latest(Session(kv.channel), search)
+            found = await latest.read_latest(ConsoleSession(kv.channel), search)
             self.assertEqual([each["isBack"] for each in found["changes"]], [False])
 
             await delete_folder(kv, b"app/")
             for key in ("app/a/1", "app/b/1"):
                 await kv.put(key, "")
-            found = await latest.read_latest(Session(kv.channel), search)
+            found = await latest.read_latest(ConsoleSession(kv.channel), search)
             self.assertEqual([each["isBack"] for each in found["changes"]], [True])
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.certificates import invite
-from twistedkv.config.invitations import Token
+from twistedkv.config.invitations import InvitationToken
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import COMPACT, MEMBER_ADD, MEMBER_PROMOTE, MEMBER_REMOVE, Method
@@ -71,7 +71,7 @@ class Administrator(Actor):
 
     async def _invite(self) -> None:
         if not self._cluster.is_inviting:
-            self._cluster.start_invited(Token(await invite(self, self._cluster.new_name(), is_member=True)))
+            self._cluster.start_invited(InvitationToken(await invite(self, self._cluster.new_name(), is_member=True)))
 
     async def _promote(self) -> None:
         learners = [member.id for member in self.world.truth.membership.listed() if member.is_learner]

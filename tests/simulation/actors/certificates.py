@@ -13,7 +13,7 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.connection import Connection
 from tests.simulation.checks.revocations import check_confirmed
 from twistedkv.app.pki.cluster.revoking import CONFIRM_S
-from twistedkv.app.pki.files.directory import Certificates, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.pb.certificates_pb2 import (
     Invitation,
     InviteRequest,
@@ -49,7 +49,7 @@ class KeyLoser(Actor):
 
     async def act(self) -> None:
         machine = self.any_machine()
-        certificate = read_certificate(Certificates.at(machine.config.own_certificates_directory).client)
+        certificate = read_certificate(CertificateFiles.at(machine.config.own_certificates_directory).client)
         request = RevokeRequest(certificate=certificate.public_bytes(DER))
         response = await self.ask(REVOKE, request, PATIENCE_S + CONFIRM_S)
         self.world.note("client key revoked", machine.member_id)

@@ -15,7 +15,7 @@ from twisted.internet.protocol import Protocol
 from tests.simulation.machines.machine import Machine
 from tests.simulation.machines.tls import is_valid_at
 from twistedkv.errors import Code, KVError, RPCError, error_of
-from twistedkv.pb.methods import Kind, Method
+from twistedkv.pb.methods import Method, StreamingKind
 from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection
 from twistedkv.protocols.sockets.loopback import LoopbackTransport
 from twistedkv.protocols.tls.contexts import CLIENT_ALPN, TLSConfig
@@ -156,7 +156,7 @@ class Connection(BaseConnection):
 
         def got(message: Any) -> None:
             messages.append(message)
-            if method.kind is Kind.BIDI:
+            if method.kind is StreamingKind.BIDI:
                 ended(None)
 
         def ended(error: KVError | None) -> None:
@@ -176,7 +176,7 @@ class Connection(BaseConnection):
         limit = self._clock.callLater(timeout_s, finish, RPCError(Code.DEADLINE_EXCEEDED, "the client has given up"))
         stream = self.stream(method, got, ended)
         stream.send(request.SerializeToString())
-        if method.kind is not Kind.BIDI:
+        if method.kind is not StreamingKind.BIDI:
             stream.half_close()
         return answer
 

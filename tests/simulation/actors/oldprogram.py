@@ -10,7 +10,7 @@ from tests.simulation.actors.certificates import PATIENCE_S
 from tests.simulation.actors.connection import Connection
 from tests.simulation.checks.truth import Violation
 from twistedkv.app.pki.files.crosssigning import LAST_CALL, MAX_CHAIN
-from twistedkv.app.pki.files.directory import Certificates, read_certificate, read_chain
+from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate, read_chain
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import CLIENTS, ListRequest, RevokeRequest
 from twistedkv.pb.methods import LIST_CERTIFICATES, REVOKE
@@ -22,13 +22,13 @@ class OldProgram(Actor):
 
     def __init__(self, world: Any) -> None:
         super().__init__(world, pause_s=0.5)
-        self._first = Certificates.at(world.directory / "authority").ca
+        self._first = CertificateFiles.at(world.directory / "authority").ca
         self._end_s = (read_certificate(self._first).not_valid_after_utc - LAST_CALL).timestamp()
         self._is_over = False  # nothing is promised for the first CA any more
 
     async def act(self) -> None:
         machine = self.any_machine()
-        files = Certificates.at(machine.config.own_certificates_directory)
+        files = CertificateFiles.at(machine.config.own_certificates_directory)
         chain = read_chain(files.server)
         if len(chain) == MAX_CHAIN or any(each.wall_s() >= self._end_s for each in self.world.machines.values()):
             self._is_over = True

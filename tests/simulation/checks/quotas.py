@@ -22,7 +22,7 @@ from tests.simulation.checks.truth import AppliedEntry, Truth, Violation
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, SetQuotaRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.raft.messages import EntryType
-from twistedkv.state.apply import Loaded
+from twistedkv.state.apply import LoadedState
 from twistedkv.state.cluster.levels import QUOTAS
 
 Subject = bytes | str  # a prefix, or a user's name; "" is the default for users
@@ -91,7 +91,7 @@ class QuotaHistory:
 
     # --- counts --------------------------------------------------------------------------------------
 
-    def check_loaded(self, name: str, loaded: Loaded) -> None:
+    def check_loaded(self, name: str, loaded: LoadedState) -> None:
         """Check a state from a database, a snapshot or the backups.
 
         Raises:

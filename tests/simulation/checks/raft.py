@@ -15,7 +15,7 @@ from tests.simulation.checks.truth import AppliedEntry, Truth, V2Facts, Violatio
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType, Role
 from twistedkv.server.member import Member
-from twistedkv.state.apply import Loaded
+from twistedkv.state.apply import LoadedState
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import RevisionRow, main_of
 from twistedkv.storage.mvcc.chunks import NUMBERS
@@ -167,7 +167,7 @@ class RunChecks:
         if entry.type is not EntryType.NORMAL or outcome.changes_members:
             self.truth.members_after(index, member.cluster.membership)
 
-    def loaded(self, name: str, loaded: Loaded) -> None:
+    def loaded(self, name: str, loaded: LoadedState) -> None:
         """Check a state that a member has loaded from its database or from a snapshot.
 
         Raises:
@@ -190,7 +190,7 @@ class RunChecks:
         self.has_keys_and_leases(name, loaded)
         self.quotas.check_loaded(name, loaded)
 
-    def has_keys_and_leases(self, name: str, loaded: Loaded) -> None:
+    def has_keys_and_leases(self, name: str, loaded: LoadedState) -> None:
         """Check the keys of a state, and the leases to which they are attached.
 
         Raises:

@@ -14,12 +14,12 @@ from tests.simulation.machines.clock import EPOCH_S
 from tests.support.encryption import keyring
 from tests.support.replay import restore_moment
 from twistedkv.raft.messages import Entry
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.replay import Restored
+from twistedkv.server.backup.replay import RestoredState
 from twistedkv.server.backup.restoreplan import AmbiguousError
-from twistedkv.server.backup.spans import Target, spans_of
+from twistedkv.server.backup.spans import RestoreTarget, recovery_windows
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.memory import MemoryBackend
 
@@ -52,10 +52,10 @@ def check_restore(world: Any) -> None:
     """
     random, truth = world.random, world.truth
     targets = [
-        Target(),
-        Target(revision=random.randint(1, truth.revision)),
-        Target(last=random.randint(1, truth.last + 1)),
-        Target(time_ms=int(random.uniform(EPOCH_S, world.clock.wall_s()) * 1000)),
+        RestoreTarget(),
+        RestoreTarget(revision=random.randint(1, truth.revision)),
+        RestoreTarget(last=random.randint(1, truth.last + 1)),
+        RestoreTarget(time_ms=int(random.uniform(EPOCH_S, world.clock.wall_s()) * 1000)),
     ]
     try:
         _restore(world, random.choice(targets))
@@ -75,7 +75,7 @@ def check_retention(world: Any) -> None:
     archive = _archive(world)
     for backup in archive.backups():
         records.indexes.setdefault(backup, 0)
-    for span in spans_of(archive):
+    for span in recovery_windows(archive):
         for snapshot in span.snapshots if span.can_be_continued else ():
             records.indexes[snapshot.backup] = snapshot.moment.last
             reach[snapshot.backup] = span.end.last
@@ -88,22 +88,22 @@ def check_retention(world: Any) -> None:
 def why_not_backed_up(world: Any) -> str | None:
     """The reason why the current state cannot be restored yet, without naming its series; None if it can."""
     try:
-        revision = _restore(world, Target())
+        revision = _restore(world, RestoreTarget())
     except BackupError as error:
         return f"the newest moment cannot be restored: {error}"
     return None if revision == world.truth.revision else f"the backups end at revision {revision}"
 
 
-def _archive(world: Any) -> Archive:
+def _archive(world: Any) -> BackupArchive:
     keys = world.cluster.keys
-    return Archive(SimulatedBucket(world.bucket, world.random), keyring(*keys) if keys else None)
+    return BackupArchive(SimulatedBucket(world.bucket, world.random), keyring(*keys) if keys else None)
 
 
 def _config(world: Any) -> Any:
     return next(iter(world.machines.values())).config
 
 
-def _restore(world: Any, target: Target) -> int:
+def _restore(world: Any, target: RestoreTarget) -> int:
     """Returns the restored revision."""
     truth, config, backend = world.truth, _config(world), MemoryBackend()
     restored = restore_moment(_archive(world), target, backend, config)
@@ -124,9 +124,9 @@ def _restore(world: Any, target: Target) -> int:
     return revision
 
 
-def _has_no_right_time(world: Any, restored: Restored) -> bool:
+def _has_no_right_time(world: Any, restored: RestoredState) -> bool:
     """Whether clocks were behind both for the first snapshot and for the result. Then nothing tells the true time."""
-    first = spans_of(_archive(world), restored.series)[0].start
+    first = recovery_windows(_archive(world), restored.series)[0].start
     return max(first.time_ms, restored.moment.time_ms) < EPOCH_S * 1000
 
 

@@ -18,7 +18,7 @@ from tests.simulation.machines.clock import EPOCH_S
 from tests.simulation.machines.machine import Machine
 from tests.simulation.machines.tls import is_valid_at, shake_hands
 from twistedkv.app.pki.cluster.records import INVITATIONS, id_of
-from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -99,7 +99,7 @@ async def _check_resident(resident: Resident, machine: Machine) -> None:
 
 
 async def _check_administrator(one: Machine, other: Machine) -> None:
-    files = Certificates.at(one.config.own_certificates_directory)
+    files = CertificateFiles.at(one.config.own_certificates_directory)
     tls = TLSConfig(str(files.client.certificate), str(files.client.key), str(files.ca.certificate))
     try:
         connection = await Connection.to_port(other, tls)

@@ -8,34 +8,34 @@ from tests.simulation.machines.bucket import SimulatedBucket
 from tests.support.encryption import keyring
 from twistedkv.app.pki.cluster.records import authorities_of
 from twistedkv.app.pki.files.signing import date_of
-from twistedkv.app.restore.trustplan import Outcome, Sources, plan_trust
+from twistedkv.app.restore.trustplan import CAOutcome, TrustSources, plan_trust
 from twistedkv.config.load import load_config
 from twistedkv.pb.certificates_pb2 import Issued
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.trust import TrustCopy, latest_trust
 from twistedkv.state.apply import Applier
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 
 
 def why_trust_not_backed_up(world: Any, applier: Applier) -> str | None:
     """What a restore of a moment before the register began would still lack; None if it would lack nothing."""
     keys, register = world.cluster.keys, applier.register
-    archive = Archive(SimulatedBucket(world.bucket, world.random), keyring(keys[0]) if keys else None)
+    archive = BackupArchive(SimulatedBucket(world.bucket, world.random), keyring(keys[0]) if keys else None)
     try:
-        sources = Sources(TrustCopy({}, {}), latest_trust(archive, applier.series))
+        sources = TrustSources(TrustCopy({}, {}), latest_trust(archive, applier.series))
     except BackupError as error:
         return f"the trust cannot be read with the newest key: {error}"
     config = load_config({"data-dir": str(world.directory / "restored")}, {})
     trust = plan_trust(config, sources, None, has_users=False, now=date_of(world.clock.wall_s()))
-    restored = Register({key: value for key, value in trust.records.items() if value is not None})
+    restored = CertificateRegistry({key: value for key, value in trust.records.items() if value is not None})
     if not restored.revoked >= register.revoked:
         return "the backups lack a revocation"
     if authorities_of(restored.authority) != authorities_of(register.authority):
         return "the backups lack the current CA"
     if not keys or not register.authority.certificates:
         return None
-    if trust.outcome is not Outcome.RESTORED or trust.warnings:
+    if trust.outcome is not CAOutcome.RESTORED or trust.warnings:
         return f"the backups lack the key of a CA: {trust.warnings}"
     if any(each.use == Issued.PEER and each.key not in restored.revoked for each in register.all_issued()):
         return "a restore would accept an old member as a peer"

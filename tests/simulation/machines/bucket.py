@@ -10,7 +10,7 @@ from twistedkv.server.backup.place import BackupError
 
 
 class SimulatedBucket:
-    """A :class:`~twistedkv.server.backup.place.Place` in memory, as one machine sees it.
+    """A :class:`~twistedkv.server.backup.place.BackupStore` in memory, as one machine sees it.
 
     Args:
         objects: by name; the same dictionary for all machines.

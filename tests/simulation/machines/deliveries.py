@@ -10,9 +10,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionLost, ConnectionRefusedError
 
 from tests.simulation.machines.clock import ProcessTime, SimulatedClock
-from twistedkv.protocols.http import NO_FIELDS, Answer
-from twistedkv.protocols.peer.interfaces import Reply
-from twistedkv.protocols.peer.receiver import Receiver, SnapshotSink
+from twistedkv.protocols.http import NO_FIELDS, CompleteResponse
+from twistedkv.protocols.peer.interfaces import PeerReply
+from twistedkv.protocols.peer.receiver import PeerReceiver, SnapshotSink
 from twistedkv.raft.messages import Message
 from twistedkv.raft.wire import decode_message, encode_message
 
@@ -20,7 +20,7 @@ NOTICE_S = 5.0  # a connection without data counts as lost after this time; etcd
 LIMIT_S = 60.0  # maximum time for a snapshot
 PIECE_BYTES = 16 * 1024  # part of a snapshot; small, so that the transfer can be interrupted
 
-Site = Callable[[str, str, bytes], Deferred[Answer]]
+Site = Callable[[str, str, bytes], Deferred[CompleteResponse]]
 
 
 class Port(Protocol):
@@ -28,7 +28,7 @@ class Port(Protocol):
 
     me: int
     time: ProcessTime
-    receiver: Receiver
+    receiver: PeerReceiver
     site: Site | None
     deliveries: list[Delivery]
 
@@ -214,7 +214,7 @@ class Question:
     def __init__(
         self, network: Ways, source: Port, target: int, asked: tuple[str, str, bytes], timeout_s: float
     ) -> None:
-        self.reply: Deferred[Reply] = Deferred(lambda _: self._end())
+        self.reply: Deferred[PeerReply] = Deferred(lambda _: self._end())
         self._network = network
         self._source = source
         self._target = target
@@ -230,22 +230,22 @@ class Question:
     def _arrived(self, port: Port) -> None:
         method, path, body = self._asked
         if path == "/version":
-            self._answered(Answer(200, NO_FIELDS, port.receiver.version_json()))
+            self._answered(CompleteResponse(200, NO_FIELDS, port.receiver.version_json()))
         elif path == "/members":
-            self._answered(Answer(200, NO_FIELDS, port.receiver.members_json()))
+            self._answered(CompleteResponse(200, NO_FIELDS, port.receiver.members_json()))
         elif port.site is None:
-            self._answered(Answer(404, NO_FIELDS, b""))
+            self._answered(CompleteResponse(404, NO_FIELDS, b""))
         else:
             answer = port.site(method, path, body)
-            answer.addCallbacks(self._answered, lambda _: self._answered(Answer(500, NO_FIELDS, b"")))
+            answer.addCallbacks(self._answered, lambda _: self._answered(CompleteResponse(500, NO_FIELDS, b"")))
 
-    def _answered(self, answer: Answer) -> None:
+    def _answered(self, answer: CompleteResponse) -> None:
         network = self._network
         if not network.is_cut(self._target, self._source.me):
-            reply = Reply(answer.status, {}, answer.body or b"".join(answer.parts))
+            reply = PeerReply(answer.status, {}, answer.body or b"".join(answer.parts))
             self._source.time.from_outside(network.delay_s(), self._came, reply)
 
-    def _came(self, reply: Reply) -> None:
+    def _came(self, reply: PeerReply) -> None:
         if not self._over:
             self._end()
             self.reply.callback(reply)

@@ -15,8 +15,8 @@ from twisted.internet.defer import Deferred, fail, succeed
 
 from tests.simulation.machines.clock import ProcessTime, SimulatedClock
 from tests.simulation.machines.deliveries import NOTICE_S, Delivery, Question, Site
-from twistedkv.protocols.peer.interfaces import Reply, Version
-from twistedkv.protocols.peer.receiver import Receiver
+from twistedkv.protocols.peer.interfaces import PeerReply, PeerVersion
+from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.wire import EntryEncoder, decode_message, encode_message
 
@@ -179,7 +179,7 @@ class SimulatedTransport:
         network: SimulatedNetwork,
         me: int,
         time: ProcessTime,
-        receiver: Receiver,
+        receiver: PeerReceiver,
         accepts_any_member: bool = False,
     ) -> None:
         self.me = me
@@ -210,13 +210,13 @@ class SimulatedTransport:
         return succeed(None)
 
     def set_peer(self, member_id: int, urls: Sequence[str]) -> None:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         if not urls:
             raise ValueError("a peer without a URL")
         self._peers[member_id] = tuple(urls)
 
     def remove_peer(self, member_id: int) -> None:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         self._peers.pop(member_id, None)
         self._remotes.discard(member_id)
         for delivery in list(self.deliveries):
@@ -224,12 +224,12 @@ class SimulatedTransport:
                 delivery.sender_died()
 
     def add_remote(self, member_id: int, urls: Sequence[str]) -> None:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         if member_id != self.me:
             self._remotes.add(member_id)
 
     def active_since(self, member_id: int) -> float | None:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         is_peer = member_id in self._peers or self._accepts_any_member
         return self._network.active_since(self.me, member_id) if is_peer else None
 
@@ -237,12 +237,12 @@ class SimulatedTransport:
         """Only asked by a member that has moved, which nobody would reach at its recorded URL."""
         return False
 
-    def version(self, member_id: int) -> Version:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
-        return Version(3, 5, is_ours=True)
+    def version(self, member_id: int) -> PeerVersion:
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
+        return PeerVersion(3, 5, is_ours=True)
 
     def send(self, messages: Sequence[Message]) -> None:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         if self.over:
             return
         batches: dict[int, list[bytes]] = {}
@@ -288,7 +288,7 @@ class SimulatedTransport:
             other.time.from_outside(self._network.delay_s(), other.receiver.removed)
 
     def send_snapshot(self, message: Message, chunks: Callable[[], Iterator[bytes]], crc32c: int) -> None:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         if self.over:
             return
         self._network.observer.sent(message)
@@ -299,14 +299,14 @@ class SimulatedTransport:
 
     def ask(
         self, member_id: int, method: str, path: str, body: bytes = b"", content_type: str = "", timeout_s: float = 5.0
-    ) -> Deferred[Reply]:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+    ) -> Deferred[PeerReply]:
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         if member_id not in self._peers:
             return fail(LookupError(f"{member_id:x} is no peer of ours"))
         return Question(self._network, self, member_id, (method, path, body), timeout_s).reply
 
-    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[Reply]:
-        """See :class:`~twistedkv.protocols.peer.interfaces.Transport`."""
+    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[PeerReply]:
+        """See :class:`~twistedkv.protocols.peer.interfaces.PeerTransport`."""
         return self.ask(member_id, "GET", path)
 
 

@@ -15,15 +15,15 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.raft.messages import Entry, HardState
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.core.reactions import Reactions
-from twistedkv.state.apply import Applier, Loaded
+from twistedkv.server.core.reactions import MemberEvents
+from twistedkv.state.apply import Applier, LoadedState
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult
 from twistedkv.state.v2.errors import V2Error
-from twistedkv.state.v2.events import Action, V2Event
+from twistedkv.state.v2.events import V2Action, V2Event
 from twistedkv.state.v2.requests import ValueSet
 from twistedkv.storage.backend import BackendError, SyncFailedError, last_of
-from twistedkv.storage.mvcc.spliced import Spliced
+from twistedkv.storage.mvcc.spliced import SplicedSequence
 from twistedkv.storage.wal.files import WAL
 
 
@@ -88,7 +88,9 @@ class ObservedApplier(Applier):
         if isinstance(done, KVError):
             self.outcome(AppliedResult(repr(done), (), changes_members, 0))
         else:
-            rows = tuple(row for row in Spliced(store.batch.rows, store._later_rows, []) if row.revision > last_row)
+            rows = tuple(
+                row for row in SplicedSequence(store.batch.rows, store._later_rows, []) if row.revision > last_row
+            )
             revoked = entry.lease_revoke.ID
             self.outcome(
                 AppliedResult(str(done.revision), rows, changes_members, revoked, shuts_out=_shut_out_by(entry))
@@ -110,7 +112,7 @@ class ObservedApplier(Applier):
 
     def _report_v2(self, request: Request | ValueSet, event: V2Event | None) -> V2Event | None:
         facts = None
-        if event is not None and event.action is not Action.GET:
+        if event is not None and event.action is not V2Action.GET:
             facts = V2Facts(event.index, event.action, event.node.key, event.node.value)
         method = "PUT" if isinstance(request, ValueSet) else request.Method
         self.outcome(AppliedResult(method, (), False, 0, facts))
@@ -123,17 +125,17 @@ def _shut_out_by(entry: InternalRaftRequest) -> str:
     return user or entry.auth_role_delete.role or entry.auth_role_revoke_permission.role
 
 
-class ObservedReactions(Reactions):
+class ObservedReactions(MemberEvents):
     """Reports applied entries and installed snapshots."""
 
     applied_one: Callable[[], None]
-    has_loaded: Callable[[Loaded], None]
+    has_loaded: Callable[[LoadedState], None]
 
     def entry_applied(self, size_bytes: int) -> None:
         super().entry_applied(size_bytes)
         self.applied_one()
 
-    def restored(self, loaded: Loaded) -> None:
+    def restored(self, loaded: LoadedState) -> None:
         self.has_loaded(loaded)
         super().restored(loaded)
 

@@ -16,22 +16,22 @@ from tests.simulation.machines.disk import SEGMENT_BYTES, SimulatedDisk
 from tests.simulation.machines.network import SimulatedTransport
 from tests.simulation.machines.observed import ObservedLog
 from tests.simulation.machines.workers import SimulatedWorker
-from twistedkv.app.healing.fetching import Fetcher
+from twistedkv.app.healing.fetching import StateFetcher
 from twistedkv.app.platform import Platform
 from twistedkv.app.restore.verifyworker import verify_newest
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
-from twistedkv.raft.refill import Refill
+from twistedkv.raft.refill import RecoveringNode
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.bootstrap.founding import Founding
+from twistedkv.server.bootstrap.founding import BootstrapPlan
 from twistedkv.server.builder import MemberStorage, build_member
-from twistedkv.server.diagnosis.backupverifier import Job
+from twistedkv.server.diagnosis.backupverifier import VerifyJob
 from twistedkv.server.member import Member
 from twistedkv.storage.encryption.sources import read_keyring
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.directory import WALDirectory
-from twistedkv.storage.wal.files import DamagedEndError, Recovered, WALDamagedError
+from twistedkv.storage.wal.files import DamagedEndError, RecoveredLog, WALDamagedError
 
 
 class SimulatedPlatform(Platform):
@@ -93,7 +93,7 @@ class SimulatedPlatform(Platform):
     def wal_directory(self, config: Config, keyring: Keyring | None) -> WALDirectory:
         return _LogDirectory(config.wal_directory, self.disk, keyring, self._open_log)
 
-    def _open_log(self, directory: WALDirectory) -> tuple[ObservedLog, Recovered]:
+    def _open_log(self, directory: WALDirectory) -> tuple[ObservedLog, RecoveredLog]:
         try:
             log, recovered = self._world.parts.log.open(
                 directory.path, segment_bytes=SEGMENT_BYTES, disk=self.disk, keyring=directory.keyring
@@ -111,7 +111,7 @@ class SimulatedPlatform(Platform):
     def backup_place(self, config: Config) -> SimulatedBucket:
         return SimulatedBucket(self._world.bucket, self.random, lambda: self._machine.condition.bucket)
 
-    def run_verify_worker(self, job: Job, interrupted: object) -> Any:
+    def run_verify_worker(self, job: VerifyJob, interrupted: object) -> Any:
         keyring = read_keyring(job.key_file, job.key_command)
         return verify_newest(self.backup_place(self._machine.config), keyring, job.series)
 
@@ -131,7 +131,7 @@ class SimulatedPlatform(Platform):
     def check_ports(self, config: Config) -> None:
         """Each machine has ports of its own."""
 
-    async def found_or_join(self, config: Config, client_tls: object) -> Founding:
+    async def found_or_join(self, config: Config, client_tls: object) -> BootstrapPlan:
         return self._world.cluster.founding_of(self._machine)
 
     def peers(
@@ -143,10 +143,10 @@ class SimulatedPlatform(Platform):
         return self._transports[-1]
 
     @property
-    def refill(self) -> Refill | None:
+    def refill(self) -> RecoveringNode | None:
         """The Raft node that stands in for the member while it waits for its data."""
         receiver = self._transports[-1].receiver if self._transports else None
-        return receiver._node if isinstance(receiver, Fetcher) and not receiver._is_stopped else None
+        return receiver._node if isinstance(receiver, StateFetcher) and not receiver._is_stopped else None
 
     # --- Raft ----------------------------------------------------------------------------------------
 
@@ -178,5 +178,5 @@ class _LogDirectory(WALDirectory):
         super().__init__(path, disk, keyring)
         self._open_log = open_log
 
-    def open(self) -> tuple[ObservedLog, Recovered]:
+    def open(self) -> tuple[ObservedLog, RecoveredLog]:
         return self._open_log(self)

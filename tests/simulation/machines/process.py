@@ -18,7 +18,7 @@ from twistedkv.protocols.sockets.loopback import LoopbackTransport
 from twistedkv.raft.messages import Entry
 from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.member import Member
-from twistedkv.state.apply import Loaded
+from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.files import DamagedEndError, DiskFullError, WALDamagedError, WALFailedError
 
@@ -145,7 +145,7 @@ class Process:
         member.reactions.applied_one = self._applied_one
         member.reactions.has_loaded = self.has_loaded
 
-    def has_loaded(self, loaded: Loaded) -> None:
+    def has_loaded(self, loaded: LoadedState) -> None:
         """Check a state that was loaded from the database or from a snapshot."""
         self._checked(self._checks.loaded, self.machine.name, loaded)
 

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall
 
 from tests.support.etcd import REFERENCE
-from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.pb.raft_pb2 import ConfChangeV2
 from twistedkv.protocols.peer.peers import Peers
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -55,7 +55,7 @@ class Follower:
     """
 
     def __init__(
-        self, reactor: Any, me: int, cluster_id: int, url: str, directory: Path, made: Certificates | None = None
+        self, reactor: Any, me: int, cluster_id: int, url: str, directory: Path, made: CertificateFiles | None = None
     ) -> None:
         self._reactor = reactor
         self._directory = directory
@@ -171,7 +171,7 @@ class Follower:
                 waiting.callback(None)
 
 
-def contexts(reactor: Any, made: Certificates | None) -> tuple[ServerContext | None, ClientContext | None]:
+def contexts(reactor: Any, made: CertificateFiles | None) -> tuple[ServerContext | None, ClientContext | None]:
     """The TLS contexts for both directions between members, with the peer certificate."""
     if made is None:
         return None, None

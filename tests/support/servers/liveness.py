@@ -17,23 +17,23 @@ from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.sql.remote import liveness
-from twistedkv.storage.sql.remote.liveness import Finding
+from twistedkv.storage.sql.remote.liveness import SessionStatus
 from twistedkv.storage.wal.base import WALUnavailableError
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 WAIT_S = 90
 
 
 @contextmanager
-def impatient(*findings: Finding, answer_s: int = WAIT_S) -> Iterator[None]:
+def impatient(*findings: SessionStatus, answer_s: int = WAIT_S) -> Iterator[None]:
     """Within the block, two of these findings are enough to give up a call."""
-    patience_s, usual_s = dict(liveness.PATIENCE_S), liveness.ANSWER_S
-    liveness.PATIENCE_S.update(dict.fromkeys(findings, 0.0))
+    patience_s, usual_s = dict(liveness.TIMEOUT_S), liveness.ANSWER_S
+    liveness.TIMEOUT_S.update(dict.fromkeys(findings, 0.0))
     liveness.ANSWER_S = answer_s
     try:
         yield
     finally:
-        liveness.PATIENCE_S.update(patience_s)
+        liveness.TIMEOUT_S.update(patience_s)
         liveness.ANSWER_S = usual_s
 
 
@@ -74,11 +74,11 @@ class LivenessMixin:
         self.addCleanup(backend.close)
         return backend
 
-    def assert_given_up(self, finding: Finding, error: type[Exception], call: Callable[[], object]) -> None:
+    def assert_given_up(self, finding: SessionStatus, error: type[Exception], call: Callable[[], object]) -> None:
         """The call fails, and both its error and the log have this finding."""
         # The server may end an idle session before it is asked.
-        findings = (finding, Finding.GONE) if finding is Finding.IDLE else (finding,)
-        with impatient(*findings, answer_s=1 if finding is Finding.SILENT else WAIT_S):
+        findings = (finding, SessionStatus.GONE) if finding is SessionStatus.IDLE else (finding,)
+        with impatient(*findings, answer_s=1 if finding is SessionStatus.SILENT else WAIT_S):
             message = str(self.assertRaises(error, self.threads.submit(call).result, WAIT_S))
         for text in (message, str(self.warnings)):
             self.assertTrue(any(each.value in text for each in findings), text)
@@ -96,7 +96,7 @@ class LivenessMixin:
         for (session,) in self.execute(self.SLEEPERS):
             self.execute(self.CANCEL.format(session))
 
-    def assert_goes_on(self, sleeping: Future[Any], *findings: Finding) -> None:
+    def assert_goes_on(self, sleeping: Future[Any], *findings: SessionStatus) -> None:
         """The statement is not given up, although the server is asked repeatedly, and these findings would end it."""
         with impatient(*findings):
             before = self.relay.accepted
@@ -108,7 +108,7 @@ class LivenessMixin:
         backend = self.open_backend(self.relay, self.new_relay())
         batch = Batch([put(1, b"key")])
         self.relay.freeze()
-        self.assert_given_up(Finding.SILENT, DatabaseUnavailableError, lambda: backend.write(batch))
+        self.assert_given_up(SessionStatus.SILENT, DatabaseUnavailableError, lambda: backend.write(batch))
         until("the batch is written", lambda: succeeds(lambda: backend.write(batch)), WAIT_S)
         self.assertEqual(backend.scan(0, EVERYTHING, 10), batch.rows)
 
@@ -117,7 +117,7 @@ class LivenessMixin:
         backend = self.open_backend(self.relay)
         batch = Batch([put(1, b"key")])
         self.relay.freeze_connections(at=b"COMMIT")
-        self.assert_given_up(Finding.IDLE, DatabaseUnavailableError, lambda: backend.write(batch))
+        self.assert_given_up(SessionStatus.IDLE, DatabaseUnavailableError, lambda: backend.write(batch))
         self.relay.thaw()
         self.relay.wait_for_server(WAIT_S)
         self.assertEqual(self.execute("SELECT COUNT(*) FROM revisions"), [(1,)])
@@ -128,12 +128,12 @@ class LivenessMixin:
     def test_late_append(self) -> None:
         """A row of the WAL that the server inserts after it was given up gives way to the acknowledged one."""
         location = WALDatabase(self.dialect(self.relay), keyring=None)
-        location.create(Recovered(b"meta"))
+        location.create(RecoveredLog(b"meta"))
         wal, _ = location.open()
         with closing(wal):
             wal.append(None, entries(1, 1))
             self.relay.freeze_connections()
-            self.assert_given_up(Finding.IDLE, WALUnavailableError, lambda: wal.append(None, entries(2, 3)))
+            self.assert_given_up(SessionStatus.IDLE, WALUnavailableError, lambda: wal.append(None, entries(2, 3)))
             self.assertFalse(succeeds(lambda: wal.append(None, entries(2, 1, term=2))))  # the old session has the lock
             self.relay.thaw()
             self.relay.wait_for_server(WAIT_S)
@@ -148,7 +148,7 @@ class LivenessMixin:
         connection = self.dialect(self.relay).reading_engine().connect()
         self.addCleanup(connection.invalidate)
         self.relay.freeze_connections()
-        with impatient(Finding.IDLE):
+        with impatient(SessionStatus.IDLE):
             sending = self.threads.submit(connection.exec_driver_sql, f"SELECT '{'x' * (15 << 20)}'")
             self.assertIsNotNone(sending.exception(WAIT_S))
         self.assertTrue(connection.invalidated)
@@ -158,20 +158,20 @@ class LivenessMixin:
         with closing(LockMonitor(self.dialect(self.relay))) as monitor:
             monitor.held()
             self.relay.freeze_connections()
-            with impatient(Finding.IDLE):
+            with impatient(SessionStatus.IDLE):
                 self.assertRaises(BackendError, self.threads.submit(monitor.held).result, WAIT_S)
             self.assertEqual(monitor.held(), set())
 
     def test_long_statement(self) -> None:
         """A statement goes on while the server works on it, and is given up when the server stops answering."""
         sleeping = self.start_sleeping(self.dialect(self.relay))
-        self.assert_goes_on(sleeping, *set(Finding) - {Finding.WORKING})
+        self.assert_goes_on(sleeping, *set(SessionStatus) - {SessionStatus.WORKING})
         self.relay.freeze()
-        self.assert_given_up(Finding.SILENT, Exception, sleeping.result)
+        self.assert_given_up(SessionStatus.SILENT, Exception, sleeping.result)
 
     def test_out_of_connections(self) -> None:
         """A server that refuses the second connection does not count as frozen, but the wait has a limit."""
         sleeping = self.start_sleeping(self.dialect(self.relay))
         self.refuse_connections()
-        self.assert_goes_on(sleeping, *set(Finding) - {Finding.WORKING, Finding.REFUSED})
-        self.assert_given_up(Finding.REFUSED, Exception, sleeping.result)
+        self.assert_goes_on(sleeping, *set(SessionStatus) - {SessionStatus.WORKING, SessionStatus.REFUSED})
+        self.assert_given_up(SessionStatus.REFUSED, Exception, sleeping.result)

@@ -20,7 +20,7 @@ from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.log.session import WALTakenError
 from twistedkv.storage.sql.log.table import WALDatabase, WALLostError, WALTable
 from twistedkv.storage.sql.schema import raft_log
-from twistedkv.storage.wal.format import RecordType, Recovered, encode_append, encode_prologue
+from twistedkv.storage.wal.format import RecordType, RecoveredLog, encode_append, encode_prologue
 
 
 class WALTableCase(LogCase):
@@ -59,16 +59,16 @@ class ContractMixin(WALTableCase, WALContract):
         self.execute("DROP TABLE IF EXISTS raft_log, raft_log_owner")
         return super().create(segment_bytes=segment_bytes)
 
-    def open(self, *, segment_bytes: int = SMALL) -> tuple[WALTable, Recovered]:
+    def open(self, *, segment_bytes: int = SMALL) -> tuple[WALTable, RecoveredLog]:
         wal, recovered = super().open(segment_bytes=segment_bytes)
         self.opened.append(wal)
         return wal, recovered
 
-    def crash(self) -> Recovered:
+    def crash(self) -> RecoveredLog:
         """Open a copy of the log, which has another lock."""
         copy = self.new_place()
         location = WALDatabase(copy.dialect(), keyring=None)
-        location.create(Recovered(b"replaced"))
+        location.create(RecoveredLog(b"replaced"))
         copy.execute("DELETE FROM raft_log")
         copy.execute(f"INSERT INTO raft_log SELECT * FROM {self.place.name}.raft_log")
         wal, recovered = location.open()
@@ -89,7 +89,7 @@ class ServerLossMixin:
         self.server = self.new_server()
         self.addCleanup(self.server.remove)
         self.location = WALDatabase(self.server.dialect(), keyring=None)
-        self.location.create(Recovered(b"meta"))
+        self.location.create(RecoveredLog(b"meta"))
         self.wal, _ = self.location.open()
         self.addCleanup(self.wal.close)
         self.wal.append(None, entries(1, 5))

@@ -8,11 +8,11 @@ from pathlib import Path
 from tests.support.encryption import OLD, write_keys
 from tests.support.healing import SHORT_LOG, HealingCase, Machine
 from tests.support.storage.databases import OnDatabase
-from twistedkv.app.data.storagecopy import Storage, copy_storage
+from twistedkv.app.data.storagecopy import StorageLocation, copy_storage
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.integrity.check import check_database
-from twistedkv.server.integrity.faults import Faults
+from twistedkv.server.integrity.faults import FaultCollector
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.backend import BackendError, Batch, Bucket, DamagedError, pack
 from twistedkv.storage.copying import batches_of
@@ -73,7 +73,7 @@ class MomentCases(OnDatabase):
         self.execute(*(step.format(table=table, moment=moment) for table in tables for step in steps))
 
     def faults(self) -> int:
-        faults = Faults()
+        faults = FaultCollector()
         check_database("kv", self.make_backend(), faults, lambda *_: None, None)
         return faults.count
 
@@ -83,8 +83,8 @@ class MomentCases(OnDatabase):
             load_state(backend, self.machine.config)
 
     def copy(self) -> None:
-        target = Storage(f"sqlite:///{Path(self.mktemp()).resolve()}")
-        copy_storage(Storage(self.storage), target, data_dir=None, keyring=None, progress=lambda *_: None)
+        target = StorageLocation(f"sqlite:///{Path(self.mktemp()).resolve()}")
+        copy_storage(StorageLocation(self.storage), target, data_dir=None, keyring=None, progress=lambda *_: None)
 
     def assert_found(self, case: object) -> None:
         with self.subTest(case=case):
@@ -225,9 +225,13 @@ class ServerMomentCases(MomentCases):
         self.execute(f"DELETE FROM raft_log WHERE number > {last // 2}")
         self.assertGreater(self.faults(), 0)
         with self.assertRaises(MixedStateError):
-            target = Storage(f"sqlite:///{Path(self.mktemp()).resolve()}")
+            target = StorageLocation(f"sqlite:///{Path(self.mktemp()).resolve()}")
             copy_storage(
-                Storage(self.storage), target, data_dir=Path(self.mktemp()), keyring=None, progress=lambda *_: None
+                StorageLocation(self.storage),
+                target,
+                data_dir=Path(self.mktemp()),
+                keyring=None,
+                progress=lambda *_: None,
             )
         self.execute("DELETE FROM schema_version")
         self.assertIsInstance(self.refusal(), BackendError)

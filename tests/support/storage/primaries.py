@@ -17,7 +17,7 @@ from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 from twistedkv.storage.sql.remote import primaries
 from twistedkv.storage.wal.base import WALUnavailableError
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 
 def fails(call: Callable[[], object]) -> bool:
@@ -53,7 +53,7 @@ class TwoServers(SynchronousTestCase):
         return backend
 
     def wal_of(self, backend: Any) -> Any:
-        backend.wal_location.create(Recovered(b"meta"))
+        backend.wal_location.create(RecoveredLog(b"meta"))
         wal, _ = backend.wal_location.open()
         self.addCleanup(wal.close)
         return wal

@@ -8,7 +8,7 @@ from tests import ROOT
 from tests.support.documentation import blocks
 from tests.support.examplefiles import example
 from tests.support.storage.databases import Rows, WithBackend, with_unix_times
-from twistedkv.state.lease import GrantedLease, encode_record, record_key
+from twistedkv.state.lease import StoredLease, encode_record, record_key
 from twistedkv.storage.backend import Batch, Bucket
 from twistedkv.storage.contract import put, tombstone
 
@@ -43,7 +43,7 @@ class PageCases(WithBackend):
         ((current,),) = with_unix_times(self.select("SELECT CURRENT_TIMESTAMP"))
         assert isinstance(current, float)
         now = int(current)
-        leases = [GrantedLease(each, 60) for each in (HOLDER, WAITER, UNUSED)]
+        leases = [StoredLease(each, 60) for each in (HOLDER, WAITER, UNUSED)]
         self.backend.write(Batch(ROWS, {(Bucket.LEASES, record_key(each.id)): encode_record(each) for each in leases}))
         self.set_times({2: now - EARLIER_S, 8: now})
         on_page = [block.code for block in blocks(PAGE.read_text()) if block.code.startswith("SELECT")]

@@ -7,7 +7,7 @@ from random import Random
 from tests.support.storage.databases import WithBackend, with_unix_times
 from tests.support.storage.migrations import WITHOUT_FIELDS
 from twistedkv.state.cluster.members import MemberInfo
-from twistedkv.state.lease import GrantedLease, encode_record, record_key
+from twistedkv.state.lease import StoredLease, encode_record, record_key
 from twistedkv.state.v2.records import record_changes
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
@@ -114,7 +114,7 @@ class ViewCases(WithBackend):
         """All possible ids and TTLs are decoded, and have the same form as in the other views."""
         ids = [1, 127, 128, 2**31, 2**56 - 1, 2**56, 2**63 - 1, -1, -(2**63)]
         ttls = [1, 127, 128, 16_383, 16_384, 9_000_000_000]
-        leases = [GrantedLease(lease, ttls[place % len(ttls)], place % 2 * 300) for place, lease in enumerate(ids)]
+        leases = [StoredLease(lease, ttls[place % len(ttls)], place % 2 * 300) for place, lease in enumerate(ids)]
         records: dict[tuple[Bucket, bytes], bytes | None] = {
             (Bucket.LEASES, record_key(lease.id)): encode_record(lease) for lease in leases
         }
@@ -164,8 +164,8 @@ class ViewCases(WithBackend):
     def test_changed_records(self) -> None:
         """The columns follow a record that is replaced, also by one that is damaged."""
         for record, ttl in (
-            (encode_record(GrantedLease(1, 5)), 5),
-            (encode_record(GrantedLease(1, 6)), 6),
+            (encode_record(StoredLease(1, 5)), 5),
+            (encode_record(StoredLease(1, 6)), 6),
             (b"\xff", None),
         ):
             self.backend.write(Batch(records={(Bucket.LEASES, record_key(1)): record}))
@@ -181,7 +181,7 @@ class ViewCases(WithBackend):
         self.patch(schema, "MIGRATED_RECORDS", 2)
         store = V2Store(V2Hub())
         store.create("/1/sub/" + "n" * 2_000, False, "value", 10**18)
-        batch = Batch(records={(Bucket.LEASES, record_key(n)): encode_record(GrantedLease(n, n)) for n in range(1, 6)})
+        batch = Batch(records={(Bucket.LEASES, record_key(n)): encode_record(StoredLease(n, n)) for n in range(1, 6)})
         batch.records[Bucket.MEMBERS, b"1"] = MemberInfo(1, ("http://a:1",), "a").to_json()
         record_changes(store, lambda bucket, key, value: batch.records.update({(bucket, key): value}))
         self.backend.write(batch)

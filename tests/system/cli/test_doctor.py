@@ -12,7 +12,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import TwistedkvProcess, free_ports
 from twistedkv.app.restore.verifyworker import run_verify_worker
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
-from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, Job
+from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, VerifyJob
 
 
 class DoctorTests(CommandCase):
@@ -51,7 +51,7 @@ class DoctorTests(CommandCase):
     def test_trials_without_a_verdict(self) -> None:
         """A trial does not begin without space, and ends if it is interrupted or if its member is gone."""
         directory = str(self.path("trial"))
-        job = Job(str(self.directory), "series", "", "", directory, database_bytes=0, member_pid=-1)
+        job = VerifyJob(str(self.directory), "series", "", "", directory, database_bytes=0, member_pid=-1)
         interrupted = Event()
         interrupted.set()
         for result, reason in (

@@ -16,7 +16,13 @@ from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.statuses import CheckResult, Maintenance, Report, maintenance_key, report_key
+from twistedkv.client.discovery.statuses import (
+    CheckResult,
+    HealthReport,
+    Maintenance,
+    maintenance_key,
+    report_key,
+)
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest
 
 _CONFIGURATION: Final = """
@@ -93,7 +99,7 @@ class HAProxyTests(CommandCase):
         self.expect("a host name has its address", [Instance("db", "127.0.0.1:9000")], "named")
 
         sick, disabled, gone, *others = usual
-        self.put_all({report_key(sick).decode(): Report(sick, (CheckResult("tcp", False),)).encoded()})
+        self.put_all({report_key(sick).decode(): HealthReport(sick, (CheckResult("tcp", False),)).encoded()})
         self.remove(sick.key)
         self.put_all({maintenance_key(disabled).decode(): Maintenance("web", disabled.address).encoded()})
         self.remove(gone.key)

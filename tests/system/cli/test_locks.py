@@ -8,7 +8,7 @@ from typing import Any
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.processes import HANG_S, TwistedkvProcess
 from tests.system.client.programs import ProgramCase
-from twistedkv.cli.failures import Status
+from twistedkv.cli.failures import ExitStatus
 
 
 class LockTests(CommandCase):
@@ -16,7 +16,7 @@ class LockTests(CommandCase):
         """With --no-wait, a lock that another client has is refused, with a status of its own."""
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)
         attempt = (sys.executable, "-m", "twistedkv.cli", "lock", "door", "--no-wait")
-        refused = self.run_command("lock", "door", "--", *attempt, status=Status.LOCKED)
+        refused = self.run_command("lock", "door", "--", *attempt, status=ExitStatus.LOCKED)
         self.assertEqual(refused.stderr, "Error: another client has the lock door\n")
         done = self.run_command("lock", "door", "--no-wait", "--", "sh", "-c", "echo $ETCD_LOCK_KEY; exit 3", status=3)
         self.assertTrue(done.stdout.startswith("door/"), done.stdout)
@@ -36,13 +36,13 @@ class LostLockTests(ProgramCase):
         self.kv.delete_prefix("job/")
         self.assertIn("Warning", command.stderr.readline())
         command.communicate("end\n", timeout=HANG_S)
-        self.assertEqual(command.returncode, Status.LOCK_LOST)
+        self.assertEqual(command.returncode, ExitStatus.LOCK_LOST)
 
     def test_stop_in_an_outage(self) -> None:
         """--stop-if-lost ends a script and the command that it waits for, which would keep the pipes open."""
         command = self.tkv("lock", "job", "--ttl=2", "--stop-if-lost", "--", "sh", "-c", "echo a; sleep 600; echo b")
         self.server.kill9()
-        self.assertEqual((command.communicate(timeout=HANG_S)[0], command.returncode), ("", Status.LOCK_LOST))
+        self.assertEqual((command.communicate(timeout=HANG_S)[0], command.returncode), ("", ExitStatus.LOCK_LOST))
 
     def test_program_that_ignores_sigterm(self) -> None:
         """--stop-if-lost kills a child of the program that outlives it."""
@@ -50,10 +50,10 @@ class LostLockTests(ProgramCase):
         command = self.tkv("lock", "job", "--stop-if-lost", "--", "sh", "-c", script)
         self.kv.delete_prefix("job/")
         command.communicate(timeout=HANG_S)
-        self.assertEqual(command.returncode, Status.LOCK_LOST)
+        self.assertEqual(command.returncode, ExitStatus.LOCK_LOST)
 
     def test_elect(self) -> None:
         """``elect`` ends when its key is deleted, because the next candidate leads then."""
         command = self.tkv("elect", "boss", "me")
         self.kv.delete_prefix("boss/")
-        self.assertEqual(command.wait(HANG_S), Status.ERROR)
+        self.assertEqual(command.wait(HANG_S), ExitStatus.ERROR)

@@ -27,12 +27,12 @@ while line := os.read(0, 100):
 """
 # Makes tkv print each change that it has read.
 _REPORT_CHANGES: Final = """
-from twistedkv.agent.environment import Variables
-async def reporting(*arguments, other_than=Variables.other_than, **options):
+from twistedkv.agent.environment import ProgramEnvironment
+async def reporting(*arguments, other_than=ProgramEnvironment.other_than, **options):
     variables = await other_than(*arguments, **options)
     restarts.say("A=" + variables["A"])
     return variables
-Variables.other_than = reporting
+ProgramEnvironment.other_than = reporting
 """
 _LOCK: Final = "service-restarts/s"
 

@@ -14,7 +14,7 @@ from twisted.names import dns
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
-from twistedkv.cli.failures import Status
+from twistedkv.cli.failures import ExitStatus
 from twistedkv.client.discovery.instances import Instance
 
 
@@ -25,13 +25,13 @@ class RefusalTests(CommandCase):
         for text in ("example.com:53", ":70000"):
             self.assertIn(text, self.refusal("service", "serve", f"--http={text}"))
         self.assertIn(
-            "a..b", self.refusal("service", "serve", "--dns=:0", "--domain=a..b", status=Status.BAD_ARGUMENTS)
+            "a..b", self.refusal("service", "serve", "--dns=:0", "--domain=a..b", status=ExitStatus.BAD_ARGUMENTS)
         )
         for option, kind in (("--dns", socket.SOCK_DGRAM), ("--http", socket.SOCK_STREAM)):
             with socket.socket(type=kind) as taken:
                 taken.bind(("127.0.0.1", *free_ports(1)))
                 address = f"127.0.0.1:{taken.getsockname()[1]}"
-                self.assertIn(address, self.refusal("service", "serve", f"{option}={address}", status=Status.IO))
+                self.assertIn(address, self.refusal("service", "serve", f"{option}={address}", status=ExitStatus.IO))
         for command in ("user add root:r", "user grant-role root root", "user add guest:g", "auth enable"):
             self.tkv(*command.split())
         self.assertIn("permission", self.refusal("service", "serve", "--dns=:0", "--user=guest:g"))

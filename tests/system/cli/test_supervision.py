@@ -330,7 +330,7 @@ class CompanionTests(Case):
         self.patch(companions, "_SHELL", shutil.which("bash"))
         self.patch(os, "environ", {**os.environ, "TMOUT": "1", "SHELLOPTS": "noexec"})
         before = set(running_processes())
-        pair = companions.Companions(has_group=True, abandoned_s=None)
+        pair = companions.SentinelProcesses(has_group=True, abandoned_s=None)
         self.addCleanup(pair.close)
         until("the witness answers", lambda: pair.group_signals() == set(), HANG_S)
         shells = [each for each in set(running_processes()) - before if each.parent == os.getpid()]

@@ -8,7 +8,7 @@ from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.operations import LoginScenarios
 from tests.support.servers.processes import TwistedkvProcess
 from twistedkv import testing
-from twistedkv.cli.failures import Status
+from twistedkv.cli.failures import ExitStatus
 
 ROOT = {"role": "root", "perm": []}  # it has all permissions
 
@@ -56,7 +56,7 @@ class UserTests(LoginScenarios, CommandCase):
             self.assertEqual([line.split()[1] for line in lines], ["root", "root", "alice", etcd.url])
 
             self.assertIn("whoami", self.refusal("get", "a", *connection("client")))
-            watch = self.run_command("watch", "a", *connection("client"), status=Status.INTERRUPTED)
+            watch = self.run_command("watch", "a", *connection("client"), status=ExitStatus.INTERRUPTED)
             self.assertIn("whoami", watch.stderr)
             self.tkv("login", etcd.url, *connection("alice")[1:])  # needs no password
             self.assertEqual(self.tkv("whoami").splitlines()[:2], lines_of_alice[:2])

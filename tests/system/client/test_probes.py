@@ -32,7 +32,7 @@ from tests.support.certificates import authority, signed_pair
 from tests.support.logs import logged_warnings
 from tests.support.servers.processes import HANG_S
 from twistedkv.client.asyncioreactor import LoopReactor
-from twistedkv.client.discovery.checks import Check, Health, runners
+from twistedkv.client.discovery.checks import Check, HealthMonitor, runners
 from twistedkv.client.discovery.checks.httpprobe import MAX_REDIRECTS
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse
@@ -81,8 +81,8 @@ class ProbeCase(TestCase):
     def silent(self) -> str:
         return f"127.0.0.1:{self.keep(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}"
 
-    def follow(self, check: Check, changed: Callable[[CheckResult], object] = lambda _: None) -> Health:
-        health = Health(check, self.reactor, "web", False)
+    def follow(self, check: Check, changed: Callable[[CheckResult], object] = lambda _: None) -> HealthMonitor:
+        health = HealthMonitor(check, self.reactor, "web", False)
         following = Deferred.fromCoroutine(health.follow(lambda: cast(None, changed(health.result))))
         self.addCleanup(following.addErrback(lambda failure: failure.trap(CancelledError)).cancel)
         return health

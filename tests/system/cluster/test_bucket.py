@@ -14,8 +14,8 @@ from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.s3 import PLACE, s3_client, start_s3
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.bucket import UPLOAD_BYTES, Bucket
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.bucket import UPLOAD_BYTES, S3Store
 from twistedkv.server.backup.place import BackupError
 from twistedkv.storage.encryption.streams import MAGIC
 
@@ -33,7 +33,7 @@ class BucketTests(ClusterCase):
         self.cluster = self.cluster_of(TwistedkvProcess, options=("--backup-dir", PLACE), secure=False)
         self.cluster.start()
         (member,) = self.cluster.members
-        until("there is a snapshot", lambda: bool(Archive(Bucket(PLACE), None).backups()))
+        until("there is a snapshot", lambda: bool(BackupArchive(S3Store(PLACE), None).backups()))
         self.cluster.ctl("put", "k", "first")
         for target in (
             ("s3://backups/manual", "--keep=1"),
@@ -41,7 +41,7 @@ class BucketTests(ClusterCase):
             ("s3://backups/a.db",),
         ):
             self.snapshot("save", *target, "--endpoints", member.endpoint)
-        self.assertEqual(len(Archive(Bucket("s3://backups/manual"), None).backups()), 1)
+        self.assertEqual(len(BackupArchive(S3Store("s3://backups/manual"), None).backups()), 1)
         self.assertEqual(*(self.snapshot("status", f"s3://backups/{each}").split()[:5] for each in ("manual", "a.db")))
         self.check_a_prefix_like_a_file(member.endpoint)
         self.cluster.ctl("put", "k", "second")
@@ -107,7 +107,7 @@ class BucketTests(ClusterCase):
             yield from parts
             raise BackupError("the disk has failed")
 
-        archive, parts = Archive(Bucket("s3://backups/large"), None), [os.urandom(UPLOAD_BYTES), b"end"]
+        archive, parts = BackupArchive(S3Store("s3://backups/large"), None), [os.urandom(UPLOAD_BYTES), b"end"]
         archive.write("whole.gz", parts)
         self.assertTrue(b"".join(archive.read("whole.gz")) == b"".join(parts))
         self.assertRaises(BackupError, archive.write, "half.gz", failing())

@@ -33,11 +33,11 @@ from tests.support.servers.command import CommandProcess
 from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess, free_ports
 from twistedkv.app.main import run as run_member
-from twistedkv.app.pki.files.directory import Certificates, own_key, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.client import BlockingClient, Client, ConnectError
 from twistedkv.client.transport.renewal import check_file
-from twistedkv.config.invitations import Token
+from twistedkv.config.invitations import InvitationToken
 from twistedkv.protocols.tls.issued import DER, PEM
 
 READY = "ready to serve client requests"
@@ -125,7 +125,7 @@ class _Case(ServerCase):
         return {each.get("name", ""): each.get("isLearner", False) for each in members}
 
     def issuer(self) -> Issuer:
-        ca = Certificates.at(self.first.pki).ca
+        ca = CertificateFiles.at(self.first.pki).ca
         return Issuer(read_certificate(ca), own_key(ca))
 
     def assert_fails(self, ended: Ended, fact: str) -> None:
@@ -134,7 +134,7 @@ class _Case(ServerCase):
 
     def assert_secret(self, token: str, *output: bytes) -> None:
         """Neither the output nor any file in the test's directory has the token or its key."""
-        secret = Token.read(token).invitation.secret
+        secret = InvitationToken.read(token).invitation.secret
         contents = [*output, *(each.read_bytes() for each in self.directory.rglob("*") if each.is_file())]
         for form in (token[-50:].encode(), secret, secret.hex().encode(), b64encode(secret)):
             self.assertFalse(any(form in each for each in contents))
@@ -228,12 +228,12 @@ class JoinTests(_Case):
         self.tkv("login", used[1], "--directory=ann")
 
         def changed(token: str, expired: bool) -> str:
-            invitation = Token.read(token).invitation
+            invitation = InvitationToken.read(token).invitation
             invitation.endpoints[:] = [f"https://{self.first.address}"]
             if expired:
                 key, hour = x509.load_der_x509_certificate(invitation.certificate).public_key(), timedelta(hours=1)
                 invitation.certificate = self.issuer().invite(key, datetime.now(UTC) - hour, hour).public_bytes(DER)
-            return Token(invitation).text
+            return InvitationToken(invitation).text
 
         for fact, (member, user) in {
             "already used": used,
@@ -321,7 +321,7 @@ class ClientTests(_Case):
 
     def age(self, files: Path) -> x509.Certificate:
         """Give a client a certificate that is due, and that nobody has asked about lately."""
-        pair = Certificates.at(files).client
+        pair = CertificateFiles.at(files).client
         now = read_certificate(pair)
         old = self.issuer().issue(now.subject, now.public_key(), datetime.now(UTC) - timedelta(days=300))
         pair.certificate.write_bytes(old.public_bytes(PEM))
@@ -331,7 +331,7 @@ class ClientTests(_Case):
     def test_doctor_names_expiring_clients(self) -> None:
         """That includes a connected client with an old copy of a certificate that has been renewed."""
         self.found()
-        copy = Certificates.at(shutil.copytree(self.login("shop"), self.directory / "copy")).client
+        copy = CertificateFiles.at(shutil.copytree(self.login("shop"), self.directory / "copy")).client
         old = read_certificate(copy)
         old = self.issuer().issue(old.subject, old.public_key(), datetime.now(UTC) - timedelta(days=360))
         copy.certificate.write_bytes(old.public_bytes(PEM))
@@ -342,7 +342,7 @@ class ClientTests(_Case):
     def test_renewal(self) -> None:
         """Commands and both Python clients renew a certificate that is due, and their calls do not notice."""
         url, files = f"https://{self.found().address}", self.login("shop")
-        pair = Certificates.at(files).client
+        pair = CertificateFiles.at(files).client
         tls: Any = {"ca_file": files / "ca.crt", "cert_file": pair.certificate, "key_file": pair.key}
 
         def values() -> Iterator[bytes]:

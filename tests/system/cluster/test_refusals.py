@@ -24,7 +24,7 @@ from tests.support.servers.processes import HANG_S, ServerProcess, TLSFiles, Twi
 from twistedkv.config.urls import parse_url
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, chunk
-from twistedkv.protocols.peer.identity import CRC_FIELD, Identity
+from twistedkv.protocols.peer.identity import CRC_FIELD, PeerIdentity
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.raft.messages import ConfState, Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.raft.wire import encode_message
@@ -69,7 +69,7 @@ class ClusterRefusalTests(ClusterCase):
         listed = cluster.ctl_json("member", "list", members=[first])
         by_url = {each["peerURLs"][0]: each["ID"] for each in listed["members"]}
         self.ids = {each: by_url[each.peer_url] for each in cluster.members}
-        self.me = Identity(self.ids[self.played], listed["header"]["cluster_id"], "3.5.1", (self.played.peer_url,))
+        self.me = PeerIdentity(self.ids[self.played], listed["header"]["cluster_id"], "3.5.1", (self.played.peer_url,))
         self.url = parse_url(self.victim.peer_url)
         status = cluster.status(self.victim)
         self.index, self.term = status["raftIndex"], status["raftTerm"]
@@ -117,8 +117,8 @@ class ClusterRefusalTests(ClusterCase):
     def requests(self) -> Sequence[Attempt]:
         """Requests that are not HTTP, and invalid messages and streams, or ones for other members."""
         me, url, other = self.me, self.url, self.leader
-        stranger = Identity(me.member_id, me.cluster_id + 1, me.version, me.urls)
-        old = Identity(me.member_id, me.cluster_id, "2.3.0", me.urls)
+        stranger = PeerIdentity(me.member_id, me.cluster_id + 1, me.version, me.urls)
+        old = PeerIdentity(me.member_id, me.cluster_id, "2.3.0", me.urls)
         response = self.message(MessageType.HEARTBEAT_RESPONSE)
         to_other = encode_message(Message(MessageType.HEARTBEAT_RESPONSE, self.ids[other], me.member_id))
         mismatch = '403 {"message":"cannot process message to mismatch member"}'
@@ -310,7 +310,7 @@ class PlayedMember:
     streams. All other connections are closed."""
 
     def __init__(
-        self, member: ServerProcess, tls: ssl.SSLContext, me: Identity, reader: int, readings: Sequence[Reading]
+        self, member: ServerProcess, tls: ssl.SSLContext, me: PeerIdentity, reader: int, readings: Sequence[Reading]
     ) -> None:
         self.left = list(readings)
         self._tls = tls

@@ -7,7 +7,7 @@ import shutil
 from tests.support.servers.cluster import until
 from tests.support.servers.drill import DrillCase, documented
 from tests.support.servers.processes import HANG_S
-from twistedkv.server.backup.archive import Archive, place_at
+from twistedkv.server.backup.archive import BackupArchive, open_store
 
 
 class WorstDayTests(DrillCase):
@@ -17,7 +17,7 @@ class WorstDayTests(DrillCase):
         first = self.machines[0]
         self.serve(start, first)
         first.wait_for("wrote a backup")
-        archive = Archive(place_at(self.place), None)
+        archive = BackupArchive(open_store(self.place), None)
         moment = archive.bases(archive.backups()[0].series)[0]
         self.as_member("user add root --no-password")
         for name in ("root", "thief"):

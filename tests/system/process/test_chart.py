@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
 from tests.support.programs import require
 from tests.support.servers.cluster import start_together, until
-from twistedkv.app.pki.files.directory import Certificates, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.certificates import is_good_for
 
 
@@ -122,7 +122,7 @@ class MembersTests(ChartCase):
         for pod in pods:
             pod.kill9()
             pod.variables = {"LD_PRELOAD": library, "FAKETIME": "+400d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
-        server = Certificates.at(pods[2].working_directory / "pki").server
+        server = CertificateFiles.at(pods[2].working_directory / "pki").server
         before = read_certificate(server)
         start_together(pods)
         self.assertEqual(pods[2].tkv("get", "greeting"), "greeting\nhello\n")
@@ -146,7 +146,9 @@ class MembersTests(ChartCase):
         self.remove("kv-2", first)
         self.invite(third, by=first)
         third.wait_until_ready()
-        self.assertTrue(is_good_for(read_certificate(Certificates.at(third.working_directory / "pki").server), "kv"))
+        self.assertTrue(
+            is_good_for(read_certificate(CertificateFiles.at(third.working_directory / "pki").server), "kv")
+        )
         (self.directory / "kv-join" / "kv-2").unlink()
         third.restart()
         self.assertEqual(third.tkv("get", "greeting"), "greeting\nhello\n")

@@ -19,17 +19,17 @@ from twisted.trial.unittest import TestCase
 
 from tests.support.pki import ensure_certificates
 from tests.support.servers.processes import HANG_S
-from twistedkv.app.pki.files.directory import Certificates, Pair
+from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.client.transport.connection import GrpcClient, connect
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.pb import rpc_pb2
-from twistedkv.pb.methods import OPEN, Kind, Method
+from twistedkv.pb.methods import OPEN, Method, StreamingKind
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http import NO_FIELDS, Answer, Fixed, RequestHead, Route
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http import NO_FIELDS, CompleteResponse, FixedHandler, RequestHead, Route
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
@@ -43,7 +43,9 @@ class Hello:
 
     def find(self, head: RequestHead, secure: bool) -> Route:
         """The response contains details of the request."""
-        return Route(Fixed(Answer(200, NO_FIELDS, b"secure" if secure else b"plain")), NO_FIELDS, 0, None)
+        return Route(
+            FixedHandler(CompleteResponse(200, NO_FIELDS, b"secure" if secure else b"plain")), NO_FIELDS, 0, None
+        )
 
     def date(self) -> bytes:
         """A fixed date."""
@@ -54,7 +56,7 @@ class ToyServer:
     """A client port with methods of all four kinds."""
 
     def __init__(self, context: ServerContext | None) -> None:
-        self.peers: list[Peer] = []
+        self.peers: list[CallPeer] = []
         self.held: list[Call] = []
         self.on_held: Deferred[None] = Deferred()
         self.port = HTTPPort(reactor, self._grpc, self._http1, WriteBatch(reactor))
@@ -64,23 +66,23 @@ class ToyServer:
                 Method(f"/test.Toy/{name}", rpc_pb2.PutRequest, rpc_pb2.PutRequest, access=OPEN, kind=kind), handler
             )
             for name, kind, handler in (
-                ("Echo", Kind.UNARY, self.echo),
-                ("Hold", Kind.UNARY, self.hold),
-                ("Count", Kind.SERVER_STREAM, self.count),
-                ("Sum", Kind.CLIENT_STREAM, self.sum),
-                ("Chat", Kind.BIDI, self.chat),
-                ("Flood", Kind.SERVER_STREAM, self.flood),
-                ("Probe", Kind.BIDI, self.hold),
+                ("Echo", StreamingKind.UNARY, self.echo),
+                ("Hold", StreamingKind.UNARY, self.hold),
+                ("Count", StreamingKind.SERVER_STREAM, self.count),
+                ("Sum", StreamingKind.CLIENT_STREAM, self.sum),
+                ("Chat", StreamingKind.BIDI, self.chat),
+                ("Flood", StreamingKind.SERVER_STREAM, self.flood),
+                ("Probe", StreamingKind.BIDI, self.hold),
             )
         )
 
-    def _grpc(self, peer: Peer) -> GrpcServerConnection:
-        return GrpcServerConnection(self._table, peer, Limits(), 4 << 20, self._failed)
+    def _grpc(self, peer: CallPeer) -> GrpcServerConnection:
+        return GrpcServerConnection(self._table, peer, HTTP2Limits(), 4 << 20, self._failed)
 
     def _failed(self, error: BaseException, path: str) -> None:
         raise AssertionError(path) from error
 
-    def _http1(self, peer: Peer) -> IProtocol:
+    def _http1(self, peer: CallPeer) -> IProtocol:
         return HTTP1Server(reactor, Hello(), self.port.write_batch).connection(peer)
 
     def echo(self, call: Call) -> None:
@@ -112,7 +114,7 @@ class ToyServer:
 
 
 class ClientPortCase(TestCase):
-    made: Certificates
+    made: CertificateFiles
 
     def setUp(self) -> None:
         self.made = ensure_certificates(self.mktemp())
@@ -122,7 +124,7 @@ class ClientPortCase(TestCase):
         self.server = ToyServer(ServerContext(config, self.clock))
         self.addCleanup(self.server.port.stop, 0.5)
 
-    def in_grpcio(self, work: Callable[[grpc.Channel], Any], pair: Pair) -> Deferred[Any]:
+    def in_grpcio(self, work: Callable[[grpc.Channel], Any], pair: KeyPairFiles) -> Deferred[Any]:
         """Run ``work`` in a thread, with a channel of grpcio."""
         files = (self.made.ca.certificate, pair.key, pair.certificate)
         credentials = grpc.ssl_channel_credentials(*(each.read_bytes() for each in files))
@@ -145,7 +147,7 @@ class ClientPortCase(TestCase):
 
         return deferToThread(run)
 
-    def openssl(self, pair: Pair | None) -> ssl.SSLContext:
+    def openssl(self, pair: KeyPairFiles | None) -> ssl.SSLContext:
         context = ssl.create_default_context(cafile=str(self.made.ca.certificate))
         if pair is not None:
             context.load_cert_chain(pair.certificate, pair.key)

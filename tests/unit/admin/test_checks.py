@@ -10,9 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member, probe_of
 from twistedkv.admin import stuck
-from twistedkv.admin.checks import Level, examine
+from twistedkv.admin.checks import Severity, examine
 from twistedkv.admin.facts import ClusterFacts, MemberFacts
-from twistedkv.admin.probe import STANDBY_WAITS, Metrics, Probe, skew_s
+from twistedkv.admin.probe import STANDBY_WAITS, MetricsResponse, ScrapedMetrics, skew_s
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS, MEMBER_WAITS
 from twistedkv.pb.rpc_pb2 import CORRUPT, NOSPACE, AlarmMember, DowngradeInfo, ResponseHeader
@@ -26,8 +26,8 @@ class CheckTests(SynchronousTestCase):
     def found(self, *members: MemberFacts, **facts: Any) -> list[str]:
         """The texts of all findings that are not OK."""
         findings = examine(ClusterFacts(_NOW, members, **facts))
-        self.assertEqual([each for each in findings if each.level is Level.PROBLEM and not each.advice], [])
-        return [f"{each.level.value}: {each.text}" for each in findings if each.level is not Level.OK]
+        self.assertEqual([each for each in findings if each.level is Severity.PROBLEM and not each.advice], [])
+        return [f"{each.level.value}: {each.text}" for each in findings if each.level is not Severity.OK]
 
     def found_one(self, *members: MemberFacts, **facts: Any) -> str:
         """The same where there is one."""
@@ -44,7 +44,7 @@ class CheckTests(SynchronousTestCase):
         clients = {"shop": _NOW + timedelta(days=5), "mail": _NOW + timedelta(days=100)}
         findings = examine(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
         (finding,) = [each for each in findings if "certificate" in each.text]
-        self.assertEqual(finding.level, Level.WARNING)
+        self.assertEqual(finding.level, Severity.WARNING)
         self.assertRegex(finding.text, "shop .* 5 days")
         del clients["shop"]
         findings = examine(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
@@ -103,7 +103,7 @@ class CheckTests(SynchronousTestCase):
             (6, "2 failures", "3 failures"),
         ):
             findings = examine(ClusterFacts(_NOW, [member(number) for number in range(1, count + 1)]))
-            (finding,) = (each for each in findings if each.level is Level.WARNING)
+            (finding,) = (each for each in findings if each.level is Severity.WARNING)
             self.assertIn(f"{count} voting members survive {survived}", finding.text)
             self.assertIn(f"survive {with_one_more}", finding.advice)
 
@@ -138,7 +138,7 @@ class CheckTests(SynchronousTestCase):
     def test_keys_of_the_v2_api(self) -> None:
         """v2 keys are mentioned before a member without the v2 API is added, and are a problem while one waits."""
         (finding,) = (each for each in examine(ClusterFacts(_NOW, [member(1)], has_v2_keys=True)) if "v2" in each.text)
-        self.assertEqual(finding.level, Level.OK)
+        self.assertEqual(finding.level, Severity.OK)
         self.assertIn("v2 export", finding.advice)
         waiting = f"{MEMBER_WAITS}: 9 runs etcd 3.6"
         new = MemberFacts("9", 9, True, has_started=False, error="never started")  # which is not the reason
@@ -184,7 +184,7 @@ class CheckTests(SynchronousTestCase):
         """If the database has the log, its failure is reported once, and no writes are promised meanwhile."""
         down = member(1, errors=[f"{DATABASE_FAILS}: connection refused", f"{LOG_FAILS}: connection refused"])
         (finding,) = (
-            each for each in examine(ClusterFacts(_NOW, [down, member(2), member(3)])) if each.level is Level.PROBLEM
+            each for each in examine(ClusterFacts(_NOW, [down, member(2), member(3)])) if each.level is Severity.PROBLEM
         )
         self.assertIn("the database of m1 rejects writes", finding.text)
         self.assertTrue(finding.advice.endswith("Until then, the member accepts no writes"), finding.advice)
@@ -252,7 +252,9 @@ class CheckTests(SynchronousTestCase):
 
     def test_clocks(self) -> None:
         """A difference that the seconds in the header cannot explain is reported."""
-        self.assertIn("m3 is 12 s behind", self.found_one(member(1), member(2), member(3, Probe(Metrics(), -12))))
+        self.assertIn(
+            "m3 is 12 s behind", self.found_one(member(1), member(2), member(3, MetricsResponse(ScrapedMetrics(), -12)))
+        )
         date = "Fri, 02 Jan 2026 00:00:00 GMT"
         for offset_s, expected_s in ((0.5, 0.0), (3.0, -2.0), (-3.0, 2.9)):
             sent = _NOW + timedelta(seconds=offset_s)

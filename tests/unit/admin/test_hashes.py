@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.admin.facts import Finding, Level, MemberFacts
+from twistedkv.admin.facts import Finding, MemberFacts, Severity
 from twistedkv.admin.hashes import HashRound, compare_data, examine_hashes
 from twistedkv.errors import DATABASE_FAILS, PermissionDeniedError
 from twistedkv.pb.rpc_pb2 import HashKVResponse, ResponseHeader, StatusResponse
@@ -55,14 +55,14 @@ class HashTests(SynchronousTestCase):
     def test_equal(self) -> None:
         """Members with the same hash at one revision agree, even if one has applied more since then."""
         (finding,) = self.judged([of(1)] * 3, [status(7), status(9, 102), status(8, 101)])
-        self.assertEqual((finding.level, finding.text), (Level.OK, "3 members have the same data"))
+        self.assertEqual((finding.level, finding.text), (Severity.OK, "3 members have the same data"))
 
     def test_one_differs(self) -> None:
         """A member that differs from the majority is named, with the command that replaces it."""
         (finding,) = self.judged([of(1), of(2), of(1)])
         self.assertEqual(finding.text, "the data of m2 differs from that of m1 and m3 at revision 7")
         self.assertEqual(
-            (finding.level, finding.advice), (Level.PROBLEM, "Stop and replace m2 (`tkv member replace a2`)")
+            (finding.level, finding.advice), (Severity.PROBLEM, "Stop and replace m2 (`tkv member replace a2`)")
         )
 
     def test_nobody_is_in_the_majority(self) -> None:
@@ -79,14 +79,14 @@ class HashTests(SynchronousTestCase):
         """A member that does not report the revision of its hash may have hashed an earlier one than the others."""
         untold = HashKVResponse(hash=2, compact_revision=-1)
         (finding,) = self.judged([of(1), untold, of(1)], [status(8)] * 3)
-        self.assertEqual(finding.level, Level.WARNING)
+        self.assertEqual(finding.level, Severity.WARNING)
         (finding,) = self.judged([of(1), untold, of(1)])
-        self.assertEqual(finding.level, Level.PROBLEM)
+        self.assertEqual(finding.level, Severity.PROBLEM)
 
     def test_what_cannot_be_compared(self) -> None:
         """Hashes after different compactions cannot be compared, nor members that return none."""
         (finding,) = self.judged([of(1, 3), of(2, 5), of(1, 3)])
-        self.assertEqual(finding.level, Level.WARNING)
+        self.assertEqual(finding.level, Severity.WARNING)
         denied, others = self.judged([of(1), of(1)], denied=0xA3)
         self.assertIn("cannot compare the data of m3: etcdserver: permission denied", denied.text)
         self.assertEqual(others.text, "2 members have the same data")

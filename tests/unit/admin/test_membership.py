@@ -13,13 +13,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.admin.membership.changes import MembershipError, find_member, removal_danger
 from twistedkv.admin.membership.replacement import (
-    Replaced,
     ReplacementPlan,
+    ReplacementResult,
     is_connected,
     replace_member,
     replacement_danger,
 )
-from twistedkv.admin.probe import Metrics
+from twistedkv.admin.probe import ScrapedMetrics
 from twistedkv.admin.servers import ClusterStatus
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
@@ -135,7 +135,7 @@ class ReplaceTests(SynchronousTestCase):
         self.reports: list[str] = []
         self.added: list[MemberAddResponse] = []
 
-    def replace(self, timeout_s: float = 60) -> Deferred[Replaced]:
+    def replace(self, timeout_s: float = 60) -> Deferred[ReplacementResult]:
         return Deferred.fromCoroutine(
             replace_member(
                 cast(Channel, self.channel),
@@ -187,7 +187,7 @@ class ReplaceTests(SynchronousTestCase):
 class ConnectedTests(SynchronousTestCase):
     def test_metrics_of_another_member(self) -> None:
         """The leader's metrics show whether a member that does not respond here is really down."""
-        peers = Metrics('etcd_network_active_peers{Remote="2"} 1\netcd_network_active_peers{Remote="a"} 0')
+        peers = ScrapedMetrics('etcd_network_active_peers{Remote="2"} 1\netcd_network_active_peers{Remote="a"} 0')
         found = [is_connected(peers, Member(ID=each)) for each in (2, 10, 3)]
         self.assertEqual(found, [True, False, False])
 

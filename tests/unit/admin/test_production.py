@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member, probe_of
-from twistedkv.admin.facts import ClusterFacts, Level
+from twistedkv.admin.facts import ClusterFacts, Severity
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.production import examine_production
 from twistedkv.client.transport.endpoints import Endpoint
@@ -31,7 +31,7 @@ class ProductionTests(SynchronousTestCase):
     def lacking(self, *members, has_users=True, **facts):
         """The levels of the findings that are not OK, by topic."""
         findings = examine_production(ClusterFacts(_NOW, members, **facts), has_users=has_users)
-        found = {topic: each for topic, each in zip(_TOPICS, findings, strict=True) if each.level is not Level.OK}
+        found = {topic: each for topic, each in zip(_TOPICS, findings, strict=True) if each.level is not Severity.OK}
         self.assertTrue(all(each.advice for each in found.values()))
         return {topic: each.level.value for topic, each in found.items()}
 
@@ -89,4 +89,4 @@ class ProductionTests(SynchronousTestCase):
         """Without metrics, nothing is called good that they would show."""
         members = [replace(ready(number), probe=None) for number in (1, 2, 3)]
         findings = examine_production(ClusterFacts(_NOW, members), has_users=True)
-        self.assertEqual([each.level for each in findings], [Level.WARNING, Level.OK, Level.OK])
+        self.assertEqual([each.level for each in findings], [Severity.WARNING, Severity.OK, Severity.OK])

@@ -9,9 +9,9 @@ from tests.support.facts import member, probe_of
 from twistedkv.admin.backupverification import choose_members, examine_rehearsal
 from twistedkv.admin.checks import examine
 from twistedkv.admin.encryption import check_keys
-from twistedkv.admin.facts import NO_DIAGNOSIS, ClusterFacts, Level, MemberFacts
+from twistedkv.admin.facts import NO_DIAGNOSIS, ClusterFacts, MemberFacts, Severity
 from twistedkv.admin.links import check_links
-from twistedkv.admin.probe import Metrics, Probe
+from twistedkv.admin.probe import MetricsResponse, ScrapedMetrics
 from twistedkv.pb.diagnosis_pb2 import InspectResponse, Link, Rehearsal, RehearseResponse
 from twistedkv.pb.rpc_pb2 import ResponseHeader
 
@@ -144,7 +144,7 @@ class RestoreTests(SynchronousTestCase):
 
 class GoodNewsTests(SynchronousTestCase):
     def good(self, *members, **facts):
-        return [each.text for each in examine(ClusterFacts(_NOW, members, **facts)) if each.level is Level.OK]
+        return [each.text for each in examine(ClusterFacts(_NOW, members, **facts)) if each.level is Severity.OK]
 
     def test_member_that_is_down(self):
         """With one of five members down, no line speaks for all of them."""
@@ -157,7 +157,7 @@ class GoodNewsTests(SynchronousTestCase):
 
     def test_nothing_was_measured(self):
         """Without a quota or a date, neither is called good."""
-        good = " ".join(self.good(member(1, Probe(Metrics(), skew_s=None))))
+        good = " ".join(self.good(member(1, MetricsResponse(ScrapedMetrics(), skew_s=None))))
         self.assertNotRegex(good, "quota|clock")
 
     def test_replica_that_fails_writes(self):

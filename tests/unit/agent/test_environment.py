@@ -6,7 +6,7 @@ import os
 
 from tests.support.memorycommands import MemoryCommandCase
 from twistedkv.agent import retries
-from twistedkv.agent.environment import Variables, variables_of
+from twistedkv.agent.environment import ProgramEnvironment, variables_of
 from twistedkv.agent.errors import CommandError
 
 
@@ -15,7 +15,7 @@ class VariableTests(MemoryCommandCase):
         """Later prefixes override, a prefix ends at a slash, and folders are left out."""
         for key, value in {"a/db/pool-size": "1", "a/x.y": "2", "a/db/": "", "ab/z": "3", "b/x y": "4"}.items():
             self.put(key, value)
-        found = self.run_now(Variables(self.channel(), ["a", "b/"], []).read())
+        found = self.run_now(ProgramEnvironment(self.channel(), ["a", "b/"], []).read())
         self.assertEqual(found, {"DB_POOL_SIZE": "1", "X_Y": "4"})
 
     def test_protected(self) -> None:
@@ -36,13 +36,13 @@ class VariableTests(MemoryCommandCase):
         self.patch(os, "sysconf", lambda _: 300_000)
         for key in ("a/b", "a/c"):
             self.put(key, "x" * 100_000)
-        self.failureResultOf(self.begin(Variables(self.channel(), ["a/"], []).read()), CommandError)
+        self.failureResultOf(self.begin(ProgramEnvironment(self.channel(), ["a/"], []).read()), CommandError)
 
     def test_only_valid_changes(self) -> None:
         """The same value again and an invalid value are no change; the next valid one is."""
         said: list[object] = []
         self.patch(retries, "say", said.append)
-        source = Variables(self.channel(), ["a/"], [])
+        source = ProgramEnvironment(self.channel(), ["a/"], [])
         self.put("a/b", "1")
         changed = self.begin(source.other_than(self.run_now(source.read()), 0.1))
         for value in ("1", "\0", "2"):

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from tests.support.memorycommands import MemoryCommandCase
-from twistedkv.agent.reads import MAX_SETTLE_S, Reading
+from twistedkv.agent.reads import MAX_SETTLE_S, TrackedReads
 
 
 class ReadingTests(MemoryCommandCase):
     def setUp(self) -> None:
         super().setUp()
-        self.reading = Reading(self.channel())
+        self.reading = TrackedReads(self.channel())
         self.put("b", "old")
         self.run_now(self.reading.read(b"a/", True))
 

@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.agent import servicefile
 from twistedkv.agent.servicefile import ServiceFile, ServiceFileError
 from twistedkv.client import Check, Instance
-from twistedkv.client.discovery.registration import Offer
+from twistedkv.client.discovery.registration import RegistrationSpec
 
 FULL = """\
 services:
@@ -138,7 +138,7 @@ class FollowingTests(Case):
         self.addCleanup(self.failureResultOf, following, CancelledError)
         self.addCleanup(following.cancel)
 
-    def changed(self, offers: Sequence[Offer]) -> None:
+    def changed(self, offers: Sequence[RegistrationSpec]) -> None:
         self.changes.append([each.key for each in offers])
 
     def wait(self, seconds: float = 20) -> None:

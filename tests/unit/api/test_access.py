@@ -8,9 +8,9 @@ from tests.support.calls import RecordedCall
 from tests.support.services import ServingMember
 from twistedkv.api.access import REMEMBERED_S
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.methods import Access, Method
+from twistedkv.pb.methods import Method, RequiredAccess
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest
-from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.server.auth import earlycalls
 from twistedkv.state.auth.caller import NOBODY
 
@@ -34,16 +34,18 @@ class AccessControlTests(SynchronousTestCase):
         answer = self.member.propose(authenticate=InternalAuthenticateRequest(name=name, simple_token="abc"))
         return pb.AuthenticateResponse.FromString(answer).token
 
-    def begin(self, access: Access, metadata: dict[str, str] | None = None, name: str | None = None) -> RecordedCall:
+    def begin(
+        self, access: RequiredAccess, metadata: dict[str, str] | None = None, name: str | None = None
+    ) -> RecordedCall:
         """Make a call, with a certificate if it has a name."""
         method = ServerMethod(Method("/s/M", pb.RangeRequest, pb.RangeResponse, access=access), self.handled.append)
         if self.access.enabled:
             MethodTable([method]).set_checks([self.access.check])
         call = RecordedCall(method, metadata=metadata)
-        call.peer = Peer("192.0.2.7", 4711, name, True)
+        call.peer = CallPeer("192.0.2.7", 4711, name, True)
         return call.run()
 
-    def call(self, access: Access, metadata: dict[str, str] | None = None, name: str | None = None) -> str:
+    def call(self, access: RequiredAccess, metadata: dict[str, str] | None = None, name: str | None = None) -> str:
         """Make a call that is handled or refused at once. Returns the error's text; empty if it was handled."""
         call = self.begin(access, metadata, name)
         if call.error is None:
@@ -52,7 +54,7 @@ class AccessControlTests(SynchronousTestCase):
 
     def test_while_authentication_is_disabled(self) -> None:
         """All clients may call all methods, and tokens are ignored."""
-        for access in Access:
+        for access in RequiredAccess:
             self.assertEqual(self.call(access, {"token": "x"}), "")
         self.assertIs(self.handled[0].caller, NOBODY)
 
@@ -60,9 +62,9 @@ class AccessControlTests(SynchronousTestCase):
         """Some methods are open, some need any user, and some need root."""
         self.enable()
         ann, root = ({"token": self.log_in(name)} for name in ("ann", "root"))
-        for access in Access:
-            is_open, for_root = access is Access.OPEN, access is Access.ADMIN
-            self.assertEqual(self.call(access), "" if is_open or access is Access.OPTIONAL else EMPTY, access)
+        for access in RequiredAccess:
+            is_open, for_root = access is RequiredAccess.OPEN, access is RequiredAccess.ADMIN
+            self.assertEqual(self.call(access), "" if is_open or access is RequiredAccess.OPTIONAL else EMPTY, access)
             self.assertEqual(self.call(access, ann), DENIED if for_root else "", access)
             self.assertEqual(self.call(access, root), "", access)
             self.assertEqual(self.call(access, {"token": "x.1"}), "" if is_open else INVALID, access)
@@ -72,23 +74,23 @@ class AccessControlTests(SynchronousTestCase):
         self.enable()
         token = self.log_in("ann")
         for metadata in ({"token": token}, {"authorization": token}, {"authorization": f"Bearer {token}"}):
-            self.assertEqual(self.call(Access.KEYS, metadata), "")
+            self.assertEqual(self.call(RequiredAccess.KEYS, metadata), "")
             self.assertEqual(self.handled[-1].caller.user, "ann")
 
     def test_certificates(self) -> None:
         """Without a token the common name is the user. A token, even an invalid one, has priority."""
         self.enable()
-        self.assertEqual(self.call(Access.ADMIN, name="root"), "")
+        self.assertEqual(self.call(RequiredAccess.ADMIN, name="root"), "")
         self.assertEqual(self.handled[-1].caller.user, "root")
-        self.assertEqual(self.call(Access.ADMIN, {"token": self.log_in("ann")}, name="root"), DENIED)
-        self.assertEqual(self.call(Access.ADMIN, {"token": "x"}, name="root"), INVALID)
+        self.assertEqual(self.call(RequiredAccess.ADMIN, {"token": self.log_in("ann")}, name="root"), DENIED)
+        self.assertEqual(self.call(RequiredAccess.ADMIN, {"token": "x"}, name="root"), INVALID)
 
     def test_each_connection_has_its_own_user(self) -> None:
         """Certificates identify the user even if the client sends an ``Authorization`` header without a token."""
         self.enable()
         for metadata in ({}, {"authorization": "Bearer "}):
             for name in ("ann", "root", "ann"):
-                self.assertEqual(self.call(Access.KEYS, metadata, name), "")
+                self.assertEqual(self.call(RequiredAccess.KEYS, metadata, name), "")
                 self.assertEqual(self.handled[-1].caller.user, name)
 
     def test_callers_are_cached_briefly(self) -> None:
@@ -99,19 +101,19 @@ class AccessControlTests(SynchronousTestCase):
         owner = self.member.tokens.owner
         self.patch(self.member.tokens, "owner", lambda text, revision: verified.append(text) or owner(text, revision))
         for _ in range(3):
-            self.assertEqual(self.call(Access.KEYS, token), "")
+            self.assertEqual(self.call(RequiredAccess.KEYS, token), "")
         self.assertEqual(len(verified), 1)
         self.member.clock.advance(REMEMBERED_S)
-        self.assertEqual(self.call(Access.KEYS, token), "")
+        self.assertEqual(self.call(RequiredAccess.KEYS, token), "")
         self.assertEqual(len(verified), 2)
         self.member.answer("UserChangePassword", pb.AuthUserChangePasswordRequest(name="ann", password="x"), "root")
-        self.assertEqual(self.call(Access.KEYS, token), INVALID)
+        self.assertEqual(self.call(RequiredAccess.KEYS, token), INVALID)
 
     def test_a_token_that_this_member_has_not_seen_yet(self) -> None:
         """The call waits until the member has applied the login. The token has the index of the entry before that."""
         self.enable()
         index = self.member.applier.applied_index
-        call = self.begin(Access.KEYS, {"token": f"abc.{index}"})
+        call = self.begin(RequiredAccess.KEYS, {"token": f"abc.{index}"})
         self.assertEqual((call.done, self.handled), (False, []))
         self.assertEqual(self.log_in("ann"), f"abc.{index}")
         self.assertEqual(self.handled, [call])
@@ -120,8 +122,8 @@ class AccessControlTests(SynchronousTestCase):
         """The oldest calls are refused at the limit, a true token still works, and nothing is kept for long."""
         self.enable()
         self.patch(earlycalls, "MAX_EARLY_BYTES", 10_000)
-        calls = [self.begin(Access.KEYS, {"token": f"abc.{1_000_000 + number}"}) for number in range(5)]
-        true_call = self.begin(Access.KEYS, {"token": f"abc.{self.member.applier.applied_index}"})
+        calls = [self.begin(RequiredAccess.KEYS, {"token": f"abc.{1_000_000 + number}"}) for number in range(5)]
+        true_call = self.begin(RequiredAccess.KEYS, {"token": f"abc.{self.member.applier.applied_index}"})
         self.assertEqual([str(call.error) for call in calls[:4]], 4 * [INVALID])
         self.log_in("ann")
         self.assertEqual((self.handled, calls[-1].done), ([true_call], False))
@@ -134,7 +136,7 @@ class AccessControlTests(SynchronousTestCase):
     def test_a_token_of_a_login_that_never_comes(self) -> None:
         """Its calls are refused after a while, and nothing is kept for each of them."""
         self.enable()
-        calls = [self.begin(Access.KEYS, {"token": "abc.999999"}) for _ in range(3)]
+        calls = [self.begin(RequiredAccess.KEYS, {"token": "abc.999999"}) for _ in range(3)]
         self.member.answer("Put", pb.PutRequest(key=b"k"), "root")
         self.assertEqual([call.done for call in calls], [False] * 3)
         self.assertEqual(len(self.member.member.requests.apply_wait), 1)
@@ -144,7 +146,7 @@ class AccessControlTests(SynchronousTestCase):
     def test_token_is_still_unknown_after_the_wait(self) -> None:
         """If the token is still unknown, the call is refused."""
         self.enable()
-        call = self.begin(Access.KEYS, {"token": f"abc.{self.member.applier.applied_index}"})
+        call = self.begin(RequiredAccess.KEYS, {"token": f"abc.{self.member.applier.applied_index}"})
         self.assertFalse(call.done)
         self.member.answer("Put", pb.PutRequest(key=b"k"), "root")
         self.assertEqual(str(call.error), INVALID)

@@ -11,14 +11,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
 from tests.support.services import ServingMember
-from twistedkv.api.audit import Audit
+from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.certificates_pb2 import AdoptRequest
 from twistedkv.pb.methods import KEYS, Method
-from twistedkv.protocols.http import Answer, Fields
-from twistedkv.protocols.rpc import Peer, ServerMethod
+from twistedkv.protocols.http import CompleteResponse, HeaderFields
+from twistedkv.protocols.rpc import CallPeer, ServerMethod
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.state.auth.caller import NOBODY, Caller
 
@@ -43,7 +43,7 @@ class AuditTests(SynchronousTestCase):
         metrics.count_calls_of([])
         self.lines: list[dict[str, Any]] = []
         self.has_room = True
-        self.audit = Audit(metrics, self.member.applier, self.write, lambda: 0.0)
+        self.audit = AuditRecorder(metrics, self.member.applier, self.write, lambda: 0.0)
 
     def write(self, line: bytes) -> bool:
         if self.has_room:
@@ -60,7 +60,7 @@ class AuditTests(SynchronousTestCase):
         """End a call. Returns what is recorded of it, without what is always the same; None if nothing is."""
         method = ServerMethod(Method(path, type(request), pb.PutResponse, access=KEYS), lambda call: None)
         call = RecordedCall(method, request.SerializeToString())
-        call.peer, call.caller, call.began_s = Peer("192.0.2.7", 4711, "machine", True), caller, 0.0
+        call.peer, call.caller, call.began_s = CallPeer("192.0.2.7", 4711, "machine", True), caller, 0.0
         before = len(self.lines)
         self.audit.handled(call, int(code))
         if len(self.lines) == before:
@@ -118,8 +118,8 @@ class AuditTests(SynchronousTestCase):
         """Changes and refusals of the v2 API, with the name that the client claims to have."""
         ann = (("authorization", "Basic " + b64encode(b"ann:secret").decode()),)
         for method, status in (("GET", 200), ("PUT", 201), ("GET", 401)):
-            request = V2Request(method, "/v2/keys/a", "", ann, b"value=secret", Peer("192.0.2.7", 4711, None, True))
-            self.audit.answered_v2(request, Answer(status, Fields([(b"X-Etcd-Index", b"7")]), b""))
+            request = V2Request(method, "/v2/keys/a", "", ann, b"value=secret", CallPeer("192.0.2.7", 4711, None, True))
+            self.audit.answered_v2(request, CompleteResponse(status, HeaderFields([(b"X-Etcd-Index", b"7")]), b""))
         put, refused = self.lines
         self.assertEqual(
             (put["user"], put["method"], put["result"], put["keys"]), ("ann", "v2/PUT", "201", ["/v2/keys/a"])

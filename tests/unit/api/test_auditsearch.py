@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.calls import RecordedCall
 from tests.support.services import ServingMember
 from twistedkv.api import auditsearch
-from twistedkv.api.audit import Audit
+from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.auditsearch import find_authors
 from twistedkv.api.services.history import MAX_AUTHORS
 from twistedkv.errors import Code, PermissionDeniedError
@@ -76,7 +76,7 @@ class ServiceTests(LogCase):
         metrics = Metrics()
         metrics.count_calls_of([])
         self.lines: list[str] = []
-        self.audit = Audit(metrics, member.applier, self.write_line, member.member.host.wall_s)
+        self.audit = AuditRecorder(metrics, member.applier, self.write_line, member.member.host.wall_s)
 
     def write_line(self, line: bytes) -> bool:
         self.lines.append(line.decode())

@@ -14,7 +14,7 @@ from twistedkv.errors import InvalidAuthManagementError, PermissionDeniedError, 
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.certificates_pb2 import Issued, Record
-from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER, level_entry
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY, level_entry
 
 READ = Permission(permType=Permission.READ, key=b"k")
 
@@ -27,7 +27,7 @@ class DeletedUserTests(SynchronousTestCase):
         self.ann = read_certificate(issue_user_certificate(home, "ann"))
         self.register = member.applier.register
         issued = (described(self.ann), Issued(key="r", name="root"), Issued(key="n", name="nobody"))
-        member.propose(range=level_entry(CERTIFICATE_REGISTER).range)
+        member.propose(range=level_entry(CERTIFICATE_REGISTRY).range)
         member.propose(range=self.register.entry(Record(issued=each) for each in issued).range)
         member.add_user("ann", READ)
         member.enable_auth()

@@ -16,9 +16,9 @@ from tests.support.httpfakes import Wire, parse, request
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import Interceptor
 from twistedkv.errors import Code, KVError, NoLeaderError, NotForLearnerError, error_of
-from twistedkv.pb.methods import OPEN, Kind, Method
+from twistedkv.pb.methods import OPEN, Method, StreamingKind
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse
-from twistedkv.protocols.rpc import Call, Head, MethodTable, ServerMethod
+from twistedkv.protocols.rpc import Call, CallHeaders, MethodTable, ServerMethod
 from twistedkv.server.auth.tokens import SimpleTokens
 from twistedkv.state.apply import Alarms, Applier
 from twistedkv.state.cluster.members import Membership
@@ -31,14 +31,14 @@ REQUIRE = {"hasleader": "true"}
 NO_LEADER = "etcdserver: no leader"
 
 METHODS = {
-    "/etcdserverpb.KV/Range": Kind.UNARY,
-    "/etcdserverpb.KV/Put": Kind.UNARY,
-    "/etcdserverpb.Cluster/MemberList": Kind.UNARY,
-    "/etcdserverpb.Maintenance/Status": Kind.UNARY,
-    "/etcdserverpb.Maintenance/Snapshot": Kind.SERVER_STREAM,
-    "/etcdserverpb.Watch/Watch": Kind.BIDI,
-    "/etcdserverpb.Lease/LeaseKeepAlive": Kind.BIDI,
-    "/v3electionpb.Election/Observe": Kind.SERVER_STREAM,
+    "/etcdserverpb.KV/Range": StreamingKind.UNARY,
+    "/etcdserverpb.KV/Put": StreamingKind.UNARY,
+    "/etcdserverpb.Cluster/MemberList": StreamingKind.UNARY,
+    "/etcdserverpb.Maintenance/Status": StreamingKind.UNARY,
+    "/etcdserverpb.Maintenance/Snapshot": StreamingKind.SERVER_STREAM,
+    "/etcdserverpb.Watch/Watch": StreamingKind.BIDI,
+    "/etcdserverpb.Lease/LeaseKeepAlive": StreamingKind.BIDI,
+    "/v3electionpb.Election/Observe": StreamingKind.SERVER_STREAM,
 }
 SERIALIZABLE = RangeRequest(key=b"k", serializable=True).SerializeToString()
 LINEARIZABLE = RangeRequest(key=b"k").SerializeToString()
@@ -121,7 +121,7 @@ class InterceptorCase(SynchronousTestCase):
     def call(self, name: str, message: bytes = b"", metadata: dict[str, str] | None = None) -> RecordedCall:
         """Call a method as a transport does."""
         path = next(path for path in METHODS if path.endswith(f"/{name}"))
-        method = self.table.find(Head(path, metadata or {}, None))
+        method = self.table.find(CallHeaders(path, metadata or {}, None))
         assert method is not None
         return RecordedCall(method, message, metadata).run()
 

@@ -13,7 +13,7 @@ from twistedkv.errors import InvalidAuthTokenError, OldAuthRevisionError, Permis
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2 as election
 from twistedkv.pb.auth_pb2 import Permission
-from twistedkv.pb.methods import Access, Kind, Method
+from twistedkv.pb.methods import Method, RequiredAccess, StreamingKind
 from twistedkv.protocols.rpc import ServerMethod
 from twistedkv.server.auth.tokens import SignedTokens
 from twistedkv.server.snapshot.load import load_state
@@ -167,7 +167,9 @@ class OpenCallsTests(SynchronousTestCase):
         """Its streams end at any change, rather than go on unchecked."""
         self.start()
         open_calls = OpenCalls(self.member.access, self.fail)
-        declared = Method("/s/M", pb.RangeRequest, pb.RangeResponse, access=Access.KEYS, kind=Kind.SERVER_STREAM)
+        declared = Method(
+            "/s/M", pb.RangeRequest, pb.RangeResponse, access=RequiredAccess.KEYS, kind=StreamingKind.SERVER_STREAM
+        )
         method = ServerMethod(declared, lambda call: None)
         method.handler = open_calls.track(method, method.service)
         call = RecordedCall(method, metadata={"token": self.token}).run()

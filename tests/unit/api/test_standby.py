@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
 from tests.support.httpfakes import PEER, FakeTransport, parse, request
-from twistedkv.api.http.gateway import Gateway
+from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.api.standby import StandbyEndpoints, refused_methods
 from twistedkv.errors import NotServingError
@@ -24,7 +24,7 @@ class StandbyAnswerTests(SynchronousTestCase):
     def setUp(self) -> None:
         clock, metrics, methods = Clock(), Metrics(), refused_methods()
         endpoints = StandbyEndpoints(lambda: "another process serves this member", metrics.exposition)
-        gateway = Gateway(methods, clock, 4096, lambda error, path: None, metrics, Slicer(clock))
+        gateway = JSONGateway(methods, clock, 4096, lambda error, path: None, metrics, Slicer(clock))
         self.write_batch = WriteBatch(clock)
         server = HTTP1Server(clock, HTTPSite(endpoints, clock.seconds, gateway), self.write_batch)
         self.protocol, self.transport = server.connection(PEER), FakeTransport()

@@ -8,7 +8,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.app.healing.state import Healing
+from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.platform import Platform
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.options import Config
@@ -35,7 +35,7 @@ class FakeAssembly(list[SlowService]):
         tree: OrderedMultiService,
         config: Config,
         platform: Platform,
-        healing: Healing,
+        healing: RepairTracker,
         on_waiting: Callable[[], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.main import main
 
 _ID = "expecting ID in Hex"
@@ -49,5 +49,5 @@ class RefusedArgumentsTests(SynchronousTestCase):
         for line in REFUSED:
             error = self.assertRaises(CommandError, main.main, line.split(), standalone_mode=False)
             found[line] = str(error)
-            self.assertEqual(error.status, Status.BAD_ARGUMENTS, line)
+            self.assertEqual(error.status, ExitStatus.BAD_ARGUMENTS, line)
         self.assertEqual(found, REFUSED)

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.pki import with_own_certificates
 from twistedkv.app.data.directory import DataDirectory
-from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.cli.localcluster import PORTS, ClusterMember, LocalCluster, LocalClusterError, is_running
 from twistedkv.config.load import load_config
 from twistedkv.config.options import OPTIONS, Config
@@ -26,7 +26,7 @@ class LocalClusterTests(SynchronousTestCase):
         self.directory = Path(self.mktemp()) / "with space"
         self.cluster = LocalCluster(self.directory, None, self.said.append)
 
-    def config_of(self, member: ClusterMember, files: Certificates) -> Config:
+    def config_of(self, member: ClusterMember, files: CertificateFiles) -> Config:
         """The options in a member's start script."""
         words = shlex.split(self.cluster.script_of(member, files).replace("\\\n", ""), comments=True)
         self.assertEqual(words.pop(), "$@")  # options of whoever runs the script

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.cli import session
 from twistedkv.cli.connections import oneshot as blocking
 from twistedkv.cli.failures import SignalError
-from twistedkv.cli.options import Settings
+from twistedkv.cli.options import GlobalSettings
 from twistedkv.errors import (
     Code,
     EmptyKeyError,
@@ -58,7 +58,7 @@ class AskTests(SynchronousTestCase):
         connection.has_answered = has_answered
         self.patch(blocking, "BlockingConnection", connection)
         self.patch(session, "run_connected", lambda work: "again")
-        chosen = Settings(endpoints=("http://127.0.0.1:1",), user=user, is_complete=True)
+        chosen = GlobalSettings(endpoints=("http://127.0.0.1:1",), user=user, is_complete=True)
         with click.Context(click.Command("x"), obj=chosen):
             return session.ask(method, method.request())
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 
 from tests.support.memorycluster import MemoryClusterCase
-from twistedkv.cli.connections.target import Target
-from twistedkv.cli.options import GLOBAL_OPTIONS, Settings
+from twistedkv.cli.connections.target import CommandTarget
+from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
 from twistedkv.client import Client, ConnectError, SetupError
 from twistedkv.client.config import choices, target
 from twistedkv.client.transport import channel
@@ -49,10 +49,12 @@ class FindingTests(MemoryClusterCase):
             {"ETCDCTL_USER": "bob:q", "ETCDCTL_INSECURE_TRANSPORT": "False", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY": "1"},
         ):
             self.set_variables(variables)
-            chosen = click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(Settings)
+            chosen = (
+                click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(GlobalSettings)
+            )
             assert chosen is not None
-            ours = Target.find(choices.from_environment(), str)
-            self.assertEqual(ours, Target.of(chosen))
+            ours = CommandTarget.find(choices.from_environment(), str)
+            self.assertEqual(ours, CommandTarget.of(chosen))
             self.assertEqual(self.client().channel.endpoints, ours.endpoints)
             found.add(ours)
         self.assertEqual(len(found), 5)
@@ -69,8 +71,10 @@ class FindingTests(MemoryClusterCase):
             ({"ETCDCTL_ENDPOINTS": "c:1", "TWISTEDKVCTL_AUTO_SYNC": "true"}, True),
         ):
             self.set_variables(variables)
-            chosen = click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(Settings)
-            for found in (Target.of(chosen), Target.find(choices.from_environment(), str)):
+            chosen = (
+                click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(GlobalSettings)
+            )
+            for found in (CommandTarget.of(chosen), CommandTarget.find(choices.from_environment(), str)):
                 self.assertEqual(found.members and found.members.is_saved, is_saved, variables)
 
     def test_renews_the_certificate_of_a_profile(self) -> None:
@@ -80,7 +84,7 @@ class FindingTests(MemoryClusterCase):
             Path(file).touch()
         self.save(a={"endpoints": ["https://a:1"], **files})
         renewed: list[TLSConfig] = []
-        self.patch(channel, "Renewal", lambda _, files, reactor: renewed.append(files))
+        self.patch(channel, "CertificateRenewer", lambda _, files, reactor: renewed.append(files))
         self.patch(channel, "ClientContext", lambda *_, verify: None)  # the files are empty
         Client(reactor=self.cluster.reactor)
         self.assertEqual(

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.config import addresses
 from twistedkv.config.addresses import own_addresses, reachable
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import MemberURL
 
 
 class AddressTests(SynchronousTestCase):
@@ -40,10 +40,10 @@ class AddressTests(SynchronousTestCase):
 
     def test_wildcards_are_not_advertised(self) -> None:
         """Wildcards are replaced by an address of this machine, or loopback if it has no other."""
-        same = (Url("https", "10.0.0.1", 1), Url("https", "localhost", 2))
+        same = (MemberURL("https", "10.0.0.1", 1), MemberURL("https", "localhost", 2))
         self.assertEqual(reachable(same), same)
-        wide = (Url("https", "0.0.0.0", 3), Url("https", "::", 4))
+        wide = (MemberURL("https", "0.0.0.0", 3), MemberURL("https", "::", 4))
         self.have("127.0.0.1", "10.1.2.3")
-        self.assertEqual(reachable(wide), (Url("https", "10.1.2.3", 3), Url("https", "10.1.2.3", 4)))
+        self.assertEqual(reachable(wide), (MemberURL("https", "10.1.2.3", 3), MemberURL("https", "10.1.2.3", 4)))
         self.have("127.0.0.1")
-        self.assertEqual(reachable(wide), (Url("https", "127.0.0.1", 3), Url("https", "::1", 4)))
+        self.assertEqual(reachable(wide), (MemberURL("https", "127.0.0.1", 3), MemberURL("https", "::1", 4)))

@@ -7,17 +7,17 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.config.invitations import Joined, Token
+from twistedkv.config.invitations import InvitationToken, JoinRecord
 from twistedkv.config.load import KNOWN, load_config
 from twistedkv.config.options import ClusterState, Config
 from twistedkv.config.sources import ConfigError, parse_flags
 from twistedkv.pb.certificates_pb2 import Invitation
 
 
-def _token(is_member: bool = True) -> Token:
+def _token(is_member: bool = True) -> InvitationToken:
     invitation = Invitation(name="b", is_member=is_member, endpoints=["https://127.0.0.1:1"])
     invitation.certificate, invitation.secret = bytes(range(255, 0, -1)), bytes(range(32))
-    return Token(invitation)
+    return InvitationToken(invitation)
 
 
 TOKEN = _token()
@@ -56,9 +56,9 @@ class TokenTests(_Case):
         """A token is found among other text and on broken lines, directly and in files of any usual encoding."""
         broken = "\r\n".join(textwrap.wrap(LINE, 72, break_on_hyphens=False))
         for text in (TEXT, f" {TEXT}\r\n", LINE, f'{{"token": "{TEXT}"}}', f"Run this:\n{broken}.\n\nThanks, Ann"):
-            self.assertEqual(Token.read(text), TOKEN)
+            self.assertEqual(InvitationToken.read(text), TOKEN)
             for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be"):
-                self.assertEqual(Token.read(self.file(text.encode(encoding))), TOKEN)
+                self.assertEqual(InvitationToken.read(self.file(text.encode(encoding))), TOKEN)
 
     def test_cut_off(self) -> None:
         """No beginning or end of a token is accepted, and no message shows enough of it to matter."""
@@ -70,7 +70,9 @@ class TokenTests(_Case):
     def test_damaged(self) -> None:
         """A wrong character is noticed."""
         for at in range(4, len(TEXT) - 1):
-            self.assertRaises(ValueError, Token.read, f"{TEXT[:at]}{'B' if TEXT[at] == 'A' else 'A'}{TEXT[at + 1 :]}")
+            self.assertRaises(
+                ValueError, InvitationToken.read, f"{TEXT[:at]}{'B' if TEXT[at] == 'A' else 'A'}{TEXT[at + 1 :]}"
+            )
 
     def test_wrong_file(self) -> None:
         """A missing file is named, and the content of one without a token is not shown."""
@@ -106,8 +108,8 @@ class JoinTests(_Case):
     def test_later_start(self) -> None:
         """A member keeps the address and the limit from its join, and names the file if that is damaged."""
         data = Path(self.mktemp())
-        (file := Joined.file(data)).parent.mkdir(parents=True)
-        file.write_bytes(Joined("x", "127.0.0.9", [], 4).encoded())
+        (file := JoinRecord.file(data)).parent.mkdir(parents=True)
+        file.write_bytes(JoinRecord("x", "127.0.0.9", [], 4).encoded())
         config = load("--join", TEXT, f"--data-dir={data}")
         self.assertEqual((config.address, config.max_learners), ("127.0.0.9", 4))
         file.write_text("[]")

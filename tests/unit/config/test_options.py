@@ -21,11 +21,11 @@ from twistedkv.config.options import OPTION_OF_FIELD, OPTIONS, ClusterState, Com
 from twistedkv.config.redaction import without_secrets
 from twistedkv.config.sources import ConfigError, parse_flags
 from twistedkv.config.types import BOOL, parse_integer, parse_size
-from twistedkv.config.urls import InitialCluster, Url, parse_url
+from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
 from twistedkv.config.usage import MemberOptions
 from twistedkv.server.bootstrap.founding import new_cluster
 
-_URLS = ((Url("https", "127.0.0.1", 2379),), (Url("https", "127.0.0.1", 2380),))  # to listen on by default
+_URLS = ((MemberURL("https", "127.0.0.1", 2379),), (MemberURL("https", "127.0.0.1", 2380),))  # to listen on by default
 
 
 class _Case(SynchronousTestCase):
@@ -42,7 +42,7 @@ class DefaultTests(_Case):
     def test_https_on_loopback(self) -> None:
         """By default a member serves TLS on loopback, with a data directory named after it."""
         config = self.load()
-        self.assertEqual(config.listen_client_urls, (Url("https", "127.0.0.1", 2379),))
+        self.assertEqual(config.listen_client_urls, (MemberURL("https", "127.0.0.1", 2379),))
         self.assertEqual(config.data_dir, Path("default.twistedkv"))
         self.assertEqual(config.storage, "sqlite:///default.twistedkv/twistedkv.db")
         self.assertEqual(config.own_certificates_directory, Path("default.twistedkv/pki"))
@@ -128,7 +128,7 @@ class RefusalTests(_Case):
         """http:// URLs work in every URL option without a further one, and need no certificate."""
         for option in ("listen-client-urls", "listen-peer-urls", "advertise-client-urls", "listen-metrics-urls"):
             config = self.load(**{option: "http://127.0.0.1:9"})
-            self.assertEqual(getattr(config, option.replace("-", "_")), (Url("http", "127.0.0.1", 9),))
+            self.assertEqual(getattr(config, option.replace("-", "_")), (MemberURL("http", "127.0.0.1", 9),))
         config = self.load(listen_client_urls="http://127.0.0.1:9", listen_peer_urls="http://127.0.0.1:8")
         self.assertFalse(config.makes_client_certificates or config.makes_peer_certificates)
 
@@ -318,7 +318,7 @@ class ValueTests(_Case):
     @given(st.ip_addresses(), st.integers(0, 65535), st.sampled_from(["http", "https"]))
     def test_urls_survive_being_written(self, address: object, port: int, scheme: str) -> None:
         """Formatting and parsing a URL gives the same URL, for IPv4 and IPv6."""
-        url = Url(scheme, str(address), port)
+        url = MemberURL(scheme, str(address), port)
         self.assertEqual(parse_url(str(url)), url)
 
     def test_sockets(self) -> None:
@@ -328,7 +328,7 @@ class ValueTests(_Case):
             [(str(url), url.secure, url.host) for url in config.listen_client_urls if url.is_socket],
             [("unix:///run/kv.sock", False, "/run/kv.sock"), ("unixs://127.0.0.1:0", True, "127.0.0.1:0")],
         )
-        self.assertEqual(config.advertise_client_urls, (Url("https", "127.0.0.1", 1),))
+        self.assertEqual(config.advertise_client_urls, (MemberURL("https", "127.0.0.1", 1),))
         alone = self.load(listen_client_urls="unix:///run/kv.sock")
         self.assertEqual(alone.advertise_client_urls, alone.listen_client_urls)
         self.assertIn("it has no path", self.refusal(listen_client_urls="unix://"))
@@ -340,7 +340,7 @@ class ValueTests(_Case):
         cluster = self.load(initial_cluster=text).initial_cluster
         self.assertIsInstance(cluster, InitialCluster)
         self.assertEqual(str(cluster), text)
-        self.assertEqual(cluster["b"], (Url("https", "b.example", 2380), Url("https", "fe80::1", 2380)))
+        self.assertEqual(cluster["b"], (MemberURL("https", "b.example", 2380), MemberURL("https", "fe80::1", 2380)))
 
     def test_unstarted_member(self) -> None:
         """A member that has been added, but not started, has no name; `member add` prints `=url` for it."""

@@ -8,8 +8,8 @@ from twisted.python.failure import Failure
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
 from twistedkv.console.actions.table import ACTIONS, STREAMS
-from twistedkv.console.jobs.resources import Resources
-from twistedkv.console.sessions import Session
+from twistedkv.console.jobs.resources import JobResources
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb
 
 _ENCODED = frozenset({"prefix", "otherPrefix", "filter", "from", "to", "content"})
@@ -51,7 +51,7 @@ class StreamCase(MemoryClusterCase):
         self.cluster.reactor.callFromThread = lambda call, *arguments: call(*arguments)
         self.other = self.channel(2)
         self.sessions = []
-        self.session = self.new_session(Resources())
+        self.session = self.new_session(JobResources())
 
     def tearDown(self):
         for session in self.sessions:
@@ -63,7 +63,7 @@ class StreamCase(MemoryClusterCase):
         self.assertEqual(set(used), {(0, 0)}, "memory was not given back")
 
     def new_session(self, resources, port=1):
-        self.sessions.append(Session(self.channel(port), resources=resources))
+        self.sessions.append(ConsoleSession(self.channel(port), resources=resources))
         return self.sessions[-1]
 
     def ask(self, method, request):

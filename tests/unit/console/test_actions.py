@@ -8,14 +8,14 @@ from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
 from twistedkv.console.actions.changes import watch_changes
 from twistedkv.console.actions.coordination import read_times_left
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.rpc import Call, ServerMethod
 
 
 class ActionTests(MemoryClusterCase):
-    def first_revision(self, session: Session, after: int) -> str:
+    def first_revision(self, session: ConsoleSession, after: int) -> str:
         """The revision of the first batch of changes."""
 
         async def read() -> str:
@@ -26,7 +26,7 @@ class ActionTests(MemoryClusterCase):
 
     def test_resume(self) -> None:
         """The changes continue after a revision, or begin now if the changes after that revision are not there."""
-        session = Session(self.channel())
+        session = ConsoleSession(self.channel())
         for key in (b"a", b"b", b"c"):
             self.run_now(session.channel.unary(methods.PUT, pb.PutRequest(key=key)))
         self.assertEqual(self.first_revision(session, after=2), "2")
@@ -40,5 +40,5 @@ class ActionTests(MemoryClusterCase):
             raise PermissionDeniedError
 
         self.cluster.replace(ServerMethod(methods.LEASE_TIME_TO_LIVE, refuse))
-        reading = self.begin(read_times_left(Session(self.channel()), {"ids": ["1", "2"]}))
+        reading = self.begin(read_times_left(ConsoleSession(self.channel()), {"ids": ["1", "2"]}))
         self.failureResultOf(reading, PermissionDeniedError)

@@ -14,9 +14,9 @@ from twistedkv.console.jobs.ledger import (
     PlanGoneError,
     UndoneError,
 )
-from twistedkv.console.jobs.resources import BusyError, Resources
+from twistedkv.console.jobs.resources import BusyError, JobResources
 from twistedkv.console.server import ConsoleServer
-from twistedkv.console.sessions import Sessions
+from twistedkv.console.sessions import SessionStore
 from twistedkv.errors import Code, RPCError
 
 KEYS = {f"a/{number:03}": "x" for number in range(300)}
@@ -90,7 +90,7 @@ class JobTests(StreamCase):
 
     def test_signed_out(self):
         """A job is completed after its user has signed out. Only then are its connection and its memory given up."""
-        sessions = Sessions(self.cluster.reactor)
+        sessions = SessionStore(self.cluster.reactor)
         secret = sessions.add(self.session)
         self.hang_up(self.start_and_hold())
         sessions.end(secret)
@@ -169,7 +169,7 @@ class JobTests(StreamCase):
 
     def test_member_stops(self):
         """A member that stops ends its jobs between two transactions, tells the page, and starts no more."""
-        sessions = Sessions(self.cluster.reactor)
+        sessions = SessionStore(self.cluster.reactor)
         sessions.add(self.session)
         running = self.start_and_hold()
         sessions.stop_jobs()
@@ -181,7 +181,7 @@ class JobTests(StreamCase):
 
     def test_member_has_stopped(self):
         """No job outlives its member, not even that of a user who has signed out."""
-        sessions = Sessions(self.cluster.reactor)
+        sessions = SessionStore(self.cluster.reactor)
         secret = sessions.add(self.session)
         running = self.start_and_hold()
         sessions.end(secret)
@@ -246,7 +246,7 @@ class LimitTests(StreamCase):
 
     def test_plans_of_all_sessions(self):
         """A new plan evicts the oldest preview of any session, but never a plan that is being applied."""
-        resources, large = Resources(plan_bytes=50_000, plans_bytes=50_000), "x" * 15_000
+        resources, large = JobResources(plan_bytes=50_000, plans_bytes=50_000), "x" * 15_000
         first, second = self.new_session(resources), self.new_session(resources)
         self.session = first
         evicted = self.preview("edit", **edit_of("a", large))["plan"]
@@ -260,7 +260,7 @@ class LimitTests(StreamCase):
 
     def test_too_large(self):
         """A plan or a file that exceeds the limit is refused, with the command that can do it."""
-        self.session = self.new_session(Resources(plan_bytes=20_000))
+        self.session = self.new_session(JobResources(plan_bytes=20_000))
         self.write(KEYS)
         aliases = f"a: &a {'x' * 5000}\n" + "".join(f"k{number}: *a\n" for number in range(9))
         file = {"name": "a.yaml", "content": aliases, "from": "", "to": ""}
@@ -273,7 +273,7 @@ class LimitTests(StreamCase):
         """A new receipt evicts the oldest of any session, whose undo then names the revision to revert to."""
         self.write(KEYS)
         sized = self.last("copy", **COPY)
-        resources = Resources(receipts_bytes=self.session.resources.receipts.used_bytes * 3 // 2)
+        resources = JobResources(receipts_bytes=self.session.resources.receipts.used_bytes * 3 // 2)
         first = self.session = self.new_session(resources)
         evicted = self.last("copy", **COPY | {"to": "c/"})["job"]
         self.session = self.new_session(resources)

@@ -11,7 +11,7 @@ from twistedkv.console.actions import services
 from twistedkv.console.actions.latest import SHOWN, read_latest
 from twistedkv.console.actions.table import Action
 from twistedkv.console.past import lookback
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import RPCError
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -19,7 +19,7 @@ from twistedkv.pb import rpc_pb2 as pb
 class LatestTests(MemoryClusterCase):
     def setUp(self) -> None:
         super().setUp()
-        self.session = Session(self.channel())
+        self.session = ConsoleSession(self.channel())
 
     def put(self, key: str, value: str = "") -> None:
         self.run_now(self.session.channel.unary(methods.PUT, pb.PutRequest(key=key.encode(), value=value.encode())))

@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.admin.facts import MemberFacts
-from twistedkv.admin.probe import STANDBY_WAITS, Metrics, Probe
+from twistedkv.admin.probe import STANDBY_WAITS, MetricsResponse, ScrapedMetrics
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
@@ -22,9 +22,9 @@ from twistedkv.console.monitor import (
     INTERVAL_S,
     MAX_ROUNDS,
     ClusterMonitor,
-    Counters,
-    Round,
-    Sample,
+    ClusterSample,
+    MemberCounters,
+    MemberSample,
     number_members,
     thin_out,
 )
@@ -38,7 +38,7 @@ _HANDLED = (
 
 
 class SampleTests(SynchronousTestCase):
-    def counters(self, time_s: float, puts: float, syncs: float) -> Counters:
+    def counters(self, time_s: float, puts: float, syncs: float) -> MemberCounters:
         """The counters of a member whose disk needs 4 ms for each sync."""
         metrics = {
             _HANDLED.format("Put", "KV"): puts,
@@ -46,17 +46,19 @@ class SampleTests(SynchronousTestCase):
             "etcd_disk_wal_fsync_duration_seconds_count": syncs,
             "etcd_disk_wal_fsync_duration_seconds_sum": syncs * 0.004,
         }
-        return Counters.of(Metrics("\n".join(f"{name} {value}" for name, value in metrics.items())), time_s)
+        return MemberCounters.of(
+            ScrapedMetrics("\n".join(f"{name} {value}" for name, value in metrics.items())), time_s
+        )
 
     def test_rates(self) -> None:
         """Rates are per second, and do not count the requests that take the samples."""
-        sample = Sample.between(self.counters(10, 100, 50), self.counters(12, 150, 60), latency_ms=3)
+        sample = MemberSample.between(self.counters(10, 100, 50), self.counters(12, 150, 60), latency_ms=3)
         self.assertEqual((sample.requests_per_s, sample.latency_ms, sample.events_per_s), (25, 3, None))
         self.assertAlmostEqual(sample.sync_ms or 0, 4)
 
     def test_restart(self) -> None:
         """After a restart of the member, counters begin at 0."""
-        sample = Sample.between(self.counters(10, 100, 50), self.counters(12, 8, 0), latency_ms=None)
+        sample = MemberSample.between(self.counters(10, 100, 50), self.counters(12, 8, 0), latency_ms=None)
         self.assertEqual((sample.requests_per_s, sample.sync_ms), (4, None))
 
 
@@ -74,10 +76,10 @@ class NumberTests(SynchronousTestCase):
 class ThinningTests(SynchronousTestCase):
     def test_week(self) -> None:
         """After a week, few rounds cover all of the time without gaps, with the right means and the latest in full."""
-        rounds: list[Round] = []
+        rounds: list[ClusterSample] = []
         week_s = 7 * 86400
         for time_s in range(60, week_s + 1, 60):
-            rounds.append(Round(time_s, 60, {"1": Sample(requests_per_s=200 if time_s % 120 else 0)}))
+            rounds.append(ClusterSample(time_s, 60, {"1": MemberSample(requests_per_s=200 if time_s % 120 else 0)}))
             if len(rounds) > MAX_ROUNDS:
                 rounds = thin_out(rounds)
                 self.assertLess(len(rounds), 0.8 * MAX_ROUNDS)
@@ -238,8 +240,8 @@ class MonitorTests(SynchronousTestCase):
     def test_refusing_member(self) -> None:
         """A member that does not know the user is not asked again for the header, which would fill its audit log."""
 
-        async def probe(server: Channel) -> Probe:
-            return Probe(Metrics())
+        async def probe(server: Channel) -> MetricsResponse:
+            return MetricsResponse(ScrapedMetrics())
 
         self.patch(monitoring, "probe", probe)
         channel = PairChannel(UserEmptyError())

@@ -13,7 +13,7 @@ from twistedkv.console.actions import latest, services
 from twistedkv.console.encoding import base64_of
 from twistedkv.console.past import deletions
 from twistedkv.console.past.lookback import GLANCE, SEARCH, within
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
 from twistedkv.pb.keys import prefix_end
@@ -27,7 +27,7 @@ class PastCase(MemoryClusterCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.session = Session(self.channel())
+        self.session = ConsoleSession(self.channel())
 
     def call(self, method: Any, request: object) -> int:
         return int(self.run_now(self.session.channel.unary(method, request)).header.revision)
@@ -208,7 +208,7 @@ class DeletionTests(PastCase):
         self.patch(latest, "SEARCH", SEARCH._replace(window_s=1))
         revision = self.put("a")
         self.cluster.replace(ServerMethod(WATCH, lambda call: None))
-        session = Session(self.channel(2))
+        session = ConsoleSession(self.channel(2))
         searched = self.result_of(latest.read_latest(session, {"deletedIn": ""}))["searched"]
         self.assertEqual((searched["end"], int(searched["oldest"])), ("time", revision + 1))
 

@@ -5,7 +5,7 @@ from base64 import b64decode
 
 from tests.unit.console.streams import StreamCase, encoded
 from twistedkv.client import methods
-from twistedkv.console.actions.plans.importing import Upload
+from twistedkv.console.actions.plans.importing import UploadedFile
 from twistedkv.console.sessions import ReadOnlyError
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import rpc_pb2 as pb
@@ -203,7 +203,7 @@ class ImportTests(StreamCase):
             ("/b/", "/a/", "/b//x", "/a//x"),
             ("/", "/a/", "/a/x", "/a/a/x"),
         ):
-            upload = Upload("", b"", source.encode(), target.encode(), None)
+            upload = UploadedFile("", b"", source.encode(), target.encode(), None)
             self.assertEqual(upload.key_for(name.encode()).decode(), expected, (source, target, name))
 
     def test_keys_that_the_file_lacks(self):

@@ -11,22 +11,22 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.console.attempts import MAX_ADDRESSES, MAX_FAILURES, PERIOD_S, AttemptLimiter
-from twistedkv.console.sessions import MAX_IDLE_S, MAX_SAMPLING, MAX_SESSIONS, Session, Sessions
+from twistedkv.console.sessions import MAX_IDLE_S, MAX_SAMPLING, MAX_SESSIONS, ConsoleSession, SessionStore
 from twistedkv.errors import RPCError
 from twistedkv.pb.methods import MEMBER_LIST
 from twistedkv.pb.rpc_pb2 import MemberListRequest
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 
-BROWSER = Peer("192.0.2.1", 50000, None, secure=True)
+BROWSER = CallPeer("192.0.2.1", 50000, None, secure=True)
 
 
 class SessionTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock = Clock()
-        self.sessions = Sessions(self.clock)
+        self.sessions = SessionStore(self.clock)
 
-    def new_session(self) -> Session:
-        return Session(Channel([Endpoint.parse("127.0.0.1:1")], self.clock))
+    def new_session(self) -> ConsoleSession:
+        return ConsoleSession(Channel([Endpoint.parse("127.0.0.1:1")], self.clock))
 
     def test_tokens(self) -> None:
         """A token lets any number of browsers in, or only one."""
@@ -54,7 +54,7 @@ class SessionTests(SynchronousTestCase):
             self.assertIsInstance(self.failureResultOf(self.call(session)).value, RPCError)
             valid[:] = [True]
 
-    def call(self, session: Session) -> Deferred[object]:
+    def call(self, session: ConsoleSession) -> Deferred[object]:
         """Make a call, which fails at once if the channel is closed."""
         return Deferred.fromCoroutine(session.channel.unary(MEMBER_LIST, MemberListRequest()))
 

@@ -18,13 +18,13 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.console.actions.table import ACTIONS
 from twistedkv.console.files import read_files
-from twistedkv.console.sessions import Session, Sessions
+from twistedkv.console.sessions import ConsoleSession, SessionStore
 from twistedkv.console.site import PROOF, ConsoleSite
 from twistedkv.protocols.http import RequestHead
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 
 HOST: Final = "127.0.0.1:2379"
-BROWSER: Final = Peer("127.0.0.1", 50000, None, secure=False)
+BROWSER: Final = CallPeer("127.0.0.1", 50000, None, secure=False)
 
 
 class SiteCase(SynchronousTestCase):
@@ -32,13 +32,13 @@ class SiteCase(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.clock = Clock()
-        self.sessions = Sessions(self.clock)
+        self.sessions = SessionStore(self.clock)
         self.site = ConsoleSite(self.sessions, self.clock.seconds, lambda error, path: self.fail(path), {"127.0.0.1"})
 
-    def new_session(self, *, is_read_only: bool = False) -> Session:
-        return Session(Channel([Endpoint.parse("127.0.0.1:1")], self.clock), is_read_only=is_read_only)
+    def new_session(self, *, is_read_only: bool = False) -> ConsoleSession:
+        return ConsoleSession(Channel([Endpoint.parse("127.0.0.1:1")], self.clock), is_read_only=is_read_only)
 
-    def signed_in(self, session: Session) -> dict[str, str]:
+    def signed_in(self, session: ConsoleSession) -> dict[str, str]:
         """The header fields that the page sends in this session."""
         return {PROOF: "1", "cookie": f"twistedkv-console-2379={self.sessions.add(session)}"}
 

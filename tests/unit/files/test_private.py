@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.privacy import open_to_others, umask
 from twistedkv.app.data.directory import DataDirectory
-from twistedkv.app.process.logging import Log
+from twistedkv.app.process.logging import ProcessLog
 from twistedkv.cli.localcluster import LocalCluster
 from twistedkv.config.load import load_config
 from twistedkv.files.private import keep_private, make_directory, replacing
@@ -102,8 +102,8 @@ class DatabaseTests(_Case):
 
 
 class LogFileTests(_Case):
-    def log_at(self, path: Path) -> Log:
-        log = Log(load_config({}, {}), str(path))
+    def log_at(self, path: Path) -> ProcessLog:
+        log = ProcessLog(load_config({}, {}), str(path))
         with umask(0):
             log.observer()
         return log

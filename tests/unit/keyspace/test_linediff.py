@@ -10,9 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.worstcases import repetitive_values
 from twistedkv.keyspace.aligning import gaps
-from twistedkv.keyspace.linediff import PREVIEW, Mark, line_diff
+from twistedkv.keyspace.linediff import PREVIEW, DiffMark, line_diff
 
-SIGNS = {Mark.SAME: " ", Mark.REMOVED: "-", Mark.ADDED: "+", Mark.NOTE: "#"}
+SIGNS = {DiffMark.SAME: " ", DiffMark.REMOVED: "-", DiffMark.ADDED: "+", DiffMark.NOTE: "#"}
 TRICKY = ["a", ",", " ", "\t", "\\t", "\\x20", "\n", "\r\n", "\r", "\ufeff", "\x1b", "\x85", "é", "e\u0301", "…"]
 PIECES = st.sampled_from([each.encode() for each in TRICKY] + [b"\xff", b"x" * 300, b"x," * 200, b"line\n" * 50])
 VALUES = st.lists(PIECES, max_size=6).map(b"".join)

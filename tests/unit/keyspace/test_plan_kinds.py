@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator
 from tests.support.plans import Content, PlanCase, apply_all, batches, omitted
 from twistedkv.errors import CompactedError
 from twistedkv.keyspace.plans import kinds, units
-from twistedkv.keyspace.plans.applying import Application, StoppedError
-from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, Choice, Edit
-from twistedkv.keyspace.plans.plan import Expiring, Plan, Reason
+from twistedkv.keyspace.plans.applying import PlanExecutor, PlanStoppedError
+from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, KeySelection, ValueEdit
+from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan
 from twistedkv.keyspace.plans.planner import PlanTooLargeError
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
@@ -49,7 +49,7 @@ class KindTests(PlanCase):
 
     def test_revert_of_chosen_keys(self) -> None:
         """A key has to be named and accepted."""
-        choice = Choice([b"created", b"changed", b"never"], lambda each: each.key != b"created")
+        choice = KeySelection([b"created", b"changed", b"never"], lambda each: each.key != b"created")
         self.check(self.run_now(kinds.plan_revert(self.planner(), b"a/", self.then, choice)), {b"a/changed": b"old"})
 
     def test_bring_back(self) -> None:
@@ -63,7 +63,7 @@ class KindTests(PlanCase):
     def test_rename(self) -> None:
         """A key whose new name is taken stays."""
         plan = self.run_now(kinds.plan_copy(self.planner(), b"a/", b"b/", EVERYTHING, moves=True))
-        self.assertEqual(omitted(plan), {Reason.EXISTS: [b"b/same"]})
+        self.assertEqual(omitted(plan), {OmissionReason.EXISTS: [b"b/same"]})
         self.check(plan, {b"a/changed": None, b"a/created": None, b"b/changed": b"new", b"b/created": b"made"})
 
     def test_copy_of_one_key(self) -> None:
@@ -76,7 +76,7 @@ class KindTests(PlanCase):
         """A key with a lease stays, although it is between the others."""
         self.put(b"a/lock", lease=self.grant())
         plan = self.run_now(kinds.plan_delete(self.planner(), b"a/"))
-        self.assertEqual(omitted(plan), {Reason.LIVE_LEASE: [b"a/lock"]})
+        self.assertEqual(omitted(plan), {OmissionReason.LIVE_LEASE: [b"a/lock"]})
         self.check(plan, dict.fromkeys([b"a/changed", b"a/created", b"a/same"]))
 
     def test_import(self) -> None:
@@ -85,14 +85,16 @@ class KindTests(PlanCase):
         pairs = [(b"z", b"1"), (b"a/same", b"x"), (b"z", b"2"), (b"a/same", b"same"), (b"b/same", b"")]
         records = [KeyValue(key=key, value=value) for key, value in pairs]
         plan = self.run_now(kinds.plan_import(self.planner(), batches(*records, KeyValue(key=b"t", lease=1))))
-        self.assertEqual(omitted(plan), {Reason.HAD_LEASE: [b"t"]})
+        self.assertEqual(omitted(plan), {OmissionReason.HAD_LEASE: [b"t"]})
         self.check(plan, {b"z": b"2", b"b/same": b""})
 
     def test_edits(self) -> None:
         """Edits are saved only over what the user has seen."""
-        failure = self.failureResultOf(self.begin(kinds.plan_edits(self.planner(), {b"a/same": Edit(b"x", seen=0)})))
-        self.assertIsInstance(failure.value, StoppedError)
-        edits = {b"a/same": Edit(None), b"new": Edit(b"x", seen=0)}
+        failure = self.failureResultOf(
+            self.begin(kinds.plan_edits(self.planner(), {b"a/same": ValueEdit(b"x", seen=0)}))
+        )
+        self.assertIsInstance(failure.value, PlanStoppedError)
+        edits = {b"a/same": ValueEdit(None), b"new": ValueEdit(b"x", seen=0)}
         self.check(self.run_now(kinds.plan_edits(self.planner(), edits)), {b"a/same": None, b"new": b"x"})
 
     def test_expiring_keys(self) -> None:
@@ -100,7 +102,7 @@ class KindTests(PlanCase):
         soon_s, later_s = int(time.monotonic()) + 1000, int(time.monotonic()) + 5000
         self.put(b"w", lease=self.grant())
         ends_s = {b"w": 0, b"x": soon_s, b"y": soon_s, b"z": later_s}
-        records = [Expiring(key, b"v", end_s) for key, end_s in ends_s.items()]
+        records = [ExpiringKey(key, b"v", end_s) for key, end_s in ends_s.items()]
         plan = self.run_now(kinds.plan_import(self.planner(live=True), batches(*records)))
         self.assertEqual(len(self.member.answer("LeaseLeases", pb.LeaseLeasesRequest()).leases), 1)
         self.apply(plan)
@@ -186,5 +188,5 @@ class SizeTests(PlanCase):
         """The keys are still counted."""
         self.fill(b"a/", 3)
         plan = self.run_now(kinds.plan_copy(self.planner(), b"a/", b"b/", EVERYTHING, moves=False))
-        application = self.run_now(apply_all(Application(self.client, plan, keeps_receipt=False)))
+        application = self.run_now(apply_all(PlanExecutor(self.client, plan, keeps_receipt=False)))
         self.assertEqual((application.done, application.receipt.written), (3, {}))

@@ -15,9 +15,9 @@ from twistedkv.errors import (
     RPCError,
 )
 from twistedkv.keyspace.plans import access, kinds
-from twistedkv.keyspace.plans.applying import PATIENCE_S, Application, StoppedError, UncertainError
-from twistedkv.keyspace.plans.kinds import EVERYTHING, Choice, Edit
-from twistedkv.keyspace.plans.plan import Plan, Reason
+from twistedkv.keyspace.plans.applying import TIMEOUT_S, PlanExecutor, PlanStoppedError, UncertainError
+from twistedkv.keyspace.plans.kinds import EVERYTHING, KeySelection, ValueEdit
+from twistedkv.keyspace.plans.plan import OmissionReason, Plan
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
@@ -62,7 +62,7 @@ class RefusalTests(PlanCase):
             self.requests = 0
             plan = self.plan_import(*keys, key)
             self.assertLess(self.requests, 25)
-            self.assertEqual((plan.count, omitted(plan)), (200, {Reason.FORBIDDEN: [key]}))
+            self.assertEqual((plan.count, omitted(plan)), (200, {OmissionReason.FORBIDDEN: [key]}))
             self.assertEqual(self.apply(plan).done, 200)
 
     def test_permitted_import_takes_few_requests(self) -> None:
@@ -88,7 +88,7 @@ class RefusalTests(PlanCase):
         writable = [may(Permission.WRITE, each) for each in (b"m/1", b"m/2", b"n/2", b"n/3")]
         self.restrict(may(Permission.READ, b"m/"), may(Permission.READ, b"n/"), *writable)
         plan = self.run_now(kinds.plan_copy(self.planner(), b"m/", b"n/", EVERYTHING, moves=True))
-        self.assertEqual(omitted(plan), {Reason.FORBIDDEN: [b"m/1", b"m/3"]})
+        self.assertEqual(omitted(plan), {OmissionReason.FORBIDDEN: [b"m/1", b"m/3"]})
         self.apply(plan)
         self.assertEqual(list(self.state()), [b"m/1", b"m/3", b"n/2"])
 
@@ -98,8 +98,8 @@ class RefusalTests(PlanCase):
         self.put(b"m/4")
         targets = [may(Permission.READWRITE, each) for each in (b"n/2", b"n/4")]
         self.restrict(may(Permission.READ, b"m/2"), *targets)
-        plan = self.run_now(kinds.plan_copy_over(self.planner(), b"m/", b"n/", Choice([b"1", b"2", b"3", b"4"])))
-        self.assertEqual((plan.count, omitted(plan)), (1, {Reason.FORBIDDEN: [b"n/1", b"n/3", b"m/4"]}))
+        plan = self.run_now(kinds.plan_copy_over(self.planner(), b"m/", b"n/", KeySelection([b"1", b"2", b"3", b"4"])))
+        self.assertEqual((plan.count, omitted(plan)), (1, {OmissionReason.FORBIDDEN: [b"n/1", b"n/3", b"m/4"]}))
 
     def test_delete_around_a_forbidden_key(self) -> None:
         """No range is deleted for which the permission is missing."""
@@ -115,10 +115,12 @@ class RefusalTests(PlanCase):
         for other in (b"read", b"secret", b"z/own"):
             lease = self.grant()
             self.put(other, lease=lease)
-            edits[b"a/" + other] = Edit(b"v", lease=lease)
+            edits[b"a/" + other] = ValueEdit(b"v", lease=lease)
         self.restrict(may(Permission.READ, b"read"))
         plan = self.run_now(kinds.plan_edits(self.planner(), edits))
-        self.assertEqual((self.apply(plan).done, omitted(plan)), (1, {Reason.FORBIDDEN: [b"a/read", b"a/secret"]}))
+        self.assertEqual(
+            (self.apply(plan).done, omitted(plan)), (1, {OmissionReason.FORBIDDEN: [b"a/read", b"a/secret"]})
+        )
 
     def test_full_quota(self) -> None:
         """A plan that only deletes is still made and applied."""
@@ -145,7 +147,7 @@ class RefusalTests(PlanCase):
             raise NoSpaceError
 
         self.intercept_changes(exceed)
-        application = Application(self.client, self.plan_import(*(b"%d" % number for number in range(200))))
+        application = PlanExecutor(self.client, self.plan_import(*(b"%d" % number for number in range(200))))
         self.failureResultOf(self.begin(apply_all(application)), NoSpaceError)
         self.assertEqual((application.done, len(self.state())), (128, 128))
         self.apply(self.run_now(kinds.plan_undo(self.planner(), application.receipt)))
@@ -162,12 +164,14 @@ class RefusalTests(PlanCase):
         self.intercept(methods.TXN, limit)
         records = [KeyValue(key=b"%d" % size, value=bytes(size)) for size in (10, 6000, 7000, 9900, 10_001, 2_000_000)]
         plan = self.run_now(kinds.plan_import(self.planner(), batches(*records)))
-        self.assertEqual((self.apply(plan).done, omitted(plan)), (4, {Reason.TOO_LARGE: [b"10001", b"2000000"]}))
+        self.assertEqual(
+            (self.apply(plan).done, omitted(plan)), (4, {OmissionReason.TOO_LARGE: [b"10001", b"2000000"]})
+        )
 
 
 class StopTests(PlanCase):
     def stop_of(self, plan: Plan) -> str:
-        return str(self.failureResultOf(self.begin(apply_all(Application(self.client, plan))), StoppedError).value)
+        return str(self.failureResultOf(self.begin(apply_all(PlanExecutor(self.client, plan))), PlanStoppedError).value)
 
     def test_changed_key(self) -> None:
         """The stop names it, and says how many keys were changed before."""
@@ -188,7 +192,9 @@ class StopTests(PlanCase):
     def test_ended_lease(self) -> None:
         """The stop names the key that would have got it."""
         lease = self.grant()
-        plan = self.run_now(kinds.plan_edits(self.planner(), {b"a": Edit(b"v"), b"lock": Edit(b"v", lease=lease)}))
+        plan = self.run_now(
+            kinds.plan_edits(self.planner(), {b"a": ValueEdit(b"v"), b"lock": ValueEdit(b"v", lease=lease)})
+        )
         self.revoke(lease)
         self.assertRegex(self.stop_of(plan), "lease of lock")
 
@@ -237,7 +243,7 @@ class LostResponseTests(PlanCase):
         self.commit(request)
         self.is_down = True
 
-    def check_undo(self, application: Application) -> None:
+    def check_undo(self, application: PlanExecutor) -> None:
         self.apply(self.run_now(kinds.plan_undo(self.planner(), application.receipt)))
         self.assertEqual(self.state(), self.before)
 
@@ -256,14 +262,14 @@ class LostResponseTests(PlanCase):
     def test_dropped_and_overtaken(self) -> None:
         """Another client's write is not taken for the plan's."""
         self.fates.append(lambda request: self.put(b"b/00000"))
-        application = Application(self.client, self.plan)
-        self.failureResultOf(self.begin(apply_all(application)), StoppedError)
+        application = PlanExecutor(self.client, self.plan)
+        self.failureResultOf(self.begin(apply_all(application)), PlanStoppedError)
         self.assertEqual((application.done, application.receipt.written), (0, {}))
 
     def test_short_outage(self) -> None:
         """The plan waits for the cluster."""
         self.fates.append(self.commit_and_fail)
-        applying = self.begin(apply_all(Application(self.client, self.plan)))
+        applying = self.begin(apply_all(PlanExecutor(self.client, self.plan)))
         self.cluster.advance(12)
         self.is_down = False
         self.cluster.advance(6)
@@ -272,9 +278,9 @@ class LostResponseTests(PlanCase):
     def test_long_outage(self) -> None:
         """The error says what is not known, and an undo covers those keys."""
         self.fates.append(self.commit_and_fail)
-        application = Application(self.client, self.plan)
+        application = PlanExecutor(self.client, self.plan)
         applying = self.begin(apply_all(application))
-        self.cluster.advance(PATIENCE_S + 10)
+        self.cluster.advance(TIMEOUT_S + 10)
         error = self.failureResultOf(applying, UncertainError).value
         self.assertEqual(error.code, Code.UNAVAILABLE)
         self.assertRegex(str(error), "0 of 200 .*128")

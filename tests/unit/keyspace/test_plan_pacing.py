@@ -8,14 +8,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.plans import PlanCase, batches
 from twistedkv.keyspace.plans import kinds
-from twistedkv.keyspace.plans.units import MAX_RUN_BYTES, Units
+from twistedkv.keyspace.plans.units import MAX_RUN_BYTES, AtomicUnits
 from twistedkv.pb.kv_pb2 import KeyValue
 
 
 class PartsTests(SynchronousTestCase):
     def test_limits(self) -> None:
         """A transaction is as full as the limits allow, and a unit that exceeds them gets its own."""
-        units = Units()
+        units = AtomicUnits()
         self.assertEqual(units.parts(0, 10), [])
         for size_bytes in (1, 1, 1, 1, 9, 11, 5, 6):
             units.add(bytes(size_bytes))
@@ -23,7 +23,7 @@ class PartsTests(SynchronousTestCase):
 
     def test_runs(self) -> None:
         """The keys that ranges delete are limited, too."""
-        units = Units()
+        units = AtomicUnits()
         for thirds in (1, 1, 0, 1, 4, 1):
             units.add(b"request", [bytes(MAX_RUN_BYTES // 3)] * thirds)
         self.assertEqual(units.parts(100, 1000), [range(3), range(3, 4), range(4, 5), range(5, 6)])

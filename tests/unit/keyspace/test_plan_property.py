@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 from tests.support.plans import Content, PlanCase, apply_all, batches
 from twistedkv.errors import RequestTimeoutError
 from twistedkv.keyspace.plans import kinds
-from twistedkv.keyspace.plans.applying import Application, Receipt, StoppedError
-from twistedkv.keyspace.plans.kinds import EVERYTHING, Choice, Edit
-from twistedkv.keyspace.plans.plan import Change, Plan
+from twistedkv.keyspace.plans.applying import PlanExecutor, PlanReceipt, PlanStoppedError
+from twistedkv.keyspace.plans.kinds import EVERYTHING, KeySelection, ValueEdit
+from twistedkv.keyspace.plans.plan import Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
@@ -41,7 +41,7 @@ class Round(NamedTuple):
     plan: Plan
     shown: dict[bytes, Step]
     made: dict[bytes, Step]
-    receipt: Receipt
+    receipt: PlanReceipt
     is_complete: bool
 
 
@@ -97,12 +97,12 @@ class PropertyTests(PlanCase):
     def choose(self, then: int) -> tuple[Planning, bool]:
         """A kind of plan, and whether it includes keys with leases without being asked."""
         random = self.random
-        choice = random.choice([EVERYTHING, Choice(random.sample(NAMES, 3))])
+        choice = random.choice([EVERYTHING, KeySelection(random.sample(NAMES, 3))])
         records = [
             KeyValue(key=key, value=random.choice(VALUES), lease=random.choice([0, 0, 0, 1])) for key in KEYS[2:7]
         ]
         random.shuffle(records)
-        edits = {key: Edit(random.choice([*VALUES, None])) for key in random.sample(KEYS, 3)}
+        edits = {key: ValueEdit(random.choice([*VALUES, None])) for key in random.sample(KEYS, 3)}
         editing = partial(kinds.plan_edits, edits=edits)
         plannings: list[Planning] = [
             partial(kinds.plan_revert, prefix=b"a/", revision=then, choice=choice),
@@ -120,7 +120,7 @@ class PropertyTests(PlanCase):
 
     def play(self, planning: Planning, *, live: bool = False, ended: bool = False) -> Round:
         """Make a plan and apply it. It must do what it has shown, or a part of that and stop."""
-        changes: list[Change] = []
+        changes: list[PlannedChange] = []
         request_bytes = self.random.choice([0, 60])  # one transaction, or many
         self.made = {}
         planner = self.planner(live=live, ended=ended, on_change=changes.append, request_bytes=request_bytes)
@@ -128,8 +128,8 @@ class PropertyTests(PlanCase):
         shown = {each.key: Step(_content(each.before), _content(each.after)) for each in changes}
         self.assertEqual((self.made, plan.count), ({}, len(shown)))
         self.meddle(self.random.randrange(2))
-        application = Application(self.client, plan)
-        applying = self.begin(apply_all(application)).addErrback(lambda failure: failure.trap(StoppedError))
+        application = PlanExecutor(self.client, plan)
+        applying = self.begin(apply_all(application)).addErrback(lambda failure: failure.trap(PlanStoppedError))
         is_complete = self.successResultOf(applying) is application
         self.is_lost = False
         made = self.made

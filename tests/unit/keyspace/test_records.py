@@ -10,13 +10,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.keyspace.records import Format, RecordError, json_format, read_records, yaml_format
+from twistedkv.keyspace.records import ExportFormat, RecordError, json_format, read_records, yaml_format
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _BYTES = st.binary(max_size=20) | st.text(max_size=20).map(str.encode)
 
 
-def written(style: Format, pairs: list[KeyValue]) -> bytes:
+def written(style: ExportFormat, pairs: list[KeyValue]) -> bytes:
     return (style.begin + style.between.join(map(style.write, pairs)) + style.end).encode()
 
 

@@ -30,9 +30,9 @@ from twistedkv.scheduling.slices import SLICE, at_once
 from twistedkv.state.lease import Lessor
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult
-from twistedkv.state.txn import Executor
-from twistedkv.state.watch.budget import Budget
-from twistedkv.state.watch.events import Events, ResponseEncoder, WatchOptions, id_field
+from twistedkv.state.txn import RequestExecutor
+from twistedkv.state.watch.budget import SliceBudget
+from twistedkv.state.watch.events import EventList, ResponseEncoder, WatchOptions, id_field
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import KeyChange, Store
 
@@ -68,7 +68,7 @@ class FieldTests(SynchronousTestCase):
     def setUp(self) -> None:
         lessor = Lessor(2)
         lessor.grant(LEASE, 60)
-        self.executor = Executor(Store(KeyIndex(1 << 20)), lessor)
+        self.executor = RequestExecutor(Store(KeyIndex(1 << 20)), lessor)
         for key in (b"a", b"b"):
             self.executor.put(PutRequest(key=key, value=b"1", lease=LEASE))
 
@@ -103,9 +103,9 @@ class FieldTests(SynchronousTestCase):
         pair = self.executor.store.index.get(b"a")
         assert pair is not None
         encoder = ResponseEncoder(HEADER, fragment_bytes=1)
-        events = Events([5, 5], [KeyChange(b"a", pair, pair, deleted=True)] * 2)
+        events = EventList([5, 5], [KeyChange(b"a", pair, pair, deleted=True)] * 2)
         options = WatchOptions(b"a", b"", prev_kv=True, fragment=True)
-        responses = at_once(encoder.with_events(events, range(2), options, HEADER.field(5, 3), 0, Budget(SLICE)))
+        responses = at_once(encoder.with_events(events, range(2), options, HEADER.field(5, 3), 0, SliceBudget(SLICE)))
         messages = [b"".join((each.header, id_field(1), *each.parts)) for each in responses]
         about_watch = {"created", "canceled", "compact_revision", "cancel_reason"}
         self.assertEqual(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb import history_pb2, methods, rpc_pb2, v3election_pb2, v3lock_pb2
-from twistedkv.pb.methods import Access, Kind, Method
+from twistedkv.pb.methods import Method, RequiredAccess, StreamingKind
 
 
 class MethodTests(SynchronousTestCase):
@@ -29,10 +29,10 @@ class MethodTests(SynchronousTestCase):
 
     def test_kinds(self) -> None:
         """Whether the client or the server sends a stream is read from the ``.proto`` file."""
-        self.assertIs(methods.RANGE.kind, Kind.UNARY)
-        self.assertIs(methods.OBSERVE.kind, Kind.SERVER_STREAM)
-        self.assertIs(methods.WATCH.kind, Kind.BIDI)
+        self.assertIs(methods.RANGE.kind, StreamingKind.UNARY)
+        self.assertIs(methods.OBSERVE.kind, StreamingKind.SERVER_STREAM)
+        self.assertIs(methods.WATCH.kind, StreamingKind.BIDI)
 
     def test_default_permission(self) -> None:
         """A method that does not declare who may call it needs the root role."""
-        self.assertIs(Method("/a.B/C", rpc_pb2.PutRequest, rpc_pb2.PutResponse).access, Access.ADMIN)
+        self.assertIs(Method("/a.B/C", rpc_pb2.PutRequest, rpc_pb2.PutResponse).access, RequiredAccess.ADMIN)

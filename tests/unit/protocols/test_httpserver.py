@@ -14,7 +14,7 @@ from tests.unit.protocols.requests import chunked
 from twistedkv.api.http.site import AccessRules
 from twistedkv.pb import rpc_pb2
 from twistedkv.protocols import httpserver
-from twistedkv.protocols.http import Refusal
+from twistedkv.protocols.http import RequestRefusedError
 from twistedkv.protocols.http1.heads import MAX_HEAD_BYTES, parse_head, refuse_incomplete
 from twistedkv.protocols.httpserver import IDLE_TIMEOUT_S, MAX_UNSENT_BYTES, MAX_WAITING_BYTES, REQUEST_TIMEOUT_S
 
@@ -302,7 +302,7 @@ class HeadParserTests(SynchronousTestCase):
             try:
                 parse_head(block)
                 refuse_incomplete(block)
-            except Refusal as refusal:
+            except RequestRefusedError as refusal:
                 self.assertEqual(refusal.status, 400)
 
     def test_special_fields(self) -> None:

@@ -19,14 +19,14 @@ from tests.support.fakes import Recorder, Wire
 from tests.support.grpcpeers import LATER, WATCH, ToyService, framed
 from tests.support.httpfakes import parse, request
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http import NO_FIELDS, Answer, Outlet, RequestHead, Route, sized_parts
+from twistedkv.protocols.http import NO_FIELDS, CompleteResponse, RequestHead, ResponseWriter, Route, sized_parts
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, chunk
 from twistedkv.protocols.http2.frames import MAX_WINDOW_BYTES
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.httpserver import CHECK_INTERVAL_S, IDLE_TIMEOUT_S, HTTP1Server
 from twistedkv.protocols.parts import PIECE_BYTES
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.writebatch import MAX_AT_ONCE, WriteBatch
 from twistedkv.scheduling.turns import Slicer
 
@@ -40,7 +40,7 @@ class KeepingSite:
     """Keeps the outlet of each request, which the test answers."""
 
     def __init__(self) -> None:
-        self.outlets: list[Outlet] = []
+        self.outlets: list[ResponseWriter] = []
 
     def find(self, head: RequestHead, secure: bool) -> Route:
         return Route(self, NO_FIELDS, 1000, None)
@@ -48,7 +48,7 @@ class KeepingSite:
     def date(self) -> bytes:
         return b"now"
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         self.outlets.append(outlet)
 
 
@@ -63,9 +63,9 @@ class OutputCase(SynchronousTestCase):
         self.port = HTTPPort(self.reactor, self.make_grpc, http1.connection, self.write_batch)
         self.wires: list[Wire] = []
 
-    def make_grpc(self, peer: Peer) -> GrpcServerConnection:
+    def make_grpc(self, peer: CallPeer) -> GrpcServerConnection:
         return GrpcServerConnection(
-            self.service.table(), peer, Limits(), 1000, self.service.log_failure, site=self.site
+            self.service.table(), peer, HTTP2Limits(), 1000, self.service.log_failure, site=self.site
         )
 
     def connect(self, sent: bytes) -> Wire:
@@ -136,7 +136,7 @@ class HTTP2Tests(OutputCase):
     def test_plain(self) -> None:
         """A plain HTTP response can be in parts, too."""
         wire, client = self.connect_h2("/", content_type="text/plain")
-        self.written(lambda: self.site.outlets[0].respond(Answer(200, NO_FIELDS, b"", parts=PARTS)))
+        self.written(lambda: self.site.outlets[0].respond(CompleteResponse(200, NO_FIELDS, b"", parts=PARTS)))
         self.finish()
         self.assertTrue(self.body(wire, client) == WHOLE)
 
@@ -197,8 +197,8 @@ class HTTP1Tests(OutputCase):
     def test_response(self) -> None:
         """A response in parts is written piece by piece, with a length or as one chunk."""
         for answer, expected in (
-            (Answer(200, NO_FIELDS, b"", parts=PARTS), WHOLE),
-            (Answer(200, NO_FIELDS, WHOLE), WHOLE),
+            (CompleteResponse(200, NO_FIELDS, b"", parts=PARTS), WHOLE),
+            (CompleteResponse(200, NO_FIELDS, WHOLE), WHOLE),
             (sized_parts(200, NO_FIELDS, PARTS), chunk(WHOLE) + LAST_CHUNK),
             (sized_parts(200, NO_FIELDS, [b"a", b"b"]), b"ab"),
         ):
@@ -210,7 +210,7 @@ class HTTP1Tests(OutputCase):
     def test_next_request_waits(self) -> None:
         """The next request is served when most of a large response is written."""
         self.connect(request("/") * 2)
-        self.written(lambda: self.site.outlets[0].respond(Answer(200, NO_FIELDS, WHOLE)))
+        self.written(lambda: self.site.outlets[0].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
         self.turn()
         self.assertEqual(len(self.site.outlets), 1)
         self.finish()
@@ -220,7 +220,7 @@ class HTTP1Tests(OutputCase):
         """A connection is closed after its whole response, whether the client or the server wants to close it."""
         for fields, action in ((["Connection: close"], "flush"), ([], "go_away")):
             wire = self.connect(request("/", b"", "POST", *fields))
-            self.written(lambda: self.site.outlets[-1].respond(Answer(200, NO_FIELDS, WHOLE)))
+            self.written(lambda: self.site.outlets[-1].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
             self.written(getattr(self.site.outlets[-1], action))
             self.finish()
             self.assertTrue(parse(bytes(wire.server.wire))[2] == WHOLE)
@@ -230,7 +230,7 @@ class HTTP1Tests(OutputCase):
         """Closing does not wait for ever."""
         wire = self.connect(request("/", b"", "POST", "Connection: close"))
         wire.server.room = 0
-        self.written(lambda: self.site.outlets[0].respond(Answer(200, NO_FIELDS, WHOLE)))
+        self.written(lambda: self.site.outlets[0].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
         self.reactor.advance(IDLE_TIMEOUT_S + CHECK_INTERVAL_S)
         self.assertFalse(wire.server.connected)
 
@@ -239,10 +239,10 @@ class HTTP1Tests(OutputCase):
         for _ in range(MAX_AT_ONCE + 10):
             self.connect(request("/"))
         light, *others = self.site.outlets
-        answer = Answer(200, NO_FIELDS, WHOLE[: PIECE_BYTES + 1])
+        answer = CompleteResponse(200, NO_FIELDS, WHOLE[: PIECE_BYTES + 1])
         written = self.written(lambda: [outlet.respond(answer) for outlet in others])
         self.assertEqual(written, (MAX_AT_ONCE + 1) * PIECE_BYTES)
-        self.written(lambda: light.respond(Answer(200, NO_FIELDS, b"light")))
+        self.written(lambda: light.respond(CompleteResponse(200, NO_FIELDS, b"light")))
         self.assertEqual(parse(bytes(self.wires[0].server.wire))[2], b"light")
         self.finish()
         self.assertTrue(all(wire.server.wire.endswith(answer.body) for wire in self.wires[1:]))
@@ -252,7 +252,7 @@ class HTTP1Tests(OutputCase):
         wires = [self.connect(request("/")) for _ in range(3)]
         for wire, outlet in zip(wires, self.site.outlets, strict=True):
             wire.server.room = 0
-            outlet.respond(Answer(200, NO_FIELDS, WHOLE))
+            outlet.respond(CompleteResponse(200, NO_FIELDS, WHOLE))
         self.reactor.pump([TURN_S] * 5)
         for wire in wires:
             wire.server.room = 1 << 40

@@ -12,14 +12,14 @@ from tests.support.fakes import Recorder, Wire
 from twistedkv.protocols import memory
 from twistedkv.protocols import port as port_module
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http import NO_FIELDS, Answer, Outlet, RequestHead, Route
+from twistedkv.protocols.http import NO_FIELDS, CompleteResponse, RequestHead, ResponseWriter, Route
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.hpack import encode_block
-from twistedkv.protocols.http2.limits import CALL_BYTES, Limits
+from twistedkv.protocols.http2.limits import CALL_BYTES, HTTP2Limits
 from twistedkv.protocols.httpserver import HTTP1Server
 from twistedkv.protocols.memory import CHECK_INTERVAL_S, STALLED_CHECKS
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import MethodTable, Peer
+from twistedkv.protocols.rpc import CallPeer, MethodTable
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 
 LIMIT_BYTES = 1_000_000
@@ -34,7 +34,10 @@ class SizedSite:
 
     def find(self, head: RequestHead, secure: bool) -> Route:
         return Route(
-            SizedResponder(head.target[1:]), NO_FIELDS, 10 * LIMIT_BYTES, lambda _: Answer(413, NO_FIELDS, b"")
+            SizedResponder(head.target[1:]),
+            NO_FIELDS,
+            10 * LIMIT_BYTES,
+            lambda _: CompleteResponse(413, NO_FIELDS, b""),
         )
 
 
@@ -42,9 +45,9 @@ class SizedResponder:
     def __init__(self, size: str) -> None:
         self._size = size
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         if self._size != "never":
-            outlet.respond(Answer(200, NO_FIELDS, bytes(int(self._size))))
+            outlet.respond(CompleteResponse(200, NO_FIELDS, bytes(int(self._size))))
 
 
 def h2_head(path: str, stream_id: int = 1, flags: int = frames.END_STREAM) -> bytes:
@@ -85,8 +88,8 @@ class MemoryTests(SynchronousTestCase):
         self.wires: list[Wire] = []
         self.clients: list[Recorder] = []
 
-    def open_http2(self, peer: Peer) -> GrpcServerConnection:
-        return GrpcServerConnection(MethodTable([]), peer, Limits(), LIMIT_BYTES, self.fail, site=SizedSite())
+    def open_http2(self, peer: CallPeer) -> GrpcServerConnection:
+        return GrpcServerConnection(MethodTable([]), peer, HTTP2Limits(), LIMIT_BYTES, self.fail, site=SizedSite())
 
     def connect(self, data: bytes) -> Wire:
         """A client that sends ``data``, and reads nothing."""

@@ -23,7 +23,7 @@ from twistedkv.protocols.port import (
     HTTPPort,
 )
 from twistedkv.protocols.porttimers import KEEPALIVE_TICK_S, TICK_S
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, ServerContext, TLSTransport
 from twistedkv.protocols.tls.revocation import INTERVAL_S
@@ -438,7 +438,7 @@ class ReplacementTests(PortCase):
         silent = self.connect()
         new: list[FakeGrpc] = []
 
-        def make_new(peer: Peer) -> Any:
+        def make_new(peer: CallPeer) -> Any:
             new.append(FakeGrpc(peer))
             return new[-1]
 

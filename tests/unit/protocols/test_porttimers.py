@@ -10,7 +10,7 @@ from twistedkv.protocols.port import (
     PREFACE,
 )
 from twistedkv.protocols.porttimers import ACK_DELAY_S, KEEPALIVE_TICK_S
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 
 
 class KeepaliveTests(PortCase):
@@ -19,7 +19,7 @@ class KeepaliveTests(PortCase):
     def open(self, due_s: float | None) -> tuple[Recorder, FakeGrpc]:
         client, port_factory = Recorder(), self.port.grpc_factory
 
-        def make(peer: Peer) -> FakeGrpc:
+        def make(peer: CallPeer) -> FakeGrpc:
             grpc = self.make_grpc(peer)
             grpc.due_s = due_s
             return grpc

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
 from twistedkv.pb.methods import PUT, RANGE
-from twistedkv.protocols.rpc import Call, Check, Handler, Head, MethodTable, ServerMethod
+from twistedkv.protocols.rpc import Call, CallHeaders, Check, Handler, MethodTable, ServerMethod
 
 
 class MethodTableTests(SynchronousTestCase):
@@ -32,8 +32,8 @@ class MethodTableTests(SynchronousTestCase):
 
     def test_method_is_found_by_path(self) -> None:
         """A method is found by the path of the request."""
-        self.assertIs(self.table.find(Head(PUT.path, {}, None)), self.method)
-        self.assertIsNone(self.table.find(Head(RANGE.path, {}, None)))
+        self.assertIs(self.table.find(CallHeaders(PUT.path, {}, None)), self.method)
+        self.assertIsNone(self.table.find(CallHeaders(RANGE.path, {}, None)))
 
     def test_checks_run_in_order(self) -> None:
         """Calls pass the checks in their order before they reach the service. New checks replace the earlier ones."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.errors import StoppedError
-from twistedkv.pb.methods import LEASE_KEEP_ALIVE, LOCK, OBSERVE, WATCH, Kind
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE, LOCK, OBSERVE, WATCH, StreamingKind
 from twistedkv.protocols.port import STOP_TIMEOUT_S
 from twistedkv.protocols.rpc import ServerMethod
 
@@ -21,7 +21,7 @@ class StopTests(MemoryClusterCase):
         for method in (WATCH, LEASE_KEEP_ALIVE, OBSERVE):
             stream = self.run_now(channel.stream(method))
             stream.send(method.request())
-            if method.kind is Kind.SERVER_STREAM:
+            if method.kind is StreamingKind.SERVER_STREAM:
                 stream.half_close()
             responses.append(self.begin(anext(stream)))
         self.cluster.shut_down(1)

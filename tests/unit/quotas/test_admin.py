@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member
 from twistedkv.admin.checks import examine
-from twistedkv.admin.facts import ClusterFacts, Level
+from twistedkv.admin.facts import ClusterFacts, Severity
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, QuotaUse, Use, UserUse
 from twistedkv.quotas.admin import QuotaReport, merge
 
@@ -58,10 +58,10 @@ class DoctorTests(SynchronousTestCase):
 
     def test_mark(self):
         """The warning comes at 80 %. A limit of 0 that nothing exceeds is intended."""
-        self.assertEqual(self.levels(prefixes(79)), [Level.OK])
-        self.assertEqual(self.levels(prefixes(79, 80)), [Level.WARNING])
-        self.assertEqual(self.levels(prefixes(0, limit=0)), [Level.OK])
-        self.assertEqual(self.levels(prefixes(1, limit=0)), [Level.WARNING])
+        self.assertEqual(self.levels(prefixes(79)), [Severity.OK])
+        self.assertEqual(self.levels(prefixes(79, 80)), [Severity.WARNING])
+        self.assertEqual(self.levels(prefixes(0, limit=0)), [Severity.OK])
+        self.assertEqual(self.levels(prefixes(1, limit=0)), [Severity.WARNING])
         self.assertEqual(self.levels(prefixes()), [])
 
     def test_many(self):
@@ -74,6 +74,6 @@ class DoctorTests(SynchronousTestCase):
         """Success is claimed only for the members that have answered."""
         report = replace(merge({"m1": shop()}), members=["m1"], unanswered={"m2": "refused"}, notes=["Not at m3."])
         note, gap, success = self.found(report)
-        self.assertEqual((note.level, gap.level, success.level), (Level.WARNING, Level.WARNING, Level.OK))
+        self.assertEqual((note.level, gap.level, success.level), (Severity.WARNING, Severity.WARNING, Severity.OK))
         self.assertEqual(("m2" in gap.text, success.text.endswith(" on m1")), (True, True))
-        self.assertEqual([each.level for each in self.found(QuotaReport(), "timeout")], [Level.WARNING])
+        self.assertEqual([each.level for each in self.found(QuotaReport(), "timeout")], [Severity.WARNING])

@@ -14,7 +14,7 @@ from twistedkv.pb.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from twistedkv.pb.methods import DELETE_RANGE, LEASE_GRANT, LIST_QUOTAS, PUT, SET_QUOTA, TXN
 from twistedkv.pb.quotas_pb2 import ListQuotasRequest, Quota, SetQuotaRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
-from twistedkv.protocols.peer.interfaces import Version
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.rpc import MethodTable
 from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.state.auth.caller import Caller
@@ -93,7 +93,7 @@ class FirstQuotaTests(ClusterCase):
 
     def test_a_member_of_etcd(self):
         self.report(self.third.member_id, feature_level=1)
-        self.wires.versions[self.third.member_id] = Version(3, 5)
+        self.wires.versions[self.third.member_id] = PeerVersion(3, 5)
         self.assertEqual(self.listed(self.first).notes, [])
         note = SET_QUOTA.decode(self.limit(1).sent[0]).notes[0]
         self.assertEqual([each for each in self.running() if f"m{each.member_id}" in note], [self.third])

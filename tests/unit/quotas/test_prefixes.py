@@ -22,7 +22,7 @@ from twistedkv.pb.v3election_pb2 import CampaignRequest
 from twistedkv.pb.v3lock_pb2 import LockRequest
 from twistedkv.quotas import growth
 from twistedkv.quotas.prefixes import LOG_INTERVAL_S
-from twistedkv.storage.mvcc.chunks import Chunk
+from twistedkv.storage.mvcc.chunks import IndexChunk
 
 
 def put(key, size=0, **fields):
@@ -161,8 +161,8 @@ class PutTests(PrefixCase):
         for first in range(0, 2_000, 100):
             self.passes(txn(*(put(b"a/%04d" % number) for number in range(first, first + 100))))
         self.limit(b"a/", keys=2_500)
-        measured, measure = [], Chunk.size_bytes
-        self.patch(Chunk, "size_bytes", lambda chunk, *part: measured.append(part) or measure(chunk, *part))
+        measured, measure = [], IndexChunk.size_bytes
+        self.patch(IndexChunk, "size_bytes", lambda chunk, *part: measured.append(part) or measure(chunk, *part))
         self.passes(*[put(b"a/0000", 1)] * 100)
         self.assertEqual(measured, [])
         self.limit(b"a/", keys=2_000)

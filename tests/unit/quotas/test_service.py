@@ -7,7 +7,7 @@ import json
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.services import ServingMember
-from twistedkv.api.audit import Audit
+from twistedkv.api.audit import AuditRecorder
 from twistedkv.errors import Code, PermissionDeniedError, UserNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
@@ -131,7 +131,9 @@ class ServiceTests(SynchronousTestCase):
         """The audit log has each change with its limits, and no list."""
         metrics, lines = Metrics(), []
         metrics.count_calls_of(self.member.table.by_path.values())
-        audit = Audit(metrics, self.member.applier, lambda line: not lines.append(json.loads(line)), lambda: 0.0)
+        audit = AuditRecorder(
+            metrics, self.member.applier, lambda line: not lines.append(json.loads(line)), lambda: 0.0
+        )
         for name, request in (("Quotas/Set", change("size_bytes", prefix=b"a\xff", keys=0)), ("Quotas/List", None)):
             call = self.member.call(name, request)
             audit.started(call)

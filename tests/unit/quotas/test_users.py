@@ -12,7 +12,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.pb.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest
-from twistedkv.quotas.accounts import AVERAGED_S, Rate
+from twistedkv.quotas.accounts import AVERAGED_S, RateLimiter
 
 PUT, GET = pb.PutRequest(key=b"k"), pb.RangeRequest(key=b"k")
 GRANT = pb.LeaseGrantRequest(TTL=60)
@@ -70,7 +70,7 @@ class RateTests(UserCase):
 
     def test_clock_goes_back(self):
         """A clock that goes back neither gives nor takes requests."""
-        rate = Rate()
+        rate = RateLimiter()
         rate.set_limit(2)
         self.assertEqual([rate.take(now_s) for now_s in (100, 50, 50, 50.5)], [True, True, False, True])
 

@@ -13,16 +13,22 @@ from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, Message, MessageType, Role
 from twistedkv.raft.node import RaftNode
-from twistedkv.raft.refill import LEADERLESS_TIMEOUTS, LENDING_TIMEOUTS, NEW_TERM_AFTER_HEARTBEATS, Mode, Refill
+from twistedkv.raft.refill import (
+    LEADERLESS_TIMEOUTS,
+    LENDING_TIMEOUTS,
+    NEW_TERM_AFTER_HEARTBEATS,
+    RecoveringNode,
+    RecoveryMode,
+)
 
 VOTERS = ConfState((1, 2, 3))
 LAST = Entry(2, 4, b"last")
 
 
-def refill_of(me: int = 1, last: Entry = LAST, voters: ConfState = VOTERS, is_connected: bool = True) -> Refill:
+def refill_of(me: int = 1, last: Entry = LAST, voters: ConfState = VOTERS, is_connected: bool = True) -> RecoveringNode:
     """A member in term 2 that has voted for member 2. Its log has only entry 4."""
     config = RaftConfig(id=me, random=Random(me))
-    return Refill(config, RaftLog([last], 3, 1), HardState(2, 2, 3), voters, lambda _: is_connected)
+    return RecoveringNode(config, RaftLog([last], 3, 1), HardState(2, 2, 3), voters, lambda _: is_connected)
 
 
 def sent_by(node: RaftNode) -> list[Message]:
@@ -99,7 +105,7 @@ class AskingTests(RefillCase):
     def test_snapshot_that_is_too_old(self) -> None:
         """It stores entries until the leader has committed one of its term, and then asks again."""
         self.assertTrue(self.refill.accepts_snapshot(3))
-        self.assertIs(self.refill.mode, Mode.ASKING)
+        self.assertIs(self.refill.mode, RecoveryMode.ASKING)
         for _ in range(2):
             self.assertFalse(self.refill.accepts_snapshot(2))
         (answer,) = self.step(MessageType.APPEND, 2, term=3, log_term=2, index=4, entries=[Entry(3, 5, b"")], commit=2)
@@ -109,11 +115,11 @@ class AskingTests(RefillCase):
         self.assertEqual((answer.reject, answer.reject_hint), (True, 0))
 
     def test_illegal_move(self) -> None:
-        self.assertRaises(InvariantError, self.refill._become, Mode.ASKING)
+        self.assertRaises(InvariantError, self.refill._become, RecoveryMode.ASKING)
 
 
 class LendingTests(RefillCase):
-    def refuse(self, index: int = 3) -> Mode:
+    def refuse(self, index: int = 3) -> RecoveryMode:
         """Refuse a candidate whose log ends at this index."""
         (answer,) = self.step(MessageType.PRE_VOTE, 3, term=3, log_term=1, index=index)
         self.assertTrue(answer.reject)
@@ -130,14 +136,14 @@ class LendingTests(RefillCase):
                 for message in sent_by(node):
                     nodes[message.to].step(message)
         self.assertEqual((sound.role, log.slice(4, 4)), (Role.LEADER, [LAST]))
-        self.assertEqual([nodes[1].mode, nodes[2].mode], [Mode.ASKING, Mode.ASKING])
+        self.assertEqual([nodes[1].mode, nodes[2].mode], [RecoveryMode.ASKING, RecoveryMode.ASKING])
 
     def test_only_if_it_helps(self) -> None:
         """It gives the others time to elect a leader, and cannot help a candidate whose log ends before its own."""
-        self.assertIs(self.refuse(), Mode.ASKING)
+        self.assertIs(self.refuse(), RecoveryMode.ASKING)
         self.wait(LEADERLESS_TIMEOUTS)
-        self.assertIs(self.refuse(index=2), Mode.ASKING)
-        self.assertIs(self.refuse(), Mode.LENDING)
+        self.assertIs(self.refuse(index=2), RecoveryMode.ASKING)
+        self.assertIs(self.refuse(), RecoveryMode.LENDING)
 
     def test_unknown_configuration(self) -> None:
         """It does not campaign if the voters may have changed."""
@@ -145,7 +151,7 @@ class LendingTests(RefillCase):
         joint = refill_of(voters=VOTERS._replace(voters_outgoing=(1, 2)))
         for self.refill in (changed, joint):
             self.wait(LEADERLESS_TIMEOUTS)
-            self.assertIs(self.refuse(), Mode.ASKING)
+            self.assertIs(self.refuse(), RecoveryMode.ASKING)
 
     def test_attempt_ends(self) -> None:
         """If nobody answers, it stops campaigning."""

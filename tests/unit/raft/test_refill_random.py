@@ -11,7 +11,7 @@ from twistedkv.raft.config import RaftConfig
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ConfState, Entry, HardState, Message, ProposalDropped, Role, Snapshot, SnapshotMeta
 from twistedkv.raft.node import RaftNode
-from twistedkv.raft.refill import Refill
+from twistedkv.raft.refill import RecoveringNode
 
 SEEDS = 30
 
@@ -37,7 +37,7 @@ class Cluster:
         node = self.nodes[me]
         log = _after(node.log, max(node.log.compacted, min(node.applied, self.kept_by_first())))
         state = HardState(node.term, node.vote, node.commit)
-        self.nodes[me] = Refill(RaftConfig(me, self.random), log, state, self.voters, lambda _: True)
+        self.nodes[me] = RecoveringNode(RaftConfig(me, self.random), log, state, self.voters, lambda _: True)
 
     def kept_by_first(self) -> int:
         """The last committed entry that member 1 has."""
@@ -46,7 +46,7 @@ class Cluster:
 
     def deliver(self, message: Message) -> None:
         node, snapshot = self.nodes[message.to], message.snapshot
-        if snapshot is None or not isinstance(node, Refill):
+        if snapshot is None or not isinstance(node, RecoveringNode):
             node.step(message)
         elif node.accepts_snapshot(snapshot.meta.index):
             index, term, _ = snapshot.meta
@@ -69,7 +69,7 @@ class Cluster:
     def tick(self, loss: float) -> None:
         for me, node in self.nodes.items():
             node.tick()
-            if not isinstance(node, Refill):
+            if not isinstance(node, RecoveringNode):
                 with contextlib.suppress(ProposalDropped):
                     node.propose([self.random.randbytes(4)] if node.role is Role.LEADER else [])
             self.drive(me)
@@ -83,7 +83,7 @@ class Cluster:
 
     @property
     def is_whole(self) -> bool:
-        return not any(isinstance(node, Refill) for node in self.nodes.values())
+        return not any(isinstance(node, RecoveringNode) for node in self.nodes.values())
 
 
 def _after(log: RaftLog, index: int) -> RaftLog:

@@ -20,7 +20,7 @@ from twistedkv.raft.messages import (
     SoftState,
 )
 from twistedkv.raft.node import RaftNode
-from twistedkv.raft.state import Stuck
+from twistedkv.raft.state import StuckReason
 
 ELECTION_TICKS = 10
 DATA = bytes(1000)
@@ -69,7 +69,7 @@ class SuccessionTests(SynchronousTestCase):
 
     def stuck_leader(self, *voters: int, learners: tuple[int, ...] = ()) -> RaftNode:
         node = leader(*voters, learners=learners)
-        node.report_stuck(Stuck.WRITING)
+        node.report_stuck(StuckReason.WRITING)
         return node
 
     def test_a_working_leader_stays(self) -> None:
@@ -103,7 +103,7 @@ class SuccessionTests(SynchronousTestCase):
         settle(node)
         node.log.compact(2)
         node.report_unreachable(3)
-        node.report_stuck(Stuck.WRITING)
+        node.report_stuck(StuckReason.WRITING)
         self.assertEqual(successors(node, ELECTION_TICKS, writing=(2,)), [2])
 
     def test_it_stays_if_all_are_stuck(self) -> None:
@@ -153,28 +153,28 @@ class ElectionTests(SynchronousTestCase):
     def test_it_tells_the_leader(self) -> None:
         """Each response to a heartbeat says whether it is stuck."""
         node = follower(1, 2, 3)
-        for stuck, hint in ((Stuck.APPLYING, 1), (Stuck.WRITING, 1), (Stuck.NO, 0)):
+        for stuck, hint in ((StuckReason.APPLYING, 1), (StuckReason.WRITING, 1), (StuckReason.NO, 0)):
             node.report_stuck(stuck)
             self.assertEqual(heartbeat_response(node).reject_hint, hint)
 
     def test_without_its_log_it_never_campaigns(self) -> None:
         """It forgets a silent leader, and campaigns as soon as it has recovered."""
         node = follower(1, 2, 3, pre_vote=False)
-        node.report_stuck(Stuck.WRITING)
+        node.report_stuck(StuckReason.WRITING)
         self.assertEqual((self.ticks_until_campaign(node), node.leader, node.term), (None, 0, 1))
-        node.report_stuck(Stuck.NO)
+        node.report_stuck(StuckReason.NO)
         self.assertEqual(self.ticks_until_campaign(node), 1)
 
     def test_without_its_database_it_campaigns_last(self) -> None:
         """The others have had several attempts by then."""
         node = follower(1, 2, 3)
-        node.report_stuck(Stuck.APPLYING)
+        node.report_stuck(StuckReason.APPLYING)
         self.assertIn(self.ticks_until_campaign(node), range(6 * ELECTION_TICKS, 7 * ELECTION_TICKS))
 
     def test_failed_elections_of_others_do_not_silence_it(self) -> None:
         """Without pre-votes, a candidate that lacks entries begins one term after the other, and can never win."""
         node = follower(1, 2, 3, pre_vote=False)
-        node.report_stuck(Stuck.APPLYING)
+        node.report_stuck(StuckReason.APPLYING)
         has_campaigned = False
         for ticks in range(1, 20 * ELECTION_TICKS):
             node.tick()
@@ -186,7 +186,7 @@ class ElectionTests(SynchronousTestCase):
     def test_it_refuses_a_transfer(self) -> None:
         """A leader of etcd cannot know that it is stuck."""
         node = follower(1, 2, 3)
-        node.report_stuck(Stuck.APPLYING)
+        node.report_stuck(StuckReason.APPLYING)
         node.step(Message(MessageType.TIMEOUT_NOW, 1, 2, term=1))
         self.assertEqual((node.role, node.term), (Role.FOLLOWER, 1))
 
@@ -260,7 +260,7 @@ class LimitTests(SynchronousTestCase):
             acknowledge(node, 2, node.log.last_index)
             settle(node)
         self.assertRaises(ProposalDropped, node.propose, [DATA])
-        node.report_stuck(Stuck.APPLYING)
+        node.report_stuck(StuckReason.APPLYING)
         self.assertEqual(successors(node, ELECTION_TICKS, writing=(2, 3)), [2])
 
     def test_a_full_member_gets_no_entries(self) -> None:

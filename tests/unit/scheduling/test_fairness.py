@@ -5,7 +5,7 @@ from random import Random
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.scheduling.fairness import MEMBER, NEW_IN_A_ROW, SHARED_FOR_S, Contention, FairQueue, client_of
+from twistedkv.scheduling.fairness import MEMBER, NEW_IN_A_ROW, SHARED_FOR_S, ContentionDetector, FairQueue, client_of
 
 
 def queue_of(*items):
@@ -34,7 +34,7 @@ class ClientTests(SynchronousTestCase):
 class ContentionTests(SynchronousTestCase):
     def setUp(self):
         self.clock = Clock()
-        self.contention = Contention(self.clock.seconds)
+        self.contention = ContentionDetector(self.clock.seconds)
 
     def test_one_client_is_alone(self):
         for client in ("a", MEMBER, "a"):

@@ -10,7 +10,7 @@ from twisted.internet.task import deferLater
 
 from tests.support.station import HeldWorker, RefusingMemory, Station
 from tests.support.wires import WiredCase, founder
-from twistedkv.api.http.endpoints import Endpoints
+from twistedkv.api.http.endpoints import ClientEndpoints
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.errors import BadLeaderTransfereeError, NoDatabaseError, RequestTimeoutError, TooManyRequestsError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
@@ -23,7 +23,7 @@ from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.membership.transfer import hand_over, transfer
 from twistedkv.server.persistence import database, walcompaction, walwriter, writebehind
 from twistedkv.storage.backend import DatabaseUnavailableError
-from twistedkv.storage.mvcc.fetching import Query
+from twistedkv.storage.mvcc.fetching import StorageQuery
 
 HANDOVER_S = 4.0  # four election timeouts
 VALUE = bytes(2000)
@@ -78,7 +78,7 @@ class StuckCase(WiredCase):
 
     def status(self, station: Station, path: str) -> int:
         """The HTTP status of a health check."""
-        endpoints = Endpoints(MemberHealth(station.member), bytes, station.member.metrics)
+        endpoints = ClientEndpoints(MemberHealth(station.member), bytes, station.member.metrics)
         answers: list[Any] = []
         Deferred.fromCoroutine(endpoints.answer("GET", path, {})).addBoth(answers.append)
         self.until(lambda: answers, limit_s=3.0)
@@ -153,7 +153,7 @@ class LeaderTests(StuckCase):
         self.assert_replaced(old)
         self.assert_recovers()
 
-    def put_that_reads(self, read: Callable[[Query], Deferred[Any]]) -> Station:
+    def put_that_reads(self, read: Callable[[StorageQuery], Deferred[Any]]) -> Station:
         """Make the leader read the previous value of a put with this function."""
         old, *_ = self.started()
         self.done(old.put(b"large", bytes(15_000)))
@@ -171,7 +171,7 @@ class LeaderTests(StuckCase):
     def test_a_read_for_an_entry_keeps_failing(self) -> None:
         """Attempts that fail are no progress."""
 
-        def refuse(_: Query) -> Deferred[Any]:
+        def refuse(_: StorageQuery) -> Deferred[Any]:
             raise DatabaseUnavailableError("connection refused")
 
         self.assert_replaced(self.put_that_reads(refuse))
@@ -378,7 +378,7 @@ class IdleTests(StuckCase):
         """Later reads fail at once, and are not queued."""
         (only,) = self.started(1)
         worker, member_database = only.slow_database(), only.member.state.database
-        query = Query(lambda _: "answer", 1)
+        query = StorageQuery(lambda _: "answer", 1)
         asking = member_database.ask_for_client(query)
         self.run_for(database.SILENT_S - 0.1)
         self.assertNoResult(asking)

@@ -19,9 +19,9 @@ from twistedkv.pb.membership_pb2 import ClusterMemberAttrSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddNode
 from twistedkv.pb.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
-from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.raft.messages import MessageType
-from twistedkv.server.bootstrap.founding import BootstrapError, RunningCluster, Versions, check_replica
+from twistedkv.server.bootstrap.founding import BootstrapError, RunningCluster, VersionResponse, check_replica
 from twistedkv.server.membership.reconfiguration import NOT_LEARNER_TEXT, PROMOTE_PATH, Reconfiguration, promoted_by
 from twistedkv.server.tasks.background import BackgroundTasks, peer_site
 from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL
@@ -69,7 +69,7 @@ class ReplicaTests(WiredCase):
         site = peer_site(leader.member, self.changes(leader))
         answer = self.successResultOf(self.settled(site.answer("POST", f"{PROMOTE_PATH}{REPLICA}", b"")))
         self.assertIn(NOT_LEARNER_TEXT.encode(), answer.body)
-        self.assertRaises(ReplicaPromotionError, promoted_by, Reply(answer.status, {}, answer.body))
+        self.assertRaises(ReplicaPromotionError, promoted_by, PeerReply(answer.status, {}, answer.body))
 
     def test_not_promoted_before_it_has_a_name(self) -> None:
         """It has the whole log by then, and looks like any other learner."""
@@ -186,7 +186,7 @@ class ReplicaTests(WiredCase):
         """A replica joins only as a learner, and only with a limit on learners that fits the cluster."""
         learners = [MemberInfo(each, (f"http://192.0.2.{each}:1",), is_learner=True) for each in (2, 3)]
         etcd = RunningCluster(1, [founder(1), *learners])
-        ours = etcd._replace(versions=Versions(max_learners=3))
+        ours = etcd._replace(versions=VersionResponse(max_learners=3))
         check_replica(2, [etcd, ours], 3)
         for me, answer, limit in ((1, ours, 3), (2, ours, 2), (2, ours, 4), (2, etcd, 1)):
             self.assertRaises(BootstrapError, check_replica, me, [answer], limit)

@@ -17,7 +17,7 @@ from twistedkv.pb.rpc_pb2 import (
 )
 from twistedkv.state.apply import Alarms, Applier
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.lease import GrantedLease, Lessor
+from twistedkv.state.lease import Lessor, StoredLease
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
 
@@ -28,7 +28,7 @@ def new_applier(store: Store | None = None) -> Applier:
     """A new cluster's state, with leases that the random requests can use."""
     return Applier(
         store or Store(KeyIndex(1 << 20)),
-        Lessor(1, [GrantedLease(each, 60) for each in LEASES]),
+        Lessor(1, [StoredLease(each, 60) for each in LEASES]),
         Alarms(),
         Membership(),
     )

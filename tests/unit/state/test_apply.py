@@ -50,13 +50,13 @@ from twistedkv.pb.rpc_pb2 import (
     TxnRequest,
 )
 from twistedkv.raft.messages import ConfState, SnapshotMeta
-from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, Alarms, Applier, Loaded
+from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, Alarms, Applier, LoadedState
 from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import QUOTAS, NewerClusterError, level_entry
 from twistedkv.state.cluster.members import MemberInfo, Membership, bootstrap_changes
-from twistedkv.state.cluster.quotas import Quotas, key_of, quota_entry
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.quotas import QuotaStore, key_of, quota_entry
+from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.state.lease import Lessor
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult
@@ -270,14 +270,16 @@ class LoadedTests(SynchronousTestCase):
 
     SERIES = "0123456789abcdef"
 
-    def loaded(self, meta: dict[bytes, bytes], feature_level: int = 1) -> Loaded:
+    def loaded(self, meta: dict[bytes, bytes], feature_level: int = 1) -> LoadedState:
         """A state that differs from a new one in every part."""
         store, alarms, tree = Store(KeyIndex(0), revision=5), Alarms(), V2Store(V2Hub())
         alarms.activate(10, NOSPACE)
         tree.set("/1/k", False, "v")
         auth = AuthStore(store.record, {b"authEnabled": b"\1"})
         cluster = Membership({10: MEMBER}), "3.7.0", Downgrade("3.6.0", True)
-        return Loaded(store, Lessor(), alarms, *cluster, tree, auth, feature_level, Register(), Quotas(), meta, 0)
+        return LoadedState(
+            store, Lessor(), alarms, *cluster, tree, auth, feature_level, CertificateRegistry(), QuotaStore(), meta, 0
+        )
 
     def test_marks(self) -> None:
         """The marks have defaults, because a new database has none."""
@@ -332,9 +334,9 @@ class LoadedTests(SynchronousTestCase):
                 applier.apply(quota_entry(SetQuotaRequest(quota=quota)))
             self.assertEqual(len(applier.quotas), 2)
             stored = {key_of(other): other.SerializeToString()} if level == QUOTAS else {}
-            applier.restore(self.loaded(meta, level)._replace(quotas=Quotas(stored)))
+            applier.restore(self.loaded(meta, level)._replace(quotas=QuotaStore(stored)))
             stored |= {key: value for (_, key), value in applier.store.batch.records.items()}
-            restarted = Quotas({key: value for key, value in stored.items() if value is not None})
+            restarted = QuotaStore({key: value for key, value in stored.items() if value is not None})
             self.assertEqual((applier.quotas.all(), restarted.all()), ([expected], [expected]))
 
 

@@ -7,12 +7,12 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from twistedkv.state.deadlines import RETRY_S, Deadlines
+from twistedkv.state.deadlines import RETRY_S, LeaseDeadlines
 
 _IDS = (1, 2, -5)
 
 
-def ended(deadlines: Deadlines, now_s: float, limit: int) -> list[int]:
+def ended(deadlines: LeaseDeadlines, now_s: float, limit: int) -> list[int]:
     """At most ``limit`` expired leases."""
     found: list[int] = []
     while len(found) < limit and deadlines.is_due(now_s):
@@ -25,7 +25,7 @@ class DeadlinesTests(SynchronousTestCase):
     """When leases expire."""
 
     def setUp(self) -> None:
-        self.deadlines = Deadlines()
+        self.deadlines = LeaseDeadlines()
 
     def test_lease_expires_on_time(self) -> None:
         """A lease is reported once its deadline has passed, and never earlier."""
@@ -95,7 +95,7 @@ class DeadlinesTests(SynchronousTestCase):
     )
     def test_matches_a_dictionary(self, steps: list[tuple[str, int, int]]) -> None:
         """After random changes, each check reports exactly the expired leases."""
-        deadlines, ends_s = Deadlines(), dict[int, float]()
+        deadlines, ends_s = LeaseDeadlines(), dict[int, float]()
         named_s = dict[int, float]()  # when a lease was named last
         now_s = 0.0
         for step, first, second in steps:

@@ -7,8 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.errors import LeaseExistsError, LeaseNotFoundError, LeaseTTLTooLargeError
 from twistedkv.state.lease import (
     MAX_TTL_S,
-    GrantedLease,
     Lessor,
+    StoredLease,
     encode_record,
     load_leases,
     min_ttl_s,
@@ -102,7 +102,7 @@ class LessorTests(SynchronousTestCase):
         self.lessor.revoke(3)
         self.lessor.attach(1, b"old")
         self.subscribe()
-        other = Lessor(9, [GrantedLease(1, 60, 20), GrantedLease(2, 90), GrantedLease(4, 60)])
+        other = Lessor(9, [StoredLease(1, 60, 20), StoredLease(2, 90), StoredLease(4, 60)])
         other.attach(1, b"new")
         self.lessor.restore(other)
         self.assertEqual(self.told, [("revoked", 2), ("granted", 2), ("granted", 4)])
@@ -125,7 +125,7 @@ class RecordTests(SynchronousTestCase):
 
     def test_record_round_trip(self) -> None:
         """Id, TTL and checkpoint are stored under the 8-byte id, in etcd's format."""
-        leases = [GrantedLease(7, 60), GrantedLease(-5, 600, 350), GrantedLease(2**63 - 1, MAX_TTL_S)]
+        leases = [StoredLease(7, 60), StoredLease(-5, 600, 350), StoredLease(2**63 - 1, MAX_TTL_S)]
         records = {record_key(lease.id): encode_record(lease) for lease in leases}
         self.assertEqual({len(key) for key in records}, {8})
         self.assertEqual(record_key(7), b"\0\0\0\0\0\0\0\x07")
@@ -134,6 +134,6 @@ class RecordTests(SynchronousTestCase):
 
     def test_keys_are_reattached(self) -> None:
         """After a restart every key is attached to the lease in its pair, if that exists."""
-        lessor = Lessor(1, [GrantedLease(7, 60), GrantedLease(-5, 60)])
+        lessor = Lessor(1, [StoredLease(7, 60), StoredLease(-5, 60)])
         lessor.reattach([(b"a", 7), (b"b", 7), (b"c", -5), (b"e", 99)])
         self.assertEqual((lessor.keys(7), lessor.keys(-5)), ({b"a", b"b"}, {b"c"}))

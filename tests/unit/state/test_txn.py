@@ -37,7 +37,7 @@ from twistedkv.pb.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from twistedkv.state.lease import GrantedLease, Lessor
+from twistedkv.state.lease import Lessor, StoredLease
 from twistedkv.state.operations import (
     Transaction,
     check_delete,
@@ -51,7 +51,7 @@ from twistedkv.state.operations import (
     txn_cost,
 )
 from twistedkv.state.responses import SMALL_BYTES
-from twistedkv.state.txn import Executor, ranges_read
+from twistedkv.state.txn import RequestExecutor, ranges_read
 from twistedkv.storage.backend import pack
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
@@ -206,7 +206,7 @@ class FactTests(SynchronousTestCase):
 class AtOnce:
     """An executor whose methods return complete results."""
 
-    def __init__(self, executor: Executor) -> None:
+    def __init__(self, executor: RequestExecutor) -> None:
         self._executor = executor
 
     def __getattr__(self, name: str):
@@ -219,8 +219,8 @@ class Carrying(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.store = Store(KeyIndex(1 << 20))
-        self.lessor = Lessor(1, [GrantedLease(7, 60), GrantedLease(8, 60)])
-        self.executor = AtOnce(Executor(self.store, self.lessor))
+        self.lessor = Lessor(1, [StoredLease(7, 60), StoredLease(8, 60)])
+        self.executor = AtOnce(RequestExecutor(self.store, self.lessor))
         for key, value, lease in ((b"a", b"1", 7), (b"b", b"2", 0), (b"b", b"3", 0)):
             self.executor.put(PutRequest(key=key, value=value, lease=lease))
 
@@ -459,7 +459,9 @@ class SliceTests(SynchronousTestCase):
         self.assertEqual((self.lessor.keys(7), self.lessor.keys(8)), ({b"0", b"2"}, {b"4"}))
 
     def test_a_delete_without_leases_is_one_step(self) -> None:
-        self.assertEqual(list(Executor(self.store, Lessor()).delete(DeleteRangeRequest(key=b"0", range_end=b"a"))), [])
+        self.assertEqual(
+            list(RequestExecutor(self.store, Lessor()).delete(DeleteRangeRequest(key=b"0", range_end=b"a"))), []
+        )
         self.assertEqual(len(self.store.index), 0)
 
     def test_compares_see_one_revision(self) -> None:

@@ -7,7 +7,7 @@ from twistedkv.storage.backend import Backend, Batch
 from twistedkv.storage.capabilities import OPTIONAL, Capabilities, declared_in
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.durablelog import DurableLog, LogLocation, Recovered
-from twistedkv.storage.encryption.database import Rewritable
+from twistedkv.storage.encryption.database import RewritableBackend
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.optional import overrides
 from twistedkv.storage.paging import SizedBackend, scan_page
@@ -28,7 +28,7 @@ class CapabilitiesTests(SynchronousTestCase):
     def test_all_are_declared(self) -> None:
         """Our backends have no method for the member that encryption does not know."""
         not_for_the_member = {"dialect", "reading"}
-        known = {*vars(Backend), *OPTIONAL, *not_for_the_member, *vars(Rewritable)}
+        known = {*vars(Backend), *OPTIONAL, *not_for_the_member, *vars(RewritableBackend)}
         for backend in (MemoryBackend(), postgresql.make("postgresql:///kv")):
             self.assertEqual([name for name in dir(backend) if not name.startswith("_") and name not in known], [])
 

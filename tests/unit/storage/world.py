@@ -10,10 +10,10 @@ from tests.support.steps import TINY, answered
 from twistedkv.errors import DuplicateKeyError, KVError
 from twistedkv.pb.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from twistedkv.scheduling.slices import SliceSize
-from twistedkv.state.lease import GrantedLease, Lessor
+from twistedkv.state.lease import Lessor, StoredLease
 from twistedkv.state.operations import Transaction, check_txn, is_read_only
 from twistedkv.state.responses import ApplyResult
-from twistedkv.state.txn import Executor
+from twistedkv.state.txn import RequestExecutor
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.loading import load
@@ -29,8 +29,8 @@ class World:
         self.backend = MemoryBackend()
         self.store = Store(KeyIndex(0, chunk_keys=4))
         self.store.slice = self.size = size
-        self.lessor = Lessor(1, [GrantedLease(each, 60) for each in LEASES])
-        self.executor = Executor(self.store, self.lessor)
+        self.lessor = Lessor(1, [StoredLease(each, 60) for each in LEASES])
+        self.executor = RequestExecutor(self.store, self.lessor)
 
     def flush(self) -> None:
         """Write the batch to the database."""
@@ -51,7 +51,7 @@ class World:
         self.store = load(self.backend, limit_bytes, chunk_keys=4)
         self.store.slice = self.size
         self.store.index.limit_bytes = 0
-        self.executor = Executor(self.store, self.lessor)
+        self.executor = RequestExecutor(self.store, self.lessor)
 
     def send(self, request: Request) -> ApplyResult:
         """Process a request, loading the data that it needs."""

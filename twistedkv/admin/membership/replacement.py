@@ -26,7 +26,7 @@ from twistedkv.admin.membership.changes import (
     remove_once,
     retry,
 )
-from twistedkv.admin.probe import Metrics, probe
+from twistedkv.admin.probe import ScrapedMetrics, probe
 from twistedkv.admin.servers import ClusterStatus
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
@@ -117,7 +117,7 @@ def with_defaults(
     )
 
 
-class Replaced(NamedTuple):
+class ReplacementResult(NamedTuple):
     """The result of a replacement."""
 
     response: pb.MemberPromoteResponse | pb.MemberRemoveResponse  # to the last change
@@ -134,7 +134,7 @@ async def replace_member(
     timeout_s: float,
     report: Callable[[str], None],
     on_added: Callable[[pb.MemberAddResponse], Awaitable[None] | None],
-) -> Replaced:
+) -> ReplacementResult:
     """Replace a member, or continue an interrupted replacement.
 
     Args:
@@ -176,7 +176,7 @@ async def replace_member(
     voters = [each.ID for each in response.members if not each.isLearner]
     if new.ID not in voters or (removed is not None and removed.ID in voters):  # somebody else has changed them, too
         raise MembershipError(f"{old_text} was not replaced; the members are {names_of(response.members)}")
-    return Replaced(response, new, removed)
+    return ReplacementResult(response, new, removed)
 
 
 async def _add(
@@ -277,6 +277,6 @@ def replacement_danger(cluster: ClusterStatus, plan: ReplacementPlan) -> str | N
     return None
 
 
-def is_connected(metrics: Metrics, member: pb.Member) -> bool:
+def is_connected(metrics: ScrapedMetrics, member: pb.Member) -> bool:
     """Whether the server with these metrics is connected to ``member``."""
     return any(each.value > 0 and each.labels.get("Remote") == f"{member.ID:x}" for each in metrics.samples(_PEERS))

@@ -21,8 +21,8 @@ from typing import Final
 from twisted.names import dns
 
 from twistedkv.agent.dns import wire
-from twistedkv.agent.dns.hosts import Hosts
-from twistedkv.agent.dns.wire import Address, Answer, Target
+from twistedkv.agent.dns.hosts import HostResolver
+from twistedkv.agent.dns.wire import Address, DNSAnswer, SRVTarget
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import Status, passing
@@ -35,7 +35,7 @@ _ADDRESS_TYPES: Final = (dns.A, dns.AAAA, dns.CNAME, dns.ALL_RECORDS)
 
 
 @dataclass(frozen=True, slots=True)
-class Name:
+class ServiceName:
     """A name in the domain, in lower case.
 
     Attributes:
@@ -51,7 +51,7 @@ class Name:
 
 
 @dataclass(slots=True)
-class Trail:
+class HostDependencies:
     """The host names of instances that have gone into an answer, so that it depends on more than its service."""
 
     outside: set[str] = field(default_factory=set)
@@ -93,36 +93,36 @@ class _Service:
         return {b".".join(labels[start:]) for labels in labels_of_tags for start in range(1, len(labels))}
 
 
-class Zone:
+class ServiceZone:
     """Makes answers from a catalog.
 
     Args:
         domain: in lower case, without a final dot.
     """
 
-    def __init__(self, catalog: Catalog, domain: str, hosts: Hosts) -> None:
+    def __init__(self, catalog: Catalog, domain: str, hosts: HostResolver) -> None:
         self._catalog = catalog
         self._domain = domain.encode()
         self._hosts = hosts
         self._services: dict[str, _Service] = {}  # oldest first
 
-    def parse(self, text: bytes) -> Name | None:
+    def parse(self, text: bytes) -> ServiceName | None:
         """The parts of a name in lower case; None if it is outside of the domain."""
         if text == self._domain:
-            return Name(text, "")
+            return ServiceName(text, "")
         if not text.endswith(b"." + self._domain):
             return None
         prefix, _, last = text[: -len(self._domain) - 1].rpartition(b".")
         if prefix and last.startswith(b"_") and (prefix.startswith(b"_") or last == b"_tcp") and b"." not in prefix:
             tag = b"" if last == b"_tcp" else last.removeprefix(b"_")
-            return Name(text, prefix.removeprefix(b"_").decode("latin-1"), tag, is_srv_style=True)
-        return Name(text, last.decode("latin-1"), prefix)
+            return ServiceName(text, prefix.removeprefix(b"_").decode("latin-1"), tag, is_srv_style=True)
+        return ServiceName(text, last.decode("latin-1"), prefix)
 
-    def answer(self, name: Name, kind: int, trail: Trail) -> Answer:
+    def answer(self, name: ServiceName, kind: int, trail: HostDependencies) -> DNSAnswer:
         """The answer, with the addresses of host names as far as they are known. Those names are added to ``trail``."""
         own = self._with_label(name)
         instances = own or self._with_tag(name)
-        answer = Answer(wire.AUTHORITATIVE)
+        answer = DNSAnswer(wire.AUTHORITATIVE)
         if kind == dns.SRV and not own:
             answer.targets = [self._target(each, each.port, trail) for each in instances if each.port]
         elif kind in _ADDRESS_TYPES:
@@ -135,7 +135,7 @@ class Zone:
                 answer.flags |= dns.ENAME
         return answer
 
-    def _service(self, name: Name) -> _Service:
+    def _service(self, name: ServiceName) -> _Service:
         statuses = self._catalog.statuses(name.service)
         service = self._services.get(name.service)
         if service is None or service.statuses is not statuses:
@@ -147,11 +147,11 @@ class Zone:
                 del self._services[next(iter(self._services))]
         return service
 
-    def _with_tag(self, name: Name) -> Sequence[Instance]:
+    def _with_tag(self, name: ServiceName) -> Sequence[Instance]:
         service = self._service(name)
         return service.by_tag.get(name.prefix, ()) if name.prefix else service.instances
 
-    def _with_label(self, name: Name) -> Sequence[Instance]:
+    def _with_label(self, name: ServiceName) -> Sequence[Instance]:
         """An instance keeps its own name while it is sick or leaving, for clients that have just got its SRV record.
 
         A service without a passing instance is NXDOMAIN, however, and then no name may be below it (RFC 8020).
@@ -161,7 +161,7 @@ class Zone:
         instance = self._service(name).by_label.get(name.prefix)
         return [instance] if instance else ()
 
-    def _has_names_below(self, name: Name) -> bool:
+    def _has_names_below(self, name: ServiceName) -> bool:
         """A resolver that asks label by label stops at NXDOMAIN (RFC 8020, RFC 9156)."""
         if name.is_srv_style:
             return False
@@ -170,7 +170,7 @@ class Zone:
         return name.prefix in self._service(name).tag_endings
 
     def _add_addresses(
-        self, answer: Answer, name: Name, kind: int, instances: Sequence[Instance], trail: Trail
+        self, answer: DNSAnswer, name: ServiceName, kind: int, instances: Sequence[Instance], trail: HostDependencies
     ) -> None:
         weights: dict[Address, int] = {}
         for instance in instances:
@@ -200,14 +200,14 @@ class Zone:
         first = outside[0]
         return first if not has_addresses or (len(hosts) == 1 and "." in first) else None
 
-    def _target(self, instance: Instance, port: int, trail: Trail) -> Target:
+    def _target(self, instance: Instance, port: int, trail: HostDependencies) -> SRVTarget:
         label = _label(instance.host)
         host = b".".join([label, instance.service.encode(), self._domain]) if label else instance.host.encode()
         addresses = self._addresses(instance.host, trail)
         preferred = [each for each in addresses if each.version == 4] or addresses  # HAProxy takes any one of them
-        return Target.of(host, port, instance.weight, preferred)
+        return SRVTarget.of(host, port, instance.weight, preferred)
 
-    def _addresses(self, host: str, trail: Trail) -> Sequence[Address]:
+    def _addresses(self, host: str, trail: HostDependencies) -> Sequence[Address]:
         address = _ip(host)
         if address is not None:
             return [address]
@@ -222,7 +222,7 @@ class Zone:
             trail.inside[host] = list(dict.fromkeys(found))
         return trail.inside.get(host, ())
 
-    def _soa(self, name: Name) -> bytes:
+    def _soa(self, name: ServiceName) -> bytes:
         domain = wire.pointer(wire.HEADER.size + len(name.text) - len(self._domain))  # the end of the question's name
         return domain + wire.nameless(dns.SOA, domain + domain + _SOA_NUMBERS)
 

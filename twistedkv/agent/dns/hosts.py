@@ -25,7 +25,7 @@ class _Host(CachedHost):
     is_slow = False  # its last look-up took too long, so that queries do not wait for the next one
 
 
-class Hosts:
+class HostResolver:
     """Remembers the addresses of host names, also while the resolver is down."""
 
     def __init__(self, clock: IReactorTime, look_up: LookUp) -> None:

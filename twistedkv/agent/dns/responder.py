@@ -16,9 +16,9 @@ from twisted.names import dns
 from twisted.protocols.basic import Int16StringReceiver
 from twisted.protocols.policies import TimeoutMixin
 
-from twistedkv.agent.dns.answers import Name, Trail, Zone
-from twistedkv.agent.dns.hosts import Hosts
-from twistedkv.agent.dns.wire import HEADER, TTL_S, Answer, Query, encoded_name, response
+from twistedkv.agent.dns.answers import HostDependencies, ServiceName, ServiceZone
+from twistedkv.agent.dns.hosts import HostResolver
+from twistedkv.agent.dns.wire import HEADER, TTL_S, DNSAnswer, DNSQuery, encoded_name, response
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.hostcache import LookUp
 
@@ -45,7 +45,7 @@ class _Cached:
         made_s: None unless it has the addresses of host names, which change without the service.
     """
 
-    answer: Answer
+    answer: DNSAnswer
     service: str
     index: int
     made_s: float | None
@@ -56,7 +56,7 @@ class _Cached:
         return 8 + len(self.answer.records) + sum(3 + len(each.addresses) for each in self.answer.targets)
 
 
-class Responder:
+class DNSResponder:
     """Answers the queries for one domain.
 
     Args:
@@ -67,8 +67,8 @@ class Responder:
     def __init__(self, catalog: Catalog, domain: str, clock: IReactorTime, look_up: LookUp) -> None:
         self._catalog = catalog
         self._clock = clock
-        self._hosts = Hosts(clock, look_up)
-        self._zone = Zone(catalog, domain, self._hosts)
+        self._hosts = HostResolver(clock, look_up)
+        self._zone = ServiceZone(catalog, domain, self._hosts)
         self._cache: dict[tuple[bytes, int], _Cached] = {}
         self._cached_records = 0
 
@@ -86,7 +86,7 @@ class Responder:
             edns = next((each for each in message.additional if each.type == dns.OPT), None)
             question = _question(message, data)
         is_unknown_version = edns is not None and bool(edns.ttl & 0xFF0000)  # RFC 6891 §6.1.3
-        query = Query(
+        query = DNSQuery(
             message=data,
             question=question,
             options=_OPT.pack(dns.OPT, MAX_PUBLIC_BYTES, is_unknown_version, edns.ttl & _DNSSEC_OK) if edns else b"",
@@ -95,15 +95,15 @@ class Responder:
             takes_partial_addresses=edns is not None and _is_like_haproxy(edns),
         )
         if not question:
-            send(response(query, Answer(dns.ENOTIMP if message.opCode else dns.EFORMAT)))
+            send(response(query, DNSAnswer(dns.ENOTIMP if message.opCode else dns.EFORMAT)))
         elif is_unknown_version:
-            send(response(query, Answer(dns.OK)))
+            send(response(query, DNSAnswer(dns.OK)))
         else:
             (asked,) = message.queries
             self._answer(query, asked, send, may_wait=True)
         return True
 
-    def _answer(self, query: Query, asked: dns.Query, send: Send, may_wait: bool) -> None:
+    def _answer(self, query: DNSQuery, asked: dns.Query, send: Send, may_wait: bool) -> None:
         text = asked.name.name.lower()
         cached = self._cache.get((text, asked.type))
         if cached is not None and asked.cls == dns.IN and self._is_valid(cached):
@@ -111,12 +111,12 @@ class Responder:
             return
         name = self._zone.parse(text)
         if name is None or asked.cls != dns.IN or asked.type in (dns.AXFR, dns.IXFR):
-            send(response(query, Answer(dns.EREFUSED)))
+            send(response(query, DNSAnswer(dns.EREFUSED)))
             return
         if not self._catalog.is_loaded:
-            send(response(query, Answer(dns.ESERVER)))
+            send(response(query, DNSAnswer(dns.ESERVER)))
             return
-        trail = Trail()
+        trail = HostDependencies()
         answer = self._zone.answer(name, asked.type, trail)
         known = self._hosts.when_known(trail.outside) if may_wait else None
         if known is None:
@@ -130,7 +130,7 @@ class Responder:
             return False
         return cached.made_s is None or 0 <= self._clock.seconds() - cached.made_s < TTL_S
 
-    def _keep(self, name: Name, kind: int, answer: Answer, trail: Trail) -> None:
+    def _keep(self, name: ServiceName, kind: int, answer: DNSAnswer, trail: HostDependencies) -> None:
         if self._cached_records > MAX_CACHED_RECORDS:
             self._cache, self._cached_records = {}, 0
         made_s = self._clock.seconds() if trail.outside or trail.inside else None
@@ -185,7 +185,7 @@ def _is_public(host: str) -> bool:
 class UDPResponder(DatagramProtocol):
     """DNS over UDP."""
 
-    def __init__(self, responder: Responder) -> None:
+    def __init__(self, responder: DNSResponder) -> None:
         self._responder = responder
 
     def datagramReceived(self, datagram: bytes, addr: Any) -> None:
@@ -203,12 +203,12 @@ class TCPResponder(Int16StringReceiver, TimeoutMixin):
 
     transport: Any
 
-    def __init__(self, responder: Responder, clock: IReactorTime) -> None:
+    def __init__(self, responder: DNSResponder, clock: IReactorTime) -> None:
         self._responder = responder
         self._clock = clock
 
     @classmethod
-    def factory_for(cls, responder: Responder, clock: IReactorTime) -> Factory:
+    def factory_for(cls, responder: DNSResponder, clock: IReactorTime) -> Factory:
         """Creates the protocol of each connection."""
         return Factory.forProtocol(lambda: cls(responder, clock))
 

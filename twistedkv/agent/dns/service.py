@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from twistedkv.agent.dns.responder import Responder, TCPResponder, UDPResponder
+from twistedkv.agent.dns.responder import DNSResponder, TCPResponder, UDPResponder
 from twistedkv.agent.listening import ListeningService
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.hostcache import look_up_in_thread
@@ -19,7 +19,7 @@ class DNSService(ListeningService):
     def __init__(
         self, reactor: Reactor, address: tuple[str, int], max_connections: int, catalog: Catalog, domain: str
     ) -> None:
-        self._responder = Responder(catalog, domain, reactor, partial(look_up_in_thread, reactor))
+        self._responder = DNSResponder(catalog, domain, reactor, partial(look_up_in_thread, reactor))
         super().__init__(reactor, address, max_connections, TCPResponder.factory_for(self._responder, reactor))
 
     def startService(self) -> None:

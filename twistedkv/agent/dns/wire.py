@@ -34,7 +34,7 @@ Address = IPv4Address | IPv6Address
 
 
 @dataclass(frozen=True, slots=True)
-class Query:
+class DNSQuery:
     """What a response has to know about its query.
 
     Attributes:
@@ -53,7 +53,7 @@ class Query:
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class SRVTarget:
     """An SRV record.
 
     Attributes:
@@ -68,7 +68,7 @@ class Target:
     addresses: Sequence[bytes]
 
     @classmethod
-    def of(cls, host: bytes, port: int, weight: int, addresses: Sequence[Address]) -> Target:
+    def of(cls, host: bytes, port: int, weight: int, addresses: Sequence[Address]) -> SRVTarget:
         """Encode the records of one instance."""
         name = encoded_name(host)
         record = ASKED_NAME + nameless(dns.SRV, _SRV.pack(1, weight, port) + name)
@@ -76,7 +76,7 @@ class Target:
 
 
 @dataclass(slots=True)
-class Answer:
+class DNSAnswer:
     """A response without its question. It has records or targets; the last ones are left out if they do not fit.
 
     Attributes:
@@ -90,7 +90,7 @@ class Answer:
     alias: bytes = b""
     records: Sequence[bytes] = ()
     weight_sums: Sequence[int] = ()
-    targets: Sequence[Target] = ()
+    targets: Sequence[SRVTarget] = ()
     authority: bytes = b""
 
 
@@ -132,11 +132,11 @@ def alias_record(host: bytes) -> bytes:
 
 
 def alias_pointer(asked_name: bytes) -> bytes:
-    """Stands for the name to which :attr:`Answer.alias` leads."""
+    """Stands for the name to which :attr:`DNSAnswer.alias` leads."""
     return pointer(HEADER.size + len(encoded_name(asked_name)) + struct.calcsize("!HH") + _DATA_AT)
 
 
-def response(query: Query, answer: Answer) -> bytes:
+def response(query: DNSQuery, answer: DNSAnswer) -> bytes:
     """The message. If it is too long, additional addresses are left out, and then answers (RFC 2181 §9)."""
     start = HEADER.size + len(query.question)
     room = query.limit_bytes - start - len(query.options) - len(answer.authority)
@@ -164,7 +164,7 @@ def _fitting(records: Sequence[bytes], room: int) -> int:
     return len(records)
 
 
-def _with_records(answer: Answer, room: int) -> _Sections:
+def _with_records(answer: DNSAnswer, room: int) -> _Sections:
     """Most clients use only the first address, so that one is chosen at random, by weight."""
     if len(answer.alias) > room:
         return _Sections(is_truncated=True)
@@ -177,7 +177,7 @@ def _with_records(answer: Answer, room: int) -> _Sections:
     return _Sections(answers, is_truncated=count < len(records))
 
 
-def _with_targets(targets: Sequence[Target], start: int, room: int, over_tcp: bool) -> _Sections:
+def _with_targets(targets: Sequence[SRVTarget], start: int, room: int, over_tcp: bool) -> _Sections:
     """Targets are compressed only in a response that is marked as truncated, even if all of them then fit.
 
     RFC 2782 forbids their compression, and many releases of Go refuse such a response. But those clients ask again by
@@ -209,7 +209,7 @@ def _with_targets(targets: Sequence[Target], start: int, room: int, over_tcp: bo
     return sections
 
 
-def _with_all_targets(targets: Sequence[Target], start: int, additional_room: int) -> _Sections:
+def _with_all_targets(targets: Sequence[SRVTarget], start: int, additional_room: int) -> _Sections:
     """The usual case. The records begin with a random one, but the same ones have their addresses each time."""
     first = randrange(len(targets))
     records = [each.record for each in targets]

@@ -7,13 +7,13 @@ process group and the death of tkv. ``readiness`` receives sd_notify messages, a
 
 from twistedkv.agent.supervisor.program import KILL_AFTER_S, STOP_SIGNALS, Program, find_program
 from twistedkv.agent.supervisor.reaping import reaping_orphans
-from twistedkv.agent.supervisor.signals import SignalInbox, run_program, run_until
+from twistedkv.agent.supervisor.signals import SignalForwarder, run_program, run_until
 
 __all__ = [
     "KILL_AFTER_S",
     "STOP_SIGNALS",
     "Program",
-    "SignalInbox",
+    "SignalForwarder",
     "find_program",
     "reaping_orphans",
     "run_program",

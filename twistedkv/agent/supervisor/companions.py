@@ -49,7 +49,7 @@ read -r line || exec "$@" $program
 """
 
 
-class Companions:
+class SentinelProcesses:
     """Starts the witness and the guard. Create it before the program, and :meth:`close` it afterwards.
 
     Args:

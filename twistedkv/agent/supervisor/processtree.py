@@ -52,7 +52,7 @@ class Process:
             os.kill(self.pid, number)
 
 
-class Family:
+class ProcessTree:
     """A program, its process group, its descendants, and the orphans that we have adopted since its start.
 
     Args:
@@ -201,7 +201,7 @@ def _output_of(command: list[str]) -> bytes:
     return b""
 
 
-def _stop_abandoned(family: Family, timeout_s: float) -> None:
+def _stop_abandoned(family: ProcessTree, timeout_s: float) -> None:
     """Send SIGTERM to all members, and SIGKILL after ``timeout_s``."""
     kill_s = time.monotonic() + timeout_s
     family.refresh()
@@ -218,4 +218,4 @@ def _stop_abandoned(family: Family, timeout_s: float) -> None:
 if __name__ == "__main__":
     _timeout_s, _pid, _started_ticks, _has_group = sys.argv[1:]
     _main = Process(int(_pid), int(_started_ticks))
-    _stop_abandoned(Family(_main, _has_group == "True", lambda _: True), float(_timeout_s))
+    _stop_abandoned(ProcessTree(_main, _has_group == "True", lambda _: True), float(_timeout_s))

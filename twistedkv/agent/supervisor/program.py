@@ -24,8 +24,8 @@ from twisted.internet.interfaces import IDelayedCall
 
 from twistedkv.agent.errors import CommandError
 from twistedkv.agent.messages import say
-from twistedkv.agent.supervisor.companions import Companions
-from twistedkv.agent.supervisor.processtree import Family, Process, child_process, send
+from twistedkv.agent.supervisor.companions import SentinelProcesses
+from twistedkv.agent.supervisor.processtree import Process, ProcessTree, child_process, send
 from twistedkv.agent.supervisor.terminal import foreground_group, take_back_terminal
 from twistedkv.scheduling.commands import AWAITED
 from twistedkv.scheduling.deferreds import DeferredGroup
@@ -134,9 +134,9 @@ class Program:
         path, foreground = find_program(self._name), foreground_group()
         self._has_group = foreground is None
         self._was_in_foreground = foreground == os.getpgrp()
-        self._companions = Companions(self._has_group, abandoned_s)
+        self._companions = SentinelProcesses(self._has_group, abandoned_s)
         self._process = self._start(path, arguments, {**_inherited_variables(), **environment})
-        self._family = Family(child_process(self._process.pid), self._has_group, AWAITED.includes)
+        self._family = ProcessTree(child_process(self._process.pid), self._has_group, AWAITED.includes)
         self._companions.guard(self._family.main)
         Thread(target=self._wait_for_main, name="program", daemon=True).start()
 

@@ -35,14 +35,14 @@ def notify_ready() -> None:
 @contextmanager
 def withholding_readiness(reactor: Reactor) -> Iterator[dict[str, str]]:
     """Yield the variables for a program whose start must not count as ours. Its other notifications are passed on."""
-    with closing(Readiness(reactor, withholds_start=True)) as readiness:
+    with closing(ReadinessListener(reactor, withholds_start=True)) as readiness:
         if os.environ.get(NOTIFY_SOCKET):
             readiness.listen()
         yield readiness.environment
 
 
 @implementer(IReadDescriptor)
-class Readiness:
+class ReadinessListener:
     """Receives the notifications of one program until it is closed, and passes them on to our own supervisor.
 
     The socket is abstract, so it needs no writable directory, and a program can still reach it as another user.

@@ -20,9 +20,9 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import deferLater
 
 from twistedkv.agent.messages import say
-from twistedkv.agent.retries import Attempts
-from twistedkv.agent.supervisor import KILL_AFTER_S, STOP_SIGNALS, Program, SignalInbox
-from twistedkv.agent.supervisor.readiness import Readiness
+from twistedkv.agent.retries import RetryReporter
+from twistedkv.agent.supervisor import KILL_AFTER_S, STOP_SIGNALS, Program, SignalForwarder
+from twistedkv.agent.supervisor.readiness import ReadinessListener
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import Lock, LockLostError
 from twistedkv.client.kv.txn import Key
@@ -50,7 +50,7 @@ def group_of(name: str) -> str:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Timing:
+class RestartTiming:
     """The options of ``run`` that are durations.
 
     Attributes:
@@ -64,7 +64,7 @@ class Timing:
     stop_timeout_s: float
 
 
-class Turn:
+class RestartLock:
     """This instance's turn to restart.
 
     Args:
@@ -87,7 +87,7 @@ class Turn:
 
     async def take(self) -> None:
         """Wait for the lock, or at random. Call :meth:`give_up` afterwards, also if this was cancelled."""
-        clock, attempts = self._channel.reactor, Attempts()
+        clock, attempts = self._channel.reactor, RetryReporter()
         self._outage_began_s = None
         while True:
             try:
@@ -167,7 +167,7 @@ class _Result(Enum):
 class _Started:
     program: Program
     variables: Environment
-    readiness: Readiness
+    readiness: ReadinessListener
 
 
 class Supervisor:
@@ -185,9 +185,9 @@ class Supervisor:
         reactor: Reactor,
         arguments: Sequence[str],
         other_than: Callable[[Environment], Awaitable[Environment]],
-        on_change: Turn | signal.Signals,
-        timing: Timing,
-        signals: SignalInbox,
+        on_change: RestartLock | signal.Signals,
+        timing: RestartTiming,
+        signals: SignalForwarder,
         signals_group: bool = False,
     ) -> None:
         self._reactor = reactor
@@ -211,7 +211,7 @@ class Supervisor:
         finally:
             await self._signals.stop(self._started.program, self._timing.stop_timeout_s)
             self._started.readiness.close()
-            if isinstance(self._on_change, Turn):
+            if isinstance(self._on_change, RestartLock):
                 await self._on_change.close()
         return self._started.program.status or 0
 
@@ -232,7 +232,7 @@ class Supervisor:
             else:
                 tried = await self._restart_in_turn(self._on_change)
 
-    async def _restart_in_turn(self, turn: Turn) -> Environment:
+    async def _restart_in_turn(self, turn: RestartLock) -> Environment:
         """Returns the variables that were tried last. If they have failed, the program has the previous ones."""
         previous = self._started.variables
         await self._check_not_asked_to_end()
@@ -244,7 +244,7 @@ class Supervisor:
         turn.give_up()
         return tried
 
-    async def _restart(self, turn: Turn, previous: Environment) -> Environment:
+    async def _restart(self, turn: RestartLock, previous: Environment) -> Environment:
         """Start the program with the latest variables, or else with the previous ones. Returns the former."""
         tries, result = 0, _Result.OUTDATED
         while result is _Result.OUTDATED:
@@ -279,7 +279,7 @@ class Supervisor:
         await self._while_running(deferLater(self._reactor, max(0.0, earliest_s - self._reactor.seconds())))
         return _Result.WORKS if started.program.status is None else _Result.ENDED
 
-    def _problem(self, result: _Result, turn: Turn) -> str:
+    def _problem(self, result: _Result, turn: RestartLock) -> str:
         """What speaks against the new program's settings, or ""."""
         status = self._started.program.status
         if result is _Result.ENDED and status != 0:
@@ -289,14 +289,14 @@ class Supervisor:
         return ""
 
     def _start(self, variables: Environment) -> _Started:
-        readiness = Readiness(self._reactor)
+        readiness = ReadinessListener(self._reactor)
         readiness.listen()
         program = Program(
             self._reactor, self._arguments, variables | readiness.environment, signals_group=self._signals_group
         )
         return _Started(program=program, variables=variables, readiness=readiness)
 
-    async def _stop(self, turn: Turn) -> None:
+    async def _stop(self, turn: RestartLock) -> None:
         """Stop the program, in order to start it again."""
         self._check_no_stop_signal()
         # A process that hangs in the kernel survives SIGKILL, and must not hold up the other instances.

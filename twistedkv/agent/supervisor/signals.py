@@ -34,7 +34,7 @@ class _Arrival:
     is_delivered: bool  # the program has received the signal together with tkv, as after Ctrl-C
 
 
-class SignalInbox:
+class SignalForwarder:
     """Receives the signals of this process inside a ``with`` block, so that they do not end it, and reaps orphans.
 
     Signals that the process ignores, as under nohup, stay ignored.
@@ -66,7 +66,7 @@ class SignalInbox:
         self._fatal_signal: int | None = None
         self._had_terminal = False
 
-    def __enter__(self) -> SignalInbox:
+    def __enter__(self) -> SignalForwarder:
         self._had_terminal = foreground_group() is not None
         self._undo.enter_context(reaping_orphans(self._reactor))
         self._catch(CAUGHT_SIGNALS - _SUSPENDING)
@@ -187,7 +187,7 @@ async def run_program(
     signals_group: bool = False,
 ) -> int:
     """Run a program as an init process does, until it and all that it has started have ended. Returns its status."""
-    with SignalInbox(reactor, stop_timeout_s) as signals:
+    with SignalForwarder(reactor, stop_timeout_s) as signals:
         program = Program(reactor, arguments, environment, signals_group=signals_group)
         status = await signals.until_ended(program)
         await signals.stop(program, stop_timeout_s)

@@ -12,7 +12,7 @@ from twistedkv.agent.messages import say
 from twistedkv.agent.reads import text_of
 from twistedkv.agent.templates.filters import value_of
 from twistedkv.client.discovery.instances import Instance, is_service_name
-from twistedkv.keyspace.prefixes import Neighbours, slash_advice
+from twistedkv.keyspace.prefixes import PrefixOverlap, slash_advice
 from twistedkv.keyspace.printable import printable
 
 Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see Reading.read; blocks
@@ -21,7 +21,7 @@ Find = Callable[[str], Sequence[Instance]]  # the passing instances of a service
 _REQUIRED: Final = object()
 
 
-class Functions:
+class TemplateFunctions:
     """What a template can call. The sandbox hides attributes that begin with an underscore.
 
     The message of a CommandError is shown as it is. That of another error loses what it quotes from values.
@@ -50,7 +50,7 @@ class Functions:
         """The values of all keys with a prefix, by their names without it."""
         start = str(prefix).encode()
         found = self._read(start, True)
-        neighbours = Neighbours(start)
+        neighbours = PrefixOverlap(start)
         neighbours.add(found)
         if neighbours.unintended is not None:
             _warn_once(slash_advice(start, neighbours.unintended))

@@ -22,10 +22,10 @@ from typing import Final
 
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.errors import CommandError, Status
+from twistedkv.agent.errors import CommandError, ExitStatus
 from twistedkv.agent.messages import say
 from twistedkv.agent.supervisor import Program
-from twistedkv.files.access import Access
+from twistedkv.files.access import FilePermissions
 from twistedkv.files.private import OTHERS, creating, overwrite_file, sync_directory
 from twistedkv.scheduling.deferreds import first_of
 from twistedkv.scheduling.reactor import Reactor
@@ -52,7 +52,7 @@ class _Hidden:
 
 
 @dataclass(kw_only=True)
-class Output:
+class OutputFile:
     """The file, with the commands that check it and make a program read it.
 
     Attributes:
@@ -92,7 +92,7 @@ class Output:
         return True
 
     async def _change(self, hidden: _Hidden, before: bytes | None, content: bytes) -> None:
-        access = None if before is None else Access.of(self.path)
+        access = None if before is None else FilePermissions.of(self.path)
         is_pending = hidden.pending.exists()
         may_stay = False  # a first file does once it is checked: the program may need it in order to start
         if not is_pending or _is_same_file(hidden.old, self.path):  # left by a kill before the replacement
@@ -125,7 +125,7 @@ class Output:
         hidden.pending.unlink(missing_ok=True)
         hidden.old.unlink(missing_ok=True)
 
-    def _prepare(self, new: Path, content: bytes, access: Access | None) -> None:
+    def _prepare(self, new: Path, content: bytes, access: FilePermissions | None) -> None:
         """Write the new file, with the access rules of the old one if there is one."""
         if access is not None:
             _create(new, content, access if self.mode is None else access.with_mode(self.mode))
@@ -145,9 +145,9 @@ class Output:
         found = self.path.stat()
         if self.mode not in (None, stat.S_IMODE(found.st_mode)) and not _may_change_mode(self.path):
             return False
-        return found.st_nlink > 1 or not Access.of(source).matches(Access.of(self.path))
+        return found.st_nlink > 1 or not FilePermissions.of(source).matches(FilePermissions.of(self.path))
 
-    def _keep_old(self, old: Path, access: Access, in_place: bool) -> None:
+    def _keep_old(self, old: Path, access: FilePermissions, in_place: bool) -> None:
         if not in_place:
             with suppress(OSError):  # the file is another user's or a mount point, or there are no hard links
                 os.link(self.path, old)
@@ -171,7 +171,7 @@ class Output:
         overwrite_file(self.path, source.read_bytes(), mode)
         source.unlink()
 
-    def _restore(self, old: Path, access: Access | None) -> None:
+    def _restore(self, old: Path, access: FilePermissions | None) -> None:
         mode = None if access is None else access.mode
         is_untouched = self.path.exists() and _mode_of(self.path) == mode and self.path.read_bytes() == old.read_bytes()
         if is_untouched:
@@ -179,8 +179,8 @@ class Output:
         else:
             self._install(old, self._prefers_in_place(old), mode)
 
-    def _warn_of_lost_rules(self, access: Access) -> None:
-        now = Access.of(self.path)
+    def _warn_of_lost_rules(self, access: FilePermissions) -> None:
+        now = FilePermissions.of(self.path)
         if not self._has_warned and not now.matches(access):
             self._has_warned = True
             say(
@@ -208,7 +208,7 @@ def _hidden_files(path: Path) -> Iterator[_Hidden]:
         yield _Hidden.inside(path.parent, path.name)
         return
     if not os.access(path, os.W_OK):
-        raise CommandError(f"cannot write {path} or in its directory", Status.IO)
+        raise CommandError(f"cannot write {path} or in its directory", ExitStatus.IO)
     directory = _private_directory(path)
     try:
         yield _Hidden.inside(directory, path.name)
@@ -227,10 +227,10 @@ def _private_directory(path: Path) -> Path:
             found = directory.lstat()  # another user may have taken the name
             if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & OTHERS:
                 return directory
-    raise CommandError(f"there is no place for a copy of {path}; set TMPDIR to a writable directory", Status.IO)
+    raise CommandError(f"there is no place for a copy of {path}; set TMPDIR to a writable directory", ExitStatus.IO)
 
 
-def _create(path: Path, content: bytes, access: Access) -> None:
+def _create(path: Path, content: bytes, access: FilePermissions) -> None:
     """Nobody can open the file for reading before it has its access rules."""
     path.unlink(missing_ok=True)
     with creating(path, stat.S_IWUSR) as file:

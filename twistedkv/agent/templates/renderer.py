@@ -12,15 +12,15 @@ from twisted.internet.threads import blockingCallFromThread
 
 from twistedkv.agent.errors import CommandError, file_error
 from twistedkv.agent.messages import say
-from twistedkv.agent.reads import Reading
-from twistedkv.agent.retries import Attempts
-from twistedkv.agent.supervisor import SignalInbox, run_until
+from twistedkv.agent.reads import TrackedReads
+from twistedkv.agent.retries import RetryReporter
+from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
-from twistedkv.agent.templates import Functions, Template
-from twistedkv.agent.templates.output import Output
+from twistedkv.agent.templates import Template, TemplateFunctions
+from twistedkv.agent.templates.output import OutputFile
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.checks import in_thread
-from twistedkv.client.discovery.contact import Probe
+from twistedkv.client.discovery.contact import ServerProbe
 from twistedkv.client.discovery.instances import SERVICES, Instance, OnMalformed, log_malformed
 from twistedkv.client.discovery.statuses import STATUSES, entries_in, passing, statuses_of
 from twistedkv.client.transport.channel import Channel
@@ -39,17 +39,17 @@ async def render_once(channel: Channel, template: Template) -> bytes:
     return await _Rendering(channel, None).render(template)
 
 
-async def follow_until_stopped(channel: Channel, template: Template, file: Output, settle_s: float) -> None:
+async def follow_until_stopped(channel: Channel, template: Template, file: OutputFile, settle_s: float) -> None:
     """Keep the file current until a stop signal arrives. SIGHUP renders it again."""
     hangups = DeferredQueue[None]()
-    with SignalInbox(channel.reactor) as signals:
+    with SignalForwarder(channel.reactor) as signals:
         following = Deferred.fromCoroutine(follow(channel, template, file, settle_s, hangups))
         stopping = Deferred.fromCoroutine(signals.until_stop(None, on_hangup=lambda: hangups.put(None)))
         await run_until(following, stopping)
 
 
 async def follow(
-    channel: Channel, template: Template, file: Output, settle_s: float, requests: DeferredQueue[None]
+    channel: Channel, template: Template, file: OutputFile, settle_s: float, requests: DeferredQueue[None]
 ) -> None:
     """Keep the file current. An instance that leaves waits neither for ``settle_s`` nor for the pause after a failure.
 
@@ -60,7 +60,7 @@ async def follow(
         KVError: the first attempt was refused.
     """
     clock, catalogs = channel.reactor, _Catalogs(channel)
-    attempts, has_read = Attempts(), False
+    attempts, has_read = RetryReporter(), False
     try:
         while True:
             began_s, rendering = clock.seconds(), _Rendering(channel, catalogs)
@@ -99,7 +99,7 @@ class _Catalogs:
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
-        self._probe = Probe(channel)
+        self._probe = ServerProbe(channel)
         self._by_name: dict[str, Catalog] = {}
 
     async def open(self, name: str) -> Catalog:
@@ -152,11 +152,11 @@ class _Rendering:
         self._reactor = channel.reactor
         self._catalogs = catalogs
         self._denied: list[bytes] = []  # prefixes of statuses
-        self.reading = Reading(channel)
+        self.reading = TrackedReads(channel)
         self.found: dict[str, list[Instance]] = {}
 
     async def render(self, template: Template) -> bytes:
-        content = await in_thread(self._reactor, partial(template.render, Functions(self._read, self._find)))
+        content = await in_thread(self._reactor, partial(template.render, TemplateFunctions(self._read, self._find)))
         if self._denied and self._catalogs is None:  # a catalog says it itself
             prefixes = ", ".join(prefix.decode() for prefix in self._denied)
             say(f"to leave out disabled instances, grant the permission to read {prefixes}")

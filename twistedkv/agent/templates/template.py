@@ -17,7 +17,7 @@ from twisted.internet.task import deferLater
 
 from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates.filters import FILTERS, encoded, written
-from twistedkv.agent.templates.functions import Functions
+from twistedkv.agent.templates.functions import TemplateFunctions
 from twistedkv.agent.templates.lines import END_LINE, end_line, with_whole_lines
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.errors import KVError
@@ -41,7 +41,7 @@ class Template:
         self.path = path
         self._files = _Files(path)  # of the last render
 
-    def render(self, functions: Functions) -> bytes:
+    def render(self, functions: TemplateFunctions) -> bytes:
         """Read the files, and return the text, with the line ends of the template. Blocks.
 
         Raises:

@@ -25,14 +25,14 @@ from twistedkv.protocols.http import (
     NO_METHOD_HERE,
     PAGE_NOT_FOUND,
     TEXT,
-    Answer,
-    Fields,
+    CompleteResponse,
+    HeaderFields,
     error_text,
 )
 from twistedkv.protocols.status import for_client
 from twistedkv.server.metrics.metrics import Metrics
 
-METRICS_TEXT: Final = Fields([(b"Content-Type", b"text/plain; version=0.0.4; charset=utf-8")])
+METRICS_TEXT: Final = HeaderFields([(b"Content-Type", b"text/plain; version=0.0.4; charset=utf-8")])
 
 _NO_COMMITS: Final = "too few members can store changes; tkv doctor names them"
 
@@ -54,7 +54,7 @@ def _reason(error: Exception) -> str:
     return for_client(error).text
 
 
-def version_answer(server_version: str, cluster_version: str) -> Answer:
+def version_answer(server_version: str, cluster_version: str) -> CompleteResponse:
     """The response to ``/version``; the cluster version is empty until it is decided.
 
     The storage version, which etcd changes when it upgrades its data, is always the cluster version.
@@ -63,10 +63,10 @@ def version_answer(server_version: str, cluster_version: str) -> Answer:
         f'"etcdserver":"{server_version}","etcdcluster":"{cluster_version or "not_decided"}",'
         f'"storage":"{cluster_version or "unknown"}"'
     )
-    return Answer(200, JSON, f'{{{etcds},"twistedkv":"{twistedkv.__version__}"}}'.encode())
+    return CompleteResponse(200, JSON, f'{{{etcds},"twistedkv":"{twistedkv.__version__}"}}'.encode())
 
 
-class Endpoints:
+class ClientEndpoints:
     """Answers every request outside the JSON gateway and the v2 API.
 
     Args:
@@ -97,13 +97,13 @@ class Endpoints:
             },
         }
 
-    async def answer(self, method: str, path: str, query: Query) -> Answer:
+    async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""
         match path:
             case "/metrics":
                 if self._more_metrics is None:
-                    return Answer(200, METRICS_TEXT, self._exposition())
-                return Answer(200, METRICS_TEXT, self._exposition(await self._more_metrics()))
+                    return CompleteResponse(200, METRICS_TEXT, self._exposition())
+                return CompleteResponse(200, METRICS_TEXT, self._exposition(await self._more_metrics()))
             case "/version":
                 if method != "GET":
                     return NO_METHOD_HERE
@@ -135,12 +135,12 @@ class Endpoints:
             checks["commits"] = self._check_commits
         return checks
 
-    async def _health(self, query: Query) -> Answer:
+    async def _health(self, query: Query) -> CompleteResponse:
         reason = await self._find_problem(query)
         healthy = not reason
         self._observer.health_checked(healthy)
         body = f'{{"health":"{str(healthy).lower()}","reason":{go_string(reason)}}}'
-        return Answer(200, TEXT, body.encode()) if healthy else error_text(503, body)
+        return CompleteResponse(200, TEXT, body.encode()) if healthy else error_text(503, body)
 
     async def _find_problem(self, query: Query) -> str:
         """Why the member is unhealthy; empty if it is healthy."""
@@ -172,7 +172,7 @@ class Endpoints:
             return f"NO COMMITS:{_NO_COMMITS}"
         return ""
 
-    async def _run(self, kind: str, checks: Checks, query: Query) -> Answer:
+    async def _run(self, kind: str, checks: Checks, query: Query) -> CompleteResponse:
         lines: list[str] = []
         failed = False
         for name, check in checks.items():
@@ -188,7 +188,7 @@ class Endpoints:
         report = "".join(lines)
         if failed:
             return error_text(503, report)
-        return Answer(200, ERROR_TEXT, f"{report if 'verbose' in query else ''}ok\n".encode())
+        return CompleteResponse(200, ERROR_TEXT, f"{report if 'verbose' in query else ''}ok\n".encode())
 
     async def _check_corruption(self) -> None:
         if "CORRUPT" in self._member.alarms():
@@ -212,11 +212,11 @@ class Endpoints:
             raise _CheckFailed("not a voter: the member is a learner")
 
 
-class MonitoringEndpoints(Endpoints):
+class MonitoringEndpoints(ClientEndpoints):
     """The endpoints on ``--listen-metrics-urls``: all except ``/version``.
 
     Source: etcd 3.5 ``server/embed/etcd.go``, serveMetrics.
     """
 
-    async def answer(self, method: str, path: str, query: Query) -> Answer:
+    async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         return PAGE_NOT_FOUND if path == "/version" else await super().answer(method, path, query)

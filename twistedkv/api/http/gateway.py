@@ -31,10 +31,18 @@ from twistedkv.api.http.jsonslices import from_json_in_steps, has_many_items, sl
 from twistedkv.errors import Code, RateLimitedError, RPCError
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.gocompat.jsontext import go_string
-from twistedkv.pb.methods import Kind
+from twistedkv.pb.methods import StreamingKind
 from twistedkv.protocols.grpc.framing import UNITS_S, too_long
-from twistedkv.protocols.http import GATEWAY_JSON, JSON, Answer, Fields, Fixed, Outlet, Responder
-from twistedkv.protocols.rpc import Call, CallObserver, Head, MethodTable, Peer, ServerMethod
+from twistedkv.protocols.http import (
+    GATEWAY_JSON,
+    JSON,
+    CompleteResponse,
+    FixedHandler,
+    HeaderFields,
+    RequestHandler,
+    ResponseWriter,
+)
+from twistedkv.protocols.rpc import Call, CallHeaders, CallObserver, CallPeer, MethodTable, ServerMethod
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, LogFailure, status_of
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
@@ -72,7 +80,7 @@ _TIMEOUT: Final = re.compile(r"([+-]?[0-9]{1,19})([HMSmun])")  # looser than in 
 
 
 @dataclass(eq=False)
-class Gateway:
+class JSONGateway:
     """Turns HTTP requests into calls of gRPC methods. Paths of other methods are answered with 404."""
 
     table: MethodTable
@@ -92,19 +100,19 @@ class Gateway:
         }
         self.max_body_bytes = 2 * self.max_message_bytes + BODY_SLACK_BYTES
 
-    def find(self, http_method: str, path: str, fields: tuple[tuple[str, str], ...]) -> Responder:
-        """Find the responder for a request head. It is :class:`Fixed` if the request is refused."""
+    def find(self, http_method: str, path: str, fields: tuple[tuple[str, str], ...]) -> RequestHandler:
+        """Find the responder for a request head. It is :class:`FixedHandler` if the request is refused."""
         method = self.methods.get(path)
         if method is None:
-            return Fixed(NOT_FOUND)
+            return FixedHandler(NOT_FOUND)
         if http_method != "POST":
-            return Fixed(NOT_POST)
+            return FixedHandler(NOT_POST)
         try:
             return GatewayMethod(self, method, request_head(method.path, fields))
         except RPCError as error:
-            return Fixed(error_answer(error.code, str(error)))
+            return FixedHandler(error_answer(error.code, str(error)))
 
-    def too_long(self, length: int) -> Answer:
+    def too_long(self, length: int) -> CompleteResponse:
         """The response to a body of ``length`` bytes, which is more than ``max_body_bytes``."""
         error = too_long(length, self.max_message_bytes)
         return error_answer(error.code, str(error))
@@ -112,10 +120,10 @@ class Gateway:
     def call(
         self,
         method: ServerMethod,
-        head: Head,
-        peer: Peer,
+        head: CallHeaders,
+        peer: CallPeer,
         body: bytes,
-        outlet: Outlet,
+        outlet: ResponseWriter,
         messages: Iterator[Message | None] | None = None,
     ) -> GatewayCall | None:
         """Start a call. It writes its response to ``outlet``, possibly before this returns.
@@ -129,7 +137,7 @@ class Gateway:
         """
         method = self.table.find(head) or method
         call = GatewayCall(self, method, head, peer, outlet)
-        takes_stream = method.kind is Kind.BIDI or method.kind is Kind.CLIENT_STREAM
+        takes_stream = method.kind is StreamingKind.BIDI or method.kind is StreamingKind.CLIENT_STREAM
         incoming: Iterator[Message | None] | None = None
         try:
             if takes_stream:
@@ -165,12 +173,12 @@ class Gateway:
 class GatewayMethod(NamedTuple):
     """Answers requests that have the same method and metadata."""
 
-    gateway: Gateway
+    gateway: JSONGateway
     method: ServerMethod
-    head: Head
+    head: CallHeaders
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         call = self.gateway.call(self.method, self.head, peer, body, outlet)
         return None if call is None else call.cancel
 
@@ -191,7 +199,9 @@ class GatewayCall(Call):
         "_work",
     )
 
-    def __init__(self, gateway: Gateway, method: ServerMethod, head: Head, peer: Peer, outlet: Outlet) -> None:
+    def __init__(
+        self, gateway: JSONGateway, method: ServerMethod, head: CallHeaders, peer: CallPeer, outlet: ResponseWriter
+    ) -> None:
         super().__init__(method, head, peer)
         self._gateway = gateway
         self._outlet = outlet
@@ -222,7 +232,7 @@ class GatewayCall(Call):
 
     def start(self, incoming: Iterator[Message | None] | None) -> None:
         """Run the handler, then deliver the messages of a request stream."""
-        if self.method.kind is not Kind.UNARY:
+        if self.method.kind is not StreamingKind.UNARY:
             self._outlet.on_writable = self._has_room
         self._gateway.observer.started(self)
         timeout_s = self.head.timeout_s
@@ -246,12 +256,14 @@ class GatewayCall(Call):
             self.reply_parts((message,))
         elif body := self._encoded(message):
             self._close(Code.OK)
-            self._outlet.respond(Answer(200, GATEWAY_JSON, body))
+            self._outlet.respond(CompleteResponse(200, GATEWAY_JSON, body))
 
     def reply_parts(self, parts: Sequence[bytes]) -> None:
         if not self.done:
             self._close(Code.OK)
-            self._convert(parts, lambda body: self._outlet.respond(Answer(200, GATEWAY_JSON, b"", parts=body)))
+            self._convert(
+                parts, lambda body: self._outlet.respond(CompleteResponse(200, GATEWAY_JSON, b"", parts=body))
+            )
 
     def fail(self, error: BaseException) -> None:
         if self.done:
@@ -264,8 +276,10 @@ class GatewayCall(Call):
         if self._begun:
             self._outlet.write(_error_line(code, text))
             self._outlet.end()
-        elif self.method.kind is not Kind.UNARY and self.method.kind is not Kind.CLIENT_STREAM:
-            self._outlet.respond(Answer(HTTP_STATUS[code].value, _fields_of(code, text), _error_line(code, text)))
+        elif self.method.kind is not StreamingKind.UNARY and self.method.kind is not StreamingKind.CLIENT_STREAM:
+            self._outlet.respond(
+                CompleteResponse(HTTP_STATUS[code].value, _fields_of(code, text), _error_line(code, text))
+            )
         else:
             self._outlet.respond(error_answer(code, text))
 
@@ -424,7 +438,7 @@ class GatewayCall(Call):
         if self.on_writable is not None and self.writable:
             self.on_writable()
 
-    def _begin(self, fields: Fields) -> None:
+    def _begin(self, fields: HeaderFields) -> None:
         if not self._begun:
             self._begun = True
             self._outlet.begin(fields)
@@ -439,7 +453,7 @@ class GatewayCall(Call):
         self._gateway.observer.handled(self, code)
 
 
-def request_head(path: str, headers: Iterable[tuple[str, str]]) -> Head:
+def request_head(path: str, headers: Iterable[tuple[str, str]]) -> CallHeaders:
     """Translate HTTP headers into a call's metadata and timeout.
 
     Args:
@@ -460,23 +474,23 @@ def request_head(path: str, headers: Iterable[tuple[str, str]]) -> Head:
                 timeout_s = _seconds(value)
         elif name.startswith(_METADATA_PREFIX):
             metadata.setdefault(name.removeprefix(_METADATA_PREFIX), value)
-    return Head.of(path, metadata, timeout_s)
+    return CallHeaders.of(path, metadata, timeout_s)
 
 
-def _fields_of(code: int, text: str) -> Fields:
+def _fields_of(code: int, text: str) -> HeaderFields:
     """No limit above 0 lets a user wait for longer than a second."""
     is_rate = code == Code.RESOURCE_EXHAUSTED and text.startswith(RateLimitedError.text)
-    return Fields([*JSON.pairs, (b"Retry-After", b"1")]) if is_rate else JSON
+    return HeaderFields([*JSON.pairs, (b"Retry-After", b"1")]) if is_rate else JSON
 
 
-def error_answer(code: int, text: str) -> Answer:
+def error_answer(code: int, text: str) -> CompleteResponse:
     """The response to a call that failed, if its method does not return a stream. etcd 3.7 has no ``error``."""
     quoted = go_string(text)
     body = f'{{"error":{quoted},"code":{int(code)},"message":{quoted}}}'
     fields = _fields_of(code, text)
     if code == Code.UNAUTHENTICATED:
-        fields = Fields([*JSON.pairs, (b"Www-Authenticate", " ".join(text.split()).encode("latin-1", "replace"))])
-    return Answer(HTTP_STATUS[code].value, fields, body.encode("utf-8"))
+        fields = HeaderFields([*JSON.pairs, (b"Www-Authenticate", " ".join(text.split()).encode("latin-1", "replace"))])
+    return CompleteResponse(HTTP_STATUS[code].value, fields, body.encode("utf-8"))
 
 
 NOT_FOUND: Final = error_answer(Code.NOT_FOUND, "Not Found")

@@ -88,7 +88,7 @@ def next_from_json(text: str, message_type: type[M], start: int = 0) -> tuple[M,
     return message, end
 
 
-class Codec:
+class MessageCodec:
     """The tables of one message type. Created empty and completed later, because types can refer to each other."""
 
     def __init__(self) -> None:
@@ -148,19 +148,19 @@ class Codec:
                     raise JSONError(f"{name}: {error}") from None
 
 
-_codecs: dict[type[Message], Codec] = {}
+_codecs: dict[type[Message], MessageCodec] = {}
 
 
-def codec_of(message_type: type[Message]) -> Codec:
+def codec_of(message_type: type[Message]) -> MessageCodec:
     """The tables of a message type."""
     codec = _codecs.get(message_type)
     if codec is None:
-        codec = _codecs[message_type] = Codec()  # registered first, because its fields may refer to it
+        codec = _codecs[message_type] = MessageCodec()  # registered first, because its fields may refer to it
         codec.complete(cast(Descriptor, message_type.DESCRIPTOR))
     return codec
 
 
-def _writer(field: FieldDescriptor, nested: Codec | None) -> Callable[..., str]:
+def _writer(field: FieldDescriptor, nested: MessageCodec | None) -> Callable[..., str]:
     """Return a function that writes a field as ``"name":value``. ``nested`` is the codec of its message type."""
     prefix = f'"{field.name}":'
     write, quoting = (nested.write, False) if nested else _scalar_writer(field)
@@ -173,7 +173,7 @@ def _writer(field: FieldDescriptor, nested: Codec | None) -> Callable[..., str]:
     return lambda value: prefix + write(value)
 
 
-def _setter(field: FieldDescriptor, nested: Codec | None) -> _Setter:
+def _setter(field: FieldDescriptor, nested: MessageCodec | None) -> _Setter:
     """Return a function that sets a field to a parsed JSON value, or raises ValueError.
 
     Args:

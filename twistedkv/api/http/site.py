@@ -21,7 +21,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.api.http.endpoints import Query
-from twistedkv.api.http.gateway import PREFIXES, Gateway
+from twistedkv.api.http.gateway import PREFIXES, JSONGateway
 from twistedkv.api.rest.site import RestSite, is_api_path
 from twistedkv.api.v2.site import MAX_BODY_BYTES, V2Site
 from twistedkv.gocompat.words import quote as go_quote
@@ -30,19 +30,19 @@ from twistedkv.protocols.http import (
     ERROR_TEXT,
     NO_FIELDS,
     PAGE_NOT_FOUND,
-    Answer,
+    CompleteResponse,
     DateField,
-    Fields,
-    Fixed,
-    Outlet,
+    FixedHandler,
+    HeaderFields,
     RequestHead,
+    ResponseWriter,
     Route,
     Site,
     bodiless,
     error_text,
     field_of,
 )
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 
 CONSOLE_PATH: Final = "/ui"
 
@@ -51,7 +51,7 @@ _NOT_ASCII: Final = re.compile(r"[\x80-\xff]")
 _HTML: Final = (b"Content-Type", b"text/html; charset=utf-8")
 _HTML_ESCAPES: Final = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&#34;", "'": "&#39;"})
 _HOST: Final = re.compile(r"(?:\[([^][]*)\]|([^][:]*)):[^][:]*")
-_OPTIONS: Final = Fixed(Answer(200, NO_FIELDS, b""))
+_OPTIONS: Final = FixedHandler(CompleteResponse(200, NO_FIELDS, b""))
 _UNKNOWN_HOST: Final = """
 etcd received your request, but the Host header was unrecognized.
 
@@ -78,7 +78,7 @@ class AccessRules:
     origins: frozenset[str] = frozenset(("*",))
     hosts: frozenset[str] = frozenset(("*",))
 
-    def refusal_of(self, host: str) -> Answer | None:
+    def refusal_of(self, host: str) -> CompleteResponse | None:
         """The refusal if ``host`` is not allowed, otherwise None. Protects against DNS rebinding."""
         if not self.hosts or "*" in self.hosts:
             return None
@@ -86,20 +86,20 @@ class AccessRules:
         name = host if match is None else match[1] or match[2] or ""
         return None if name in self.hosts else error_text(421, _UNKNOWN_HOST.format(go_quote(name.encode("latin-1"))))
 
-    def cors(self, head: RequestHead) -> Fields:
+    def cors(self, head: RequestHead) -> HeaderFields:
         """The CORS header fields of the response."""
         if "*" in self.origins:
             return CORS
         origin = field_of(head.fields, "origin")
         if origin not in self.origins:
             return NO_FIELDS
-        return Fields([*CORS.pairs[:-1], (b"Access-Control-Allow-Origin", origin.encode("latin-1"))])
+        return HeaderFields([*CORS.pairs[:-1], (b"Access-Control-Allow-Origin", origin.encode("latin-1"))])
 
 
 class PlainEndpoints(Protocol):
     """Answers the requests that are neither for the JSON gateway nor for the v2 API."""
 
-    async def answer(self, method: str, path: str, query: Query) -> Answer:
+    async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""
 
 
@@ -119,7 +119,7 @@ class HTTPSite:
 
     endpoints: PlainEndpoints | None
     wall_s: Callable[[], float]
-    gateway: Gateway | None = None
+    gateway: JSONGateway | None = None
     v2: V2Site | None = None
     rules: AccessRules | None = None
     console: Site | None = None
@@ -133,7 +133,7 @@ class HTTPSite:
         method, cors = head.method, NO_FIELDS
         path, _, query = head.target.partition("?")
         if self.rules is not None and not secure and (refusal := self.rules.refusal_of(head.host)):
-            return bodiless(Fixed(refusal), NO_FIELDS)
+            return bodiless(FixedHandler(refusal), NO_FIELDS)
         if self.rest is not None and is_api_path(path):
             return self.rest.find(head, path, query)
         if self.rules is not None:
@@ -147,14 +147,14 @@ class HTTPSite:
         if "//" in path or "/." in path or path == "/v3":  # otherwise it is clean
             clean = _clean(path)
             if clean != path and method != "CONNECT":
-                return bodiless(Fixed(_redirection(head, clean)), cors)
+                return bodiless(FixedHandler(_redirection(head, clean)), cors)
         if self.gateway is not None and path.startswith(PREFIXES):
             responder = self.gateway.find("POST" if head.wants_websocket else method, path, head.fields)
             if head.wants_websocket:
-                from twistedkv.api.http.websocket import Handshake  # rarely used, so only loaded when needed
+                from twistedkv.api.http.websocket import WebSocketHandshake  # rarely used, so only loaded when needed
 
-                return bodiless(Handshake(responder, head), cors)
-            if isinstance(responder, Fixed):
+                return bodiless(WebSocketHandshake(responder, head), cors)
+            if isinstance(responder, FixedHandler):
                 return bodiless(responder, cors)
             return Route(responder, cors, self.gateway.max_body_bytes, self.gateway.too_long)
         if self.v2 is not None and path.startswith("/v2/"):
@@ -164,7 +164,7 @@ class HTTPSite:
                 return Route(responder, cors, MAX_BODY_BYTES, lambda _: too_long)
             return bodiless(responder, cors)
         if self.endpoints is None:
-            return bodiless(Fixed(PAGE_NOT_FOUND), cors)
+            return bodiless(FixedHandler(PAGE_NOT_FOUND), cors)
         parameters = parse_qs(query, keep_blank_values=True)
         return bodiless(_Endpoint(self.endpoints, method, path, parameters), cors)
 
@@ -177,7 +177,7 @@ class _Endpoint(NamedTuple):
     path: str
     query: Query
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         """Answer once all health checks are done."""
 
         def failed(failure: Failure) -> None:
@@ -188,7 +188,7 @@ class _Endpoint(NamedTuple):
         answer.addCallback(outlet.respond).addErrback(failed)
 
 
-def _redirection(head: RequestHead, clean: str) -> Answer:
+def _redirection(head: RequestHead, clean: str) -> CompleteResponse:
     """The redirection to the clean path, with Go's text.
 
     Clients answer a 301 to a PUT or POST by a GET, or leave out the body; a 307 makes them repeat the request.
@@ -198,9 +198,9 @@ def _redirection(head: RequestHead, clean: str) -> Answer:
     location = quote(clean.encode("utf-8", "surrogateescape"), safe=_UNESCAPED) + mark + query
     pairs = [(b"Location", location.encode("ascii"))]
     if head.method not in ("GET", "HEAD"):
-        return Answer(307, Fields(pairs), b"")
+        return CompleteResponse(307, HeaderFields(pairs), b"")
     text = f'<a href="{location.translate(_HTML_ESCAPES)}">Moved Permanently</a>.\n\n'
-    return Answer(301, Fields([_HTML, *pairs]), text.encode("ascii") if head.method == "GET" else b"")
+    return CompleteResponse(301, HeaderFields([_HTML, *pairs]), text.encode("ascii") if head.method == "GET" else b"")
 
 
 def _clean(path: str) -> str:

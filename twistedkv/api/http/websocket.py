@@ -23,20 +23,29 @@ from twistedkv.api.http.gateway import GatewayCall, GatewayMethod, error_answer
 from twistedkv.api.http.jsonpb import next_from_json
 from twistedkv.errors import Code
 from twistedkv.gocompat.jsonparse import IncompleteJSONError, JSONError
-from twistedkv.pb.methods import Kind
-from twistedkv.protocols.http import ERROR_TEXT, Answer, Fields, Fixed, Outlet, RequestHead, Responder, error_text
+from twistedkv.pb.methods import StreamingKind
+from twistedkv.protocols.http import (
+    ERROR_TEXT,
+    CompleteResponse,
+    FixedHandler,
+    HeaderFields,
+    RequestHandler,
+    RequestHead,
+    ResponseWriter,
+    error_text,
+)
 from twistedkv.protocols.httpserver import HTTP1Connection
-from twistedkv.protocols.rpc import Head, Peer
+from twistedkv.protocols.rpc import CallHeaders, CallPeer
 
 _GUID: Final = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455 §1.3
 _LONG_TEXT: Final = Struct(">BBQ")  # the head of a frame with at least 64 KiB; RFC 6455 §5.2
 _PROTOCOL: Final = "sec-websocket-protocol"
 _MAX_PIECES: Final = 64  # WebSocket messages per request; each one causes the whole request to be parsed again
 _COOKIE: Final = re.compile(r"(?:.*;)?\s*token=([^;]*).*")
-_VERSION: Final = Fields([(b"Sec-Websocket-Version", b"13"), *ERROR_TEXT.pairs])
+_VERSION: Final = HeaderFields([(b"Sec-Websocket-Version", b"13"), *ERROR_TEXT.pairs])
 
 
-def handshake(head: RequestHead) -> bytes | Answer:
+def handshake(head: RequestHead) -> bytes | CompleteResponse:
     """Return the bytes that accept the client's handshake, or an error response. RFC 6455 §4.2."""
     fields = dict(reversed(head.fields))  # the first field of each name counts
     key = fields.get("sec-websocket-key")
@@ -52,7 +61,7 @@ def handshake(head: RequestHead) -> bytes | Answer:
     )
 
 
-class Handshake(NamedTuple):
+class WebSocketHandshake(NamedTuple):
     """Turns the connection of a request into a WebSocket, or refuses an invalid handshake.
 
     Args:
@@ -60,14 +69,14 @@ class Handshake(NamedTuple):
         head: the head of the request.
     """
 
-    responder: Responder
+    responder: RequestHandler
     head: RequestHead
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         assert isinstance(outlet, HTTP1Connection)  # only its heads ask for a WebSocket
         accepted = handshake(self.head)
-        if isinstance(accepted, Answer):
+        if isinstance(accepted, CompleteResponse):
             outlet.respond(accepted)
             return None
         socket = WebSocket(outlet, self.responder, self.head, peer)
@@ -76,7 +85,7 @@ class Handshake(NamedTuple):
 
 
 class WebSocket:
-    """One accepted WebSocket, and the :class:`~twistedkv.protocols.http.Outlet` of its call.
+    """One accepted WebSocket, and the :class:`~twistedkv.protocols.http.ResponseWriter` of its call.
 
     Args:
         link: the connection to the client.
@@ -85,7 +94,7 @@ class WebSocket:
         peer: the client.
     """
 
-    def __init__(self, link: HTTP1Connection, responder: Responder, head: RequestHead, peer: Peer) -> None:
+    def __init__(self, link: HTTP1Connection, responder: RequestHandler, head: RequestHead, peer: CallPeer) -> None:
         self.on_writable: Callable[[], None] | None = None
         self._link = link
         link.on_writable = self._has_room
@@ -138,12 +147,12 @@ class WebSocket:
 
     # The outlet of the call.
 
-    def respond(self, answer: Answer) -> None:
+    def respond(self, answer: CompleteResponse) -> None:
         """Send the body of ``answer``, which is always an error, as the last message."""
         self.write(answer.body)
         self.end()
 
-    def begin(self, fields: Fields) -> None:
+    def begin(self, fields: HeaderFields) -> None:
         """Do nothing: a WebSocket sends no header fields."""
 
     def write(self, data: bytes) -> None:
@@ -174,9 +183,9 @@ class WebSocket:
     def _take(self, text: str, finished: bool) -> None:
         """Process a fragment of a message."""
         responder = self._responder
-        if isinstance(responder, Fixed):
+        if isinstance(responder, FixedHandler):
             self.respond(responder.answer)
-        elif isinstance(responder, GatewayMethod) and responder.method.kind is Kind.BIDI:
+        elif isinstance(responder, GatewayMethod) and responder.method.kind is StreamingKind.BIDI:
             if self._requests is None:
                 self._requests = _Requests(responder.method.request)
             requests = self._requests
@@ -199,7 +208,7 @@ class WebSocket:
         if first is not None:
             gateway, method, head = responder
             credentials = self._token or head.metadata.get("token") or head.metadata.get("authorization")
-            head = Head.of(head.path, {"authorization": credentials} if credentials else {})
+            head = CallHeaders.of(head.path, {"authorization": credentials} if credentials else {})
             self._call = gateway.call(method, head, self._peer, b"", self, chain([first], requests))
 
     def _answer_ping(self) -> None:

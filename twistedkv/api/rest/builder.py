@@ -7,21 +7,21 @@ from dataclasses import replace
 
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import LEADERLESS_TIMEOUTS
-from twistedkv.api.rest.directories import Directories
-from twistedkv.api.rest.exchange import Services
-from twistedkv.api.rest.keys import Keys
-from twistedkv.api.rest.leases import Leases
-from twistedkv.api.rest.origins import Origins
-from twistedkv.api.rest.past import Past
-from twistedkv.api.rest.site import Resources, RestSite
-from twistedkv.api.rest.transactions import Transactions
-from twistedkv.api.rest.watching.polls import Polls
-from twistedkv.api.rest.watching.streams import Streams
+from twistedkv.api.rest.directories import DirectoryHandler
+from twistedkv.api.rest.exchange import RestServices
+from twistedkv.api.rest.keys import KeyHandler
+from twistedkv.api.rest.leases import KeyLeases
+from twistedkv.api.rest.origins import AllowedOrigins
+from twistedkv.api.rest.past import RevisionResolver
+from twistedkv.api.rest.site import RestHandlers, RestSite
+from twistedkv.api.rest.transactions import TransactionHandler
+from twistedkv.api.rest.watching.polls import LongPolls
+from twistedkv.api.rest.watching.streams import EventStreams
 from twistedkv.api.services.builder import reader_of
 from twistedkv.protocols.rpc import CallObserver, MethodTable
 from twistedkv.protocols.status import LogFailure
 from twistedkv.quotas.users import UserLimits
-from twistedkv.server.auth.passwords import Passwords
+from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.server.member import Member
 
 
@@ -40,17 +40,17 @@ class RestAPI:
         table: MethodTable,
         observer: CallObserver,
         access: AccessControl,
-        passwords: Passwords,
+        passwords: PasswordHasher,
         users: UserLimits,
         log_failure: LogFailure,
     ) -> None:
         applier, config, clock = member.state.applier, member.config, member.reactor
-        store, past = applier.store, Past(member.host.wall_s)
+        store, past = applier.store, RevisionResolver(member.host.wall_s)
         self._member = member
         self._access = access
         self._slicer = replace(member.host.slicer)  # the member's own work must not wait for thousands of clients
         self._stop_observing: Callable[[], None] | None = None
-        self.polls = Polls(
+        self.polls = LongPolls(
             hub=member.requests.hub,
             clock=clock,
             slicer=self._slicer,
@@ -59,21 +59,21 @@ class RestAPI:
             log_failure=log_failure,
             count_watches=users.count_watches,
         )
-        leases = Leases(lessor=applier.lessor, new_id=member.requests.ids.next_lease)
-        resources = Resources(
-            services=Services(
+        leases = KeyLeases(lessor=applier.lessor, new_id=member.requests.ids.next_lease)
+        resources = RestHandlers(
+            services=RestServices(
                 table=table, observer=observer, auth=applier.auth, passwords=passwords, log_failure=log_failure
             ),
-            keys=Keys(store=store, leases=leases, past=past),
-            directories=Directories(store=store, reader=reader_of(member, access.identify), past=past),
+            keys=KeyHandler(store=store, leases=leases, past=past),
+            directories=DirectoryHandler(store=store, reader=reader_of(member, access.identify), past=past),
             polls=self.polls,
-            streams=Streams(store=store, past=past, clock=clock, slicer=self._slicer),
-            transactions=Transactions(
+            streams=EventStreams(store=store, past=past, clock=clock, slicer=self._slicer),
+            transactions=TransactionHandler(
                 store=store, max_ops=config.max_txn_ops, memory=member.requests.read_memory, slicer=self._slicer
             ),
             max_request_bytes=config.max_request_bytes,
         )
-        self.site = RestSite(Origins(config.cors), resources)
+        self.site = RestSite(AllowedOrigins(config.cors), resources)
 
     def start(self) -> None:
         """Begin to follow the leader, and the users and roles."""

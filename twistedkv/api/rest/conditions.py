@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, quoted
 
 ABSENT: Final = "0"  # the tag of a key that does not exist; in If-None-Match, only a long poll matches it
 ANY: Final = "*"
@@ -19,7 +19,7 @@ MAX_TAGS: Final = 32  # in one field
 _ELEMENT: Final = re.compile(r'[ \t]*+(?:(?:W/)?"(?P<tag>[^"]*+)"|(?P<bare>[^\s",]*+))[ \t]*+(?:,|\Z)')
 
 
-class Conditions(NamedTuple):
+class Preconditions(NamedTuple):
     """The tags of each field, without quotes; None if the request does not have the field."""
 
     match: tuple[str, ...] | None = None
@@ -30,7 +30,9 @@ class Conditions(NamedTuple):
         if self.match is None:
             return
         if not self.match and tag != ABSENT:
-            raise Problem(Kind.PRECONDITION_FAILED, "If-Match is empty. Send the ETag of a response.", [etag(tag)])
+            raise ProblemError(
+                ProblemKind.PRECONDITION_FAILED, "If-Match is empty. Send the ETag of a response.", [etag(tag)]
+            )
         if tag not in self.match and (tag == ABSENT or ANY not in self.match):
             raise precondition_failed(tag)
 
@@ -52,14 +54,14 @@ class Conditions(NamedTuple):
         return self.none_match == ((ABSENT,) if tag == ABSENT else (ANY,))
 
 
-NO_CONDITIONS: Final = Conditions()
+NO_CONDITIONS: Final = Preconditions()
 
 
-def parse_conditions(match: str | None, none_match: str | None) -> Conditions:
+def parse_conditions(match: str | None, none_match: str | None) -> Preconditions:
     """Parse the values of the two fields. Raises a Problem if one is malformed."""
     if match is None and none_match is None:
         return NO_CONDITIONS
-    return Conditions(
+    return Preconditions(
         None if match is None else _tags("If-Match", match),
         None if none_match is None else _tags("If-None-Match", none_match),
     )
@@ -70,13 +72,13 @@ def etag(tag: str) -> tuple[bytes, bytes]:
     return b"ETag", f'"{tag}"'.encode("ascii")
 
 
-def precondition_failed(tag: str) -> Problem:
+def precondition_failed(tag: str) -> ProblemError:
     """The problem of a request whose conditions do not hold in the state with this tag."""
     if tag == ABSENT:
         detail = "The key does not exist, or has expired. A PUT with If-None-Match: * instead of If-Match creates it."
-        return Problem(Kind.PRECONDITION_FAILED, detail)
+        return ProblemError(ProblemKind.PRECONDITION_FAILED, detail)
     detail = f'The condition does not hold, because the ETag is now "{tag}". Read again, and then decide.'
-    return Problem(Kind.PRECONDITION_FAILED, detail, [etag(tag)])
+    return ProblemError(ProblemKind.PRECONDITION_FAILED, detail, [etag(tag)])
 
 
 def _tags(name: str, value: str) -> tuple[str, ...]:

@@ -14,21 +14,21 @@ import orjson
 
 from twistedkv.api.rest.conditions import NO_CONDITIONS, etag, precondition_failed
 from twistedkv.api.rest.documents import Document, entry_of, text_member
-from twistedkv.api.rest.exchange import Exchange, Reading
-from twistedkv.api.rest.past import Past
+from twistedkv.api.rest.exchange import Representation, RestExchange
+from twistedkv.api.rest.past import RevisionResolver
 from twistedkv.api.rest.problems import invalid, quoted
-from twistedkv.api.rest.requests import Request, page_target
-from twistedkv.api.services.reader import Reader, Room
-from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash, sample_ranges
+from twistedkv.api.rest.requests import RestRequest, page_target
+from twistedkv.api.services.reader import MemoryRequest, ReadRunner
+from twistedkv.keyspace.prefixes import PrefixOverlap, may_lack_slash, sample_ranges
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import DELETE_RANGE, TXN
 from twistedkv.pb.rpc_pb2 import Compare
-from twistedkv.protocols.http import JSON, Answer, Fields
+from twistedkv.protocols.http import JSON, CompleteResponse, HeaderFields
 from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.mvcc.chunks import pieces
 from twistedkv.storage.mvcc.fetching import pairs_of
-from twistedkv.storage.mvcc.levels import Page
+from twistedkv.storage.mvcc.levels import DirectoryPage
 from twistedkv.storage.mvcc.store import Store
 
 PAGE_BYTES: Final = 4 << 20  # of keys and values; a page ends with the entry that exceeds this
@@ -37,26 +37,26 @@ _HEAD_BYTES: Final = 1_000  # of a response, approximately
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Directories:
+class DirectoryHandler:
     """Answers the requests for directories."""
 
     store: Store
-    reader: Reader
-    past: Past
+    reader: ReadRunner
+    past: RevisionResolver
 
-    def current_tag(self, request: Request) -> str:
+    def current_tag(self, request: RestRequest) -> str:
         """The directory's entity tag on this member now."""
         count, revision_sum = self.store.index.digest(*request.keys)
         return f"{count:x}-{revision_sum:x}"
 
-    async def read(self, exchange: Exchange, request: Request) -> Reading:
+    async def read(self, exchange: RestExchange, request: RestRequest) -> Representation:
         """One page of a directory, or 304."""
         call = await exchange.catch_up(request)
         revision = await self.past.revision(exchange, request)
         begin = partial(self._read, exchange, request, revision)
         return await exchange.wait_for(self.reader.read(call, self._ranges(request), begin))
 
-    async def delete(self, exchange: Exchange, request: Request) -> Answer:
+    async def delete(self, exchange: RestExchange, request: RestRequest) -> CompleteResponse:
         """Delete all keys below a directory, at one revision."""
         if not request.is_recursive:
             raise invalid("This would delete all keys below a directory. Add ?recursive if you mean that.")
@@ -78,7 +78,7 @@ class Directories:
             raise precondition_failed(self.current_tag(request))
         return _deleted(outcome.responses[0].response_delete_range.deleted, outcome.header.revision, warning)
 
-    def _ranges(self, request: Request) -> list[pb.RangeRequest]:
+    def _ranges(self, request: RestRequest) -> list[pb.RangeRequest]:
         """The range that needs a permission, and one that needs about as much memory as the page."""
         key, range_end = request.keys
         start, limit = max(key, request.name + request.start), request.limit
@@ -91,7 +91,7 @@ class Directories:
             pb.RangeRequest(key=start, range_end=range_end, limit=limit),
         ]
 
-    def _read(self, exchange: Exchange, request: Request, asked_revision: int) -> Steps[Reading]:
+    def _read(self, exchange: RestExchange, request: RestRequest, asked_revision: int) -> Steps[Representation]:
         store = self.store
         revision = asked_revision or store.revision
         store.check_readable(revision)
@@ -99,17 +99,17 @@ class Directories:
         request.conditions.check_match(tag)
         fields = [etag(tag), (b"KV-Revision", b"%d" % revision)]
         if request.conditions.is_known(tag):
-            return Reading(tag, Answer(304, Fields(fields), b""))
-        page = Page(request.name, request.is_recursive, request.limit, PAGE_BYTES)
+            return Representation(tag, CompleteResponse(304, HeaderFields(fields), b""))
+        page = DirectoryPage(request.name, request.is_recursive, request.limit, PAGE_BYTES)
         yield from page.read(store, revision, request.name + request.start)
         if page.next_start is not None:
             target = page_target(request, revision, page.next_start.removeprefix(request.name))
             fields.append((b"Link", f'<{target}>; rel="next"'.encode("ascii")))
         parts = yield from self._encode(page)
         exchange.held_bytes = sum(map(len, parts))
-        return Reading(tag, Answer(200, Fields([*JSON.pairs, *fields]), b"", parts=parts))
+        return Representation(tag, CompleteResponse(200, HeaderFields([*JSON.pairs, *fields]), b"", parts=parts))
 
-    def _encode(self, page: Page) -> Steps[list[bytes]]:
+    def _encode(self, page: DirectoryPage) -> Steps[list[bytes]]:
         parts = [b'{"keys":[']
         size_bytes = 0
         for number, piece in enumerate(pieces([page.keys], self.store.slice, with_values=True)):
@@ -119,7 +119,7 @@ class Directories:
             entries = [entry_of(KeyValue.FromString(pair)) for pair in (yield from pairs_of(piece))]
             parts.append(orjson.dumps(entries)[1:-1])
             size_bytes += len(parts[-1])
-            yield Room(size_bytes + _HEAD_BYTES)  # escapes make JSON up to six times as long as the values
+            yield MemoryRequest(size_bytes + _HEAD_BYTES)  # escapes make JSON up to six times as long as the values
         folders = orjson.dumps([text_member("prefix", each) for each in page.folders])
         parts.append(b'],"folders":%b,"more":%b}\n' % (folders, orjson.dumps(page.next_start is not None)))
         return parts
@@ -132,7 +132,7 @@ def prefix_warning(store: Store, prefix: bytes) -> Document:
     """
     if not may_lack_slash(prefix):
         return {}
-    neighbours = Neighbours(prefix)
+    neighbours = PrefixOverlap(prefix)
     for start, end in sample_ranges(prefix):
         neighbours.add(key for chunk in store.index.span(start, end, 1) for key in chunk.keys)
     if neighbours.unintended is None:
@@ -141,6 +141,6 @@ def prefix_warning(store: Store, prefix: bytes) -> Document:
     return {"warning": f"The prefix {quoted(prefix)} has no final slash, so it also deleted keys outside {folder}."}
 
 
-def _deleted(count: int, revision: int, warning: Document) -> Answer:
+def _deleted(count: int, revision: int, warning: Document) -> CompleteResponse:
     body = orjson.dumps({"deleted": count, **warning}, option=orjson.OPT_APPEND_NEWLINE)
-    return Answer(200, Fields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)]), body)
+    return CompleteResponse(200, HeaderFields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)]), body)

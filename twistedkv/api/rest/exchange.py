@@ -1,6 +1,6 @@
 """Runs the coroutine that answers one request, and makes its calls to the services in the name of the client.
 
-The coroutine awaits only the methods of its :class:`Exchange`, which resumes it directly. With a Deferred for each
+The coroutine awaits only the methods of its :class:`RestExchange`, which resumes it directly. With a Deferred for each
 request and each call, a GET would take 23 instead of 17 µs.
 """
 
@@ -14,9 +14,9 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
-from twistedkv.api.rest.problems import Kind, Problem, problem_of, quoted
-from twistedkv.api.rest.requests import Headers, Request
-from twistedkv.api.v2.access import Credentials
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, problem_of, quoted
+from twistedkv.api.rest.requests import RestHeaders, RestRequest
+from twistedkv.api.v2.access import BasicCredentials
 from twistedkv.errors import (
     AuthFailedError,
     Code,
@@ -28,41 +28,50 @@ from twistedkv.errors import (
 )
 from twistedkv.pb.methods import AUTHENTICATE, LEASE_KEEP_ALIVE, RANGE, Method, Q, R
 from twistedkv.pb.rpc_pb2 import AuthenticateRequest, RangeRequest
-from twistedkv.protocols.http import Answer, Outlet
-from twistedkv.protocols.rpc import NEEDS_LEADER, Call, CallObserver, Cost, Head, Login, MethodTable, Peer
+from twistedkv.protocols.http import CompleteResponse, ResponseWriter
+from twistedkv.protocols.rpc import (
+    NEEDS_LEADER,
+    Call,
+    CallCost,
+    CallHeaders,
+    CallObserver,
+    CallPeer,
+    MethodTable,
+    VerifiedLogin,
+)
 from twistedkv.protocols.status import LogFailure, for_client
 from twistedkv.scheduling.fairness import Client, client_of
-from twistedkv.server.auth.passwords import Passwords
+from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.state.auth.caller import NOBODY
 from twistedkv.state.auth.store import AuthStore
 
 T = TypeVar("T")
 
-Work: TypeAlias = Coroutine[Any, Any, Answer | None]
+Work: TypeAlias = Coroutine[Any, Any, CompleteResponse | None]
 """Returns the response, or None if the request stays open as a long poll or a stream."""
 
 _ATTEMPTS: Final = 5  # of a change that is refused because users or roles have changed since it was proposed
 
 
-class Reading(NamedTuple):
+class Representation(NamedTuple):
     """The state of a key or a directory: its entity tag, and the response that shows it."""
 
     tag: str
-    answer: Answer
+    answer: CompleteResponse
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Services:
+class RestServices:
     """What all exchanges of a member share."""
 
     table: MethodTable
     observer: CallObserver
     auth: AuthStore
-    passwords: Passwords
+    passwords: PasswordHasher
     log_failure: LogFailure
 
 
-class Exchange:
+class RestExchange:
     """One request, from its arrival until its response.
 
     Args:
@@ -92,7 +101,13 @@ class Exchange:
     )
 
     def __init__(
-        self, services: Services, headers: Headers, name: bytes, peer: Peer, outlet: Outlet, is_change: bool
+        self,
+        services: RestServices,
+        headers: RestHeaders,
+        name: bytes,
+        peer: CallPeer,
+        outlet: ResponseWriter,
+        is_change: bool,
     ) -> None:
         self._name = name
         self.services = services
@@ -106,7 +121,7 @@ class Exchange:
         self._work: Work | None = None  # while it waits
         self._is_counted = False  # for the rates of its user; later calls are free, so none is refused halfway
         self._caller = NOBODY  # of the last call that has succeeded
-        self._login: Login | None = None  # replaces the token
+        self._login: VerifiedLogin | None = None  # replaces the token
 
     @property
     def client(self) -> Client:
@@ -118,7 +133,7 @@ class Exchange:
         """Whom the first call has identified; empty while authentication is disabled."""
         return self._caller.user
 
-    def stay_logged_in(self) -> Login | None:
+    def stay_logged_in(self) -> VerifiedLogin | None:
         """Keep the user of the token until the password changes or the user is deleted, even if the token expires.
 
         Returns the credentials of all further calls, or None if they stay as they are.
@@ -127,7 +142,7 @@ class Exchange:
         if self.headers.token and self._login is None and caller.revision == auth.revision:
             user = auth.find(caller.user)
             if user is not None:
-                self._login = Login(caller.user, user.password)
+                self._login = VerifiedLogin(caller.user, user.password)
         return self._login
 
     def run(self, work: Work) -> None:
@@ -151,7 +166,7 @@ class Exchange:
             self.on_cancel = None
             self.run(work)
 
-    def respond(self, answer: Answer) -> None:
+    def respond(self, answer: CompleteResponse) -> None:
         """Send the response, unless the exchange is over. The outlet may belong to the next request by then."""
         if not self.is_over:
             self.is_over = True
@@ -165,19 +180,19 @@ class Exchange:
         if on_cancel is not None and not self._is_change:
             on_cancel()
 
-    def explain(self, error: BaseException) -> Problem:
+    def explain(self, error: BaseException) -> ProblemError:
         """What the client is told about an error. An unexpected one is logged."""
-        if isinstance(error, Problem):
+        if isinstance(error, ProblemError):
             return error
         if isinstance(error, OldAuthRevisionError) and not self.headers.token:  # its password or certificate is fine
-            return Problem(Kind.UNAVAILABLE, "Users or roles were changed during each attempt. Try again.")
+            return ProblemError(ProblemKind.UNAVAILABLE, "Users or roles were changed during each attempt. Try again.")
         if isinstance(error, AuthFailedError) and self._login is not None:  # the client has sent no password
             error = InvalidAuthTokenError()
         if not isinstance(error, KVError | CancelledError):
             self.services.log_failure(error, "a request to the HTTP API")
         problem = problem_of(for_client(error), is_change=self._is_change)
-        if problem.kind is Kind.PERMISSION_DENIED and self._name:
-            return Problem(problem.kind, f"The request is for {quoted(self._name)}. {problem.detail}")
+        if problem.kind is ProblemKind.PERMISSION_DENIED and self._name:
+            return ProblemError(problem.kind, f"The request is for {quoted(self._name)}. {problem.detail}")
         return problem
 
     def take_over(self, ended: ServiceCall) -> ServiceCall:
@@ -206,16 +221,16 @@ class Exchange:
             self.held_bytes = 0
         attempts = _ATTEMPTS
         if is_free or self._is_counted or method is AUTHENTICATE or method is LEASE_KEEP_ALIVE:
-            cost = Cost.NOTHING
+            cost = CallCost.NOTHING
         else:
             self._is_counted = True
-            cost = Cost.WRITE if self._is_change else Cost.OF_METHOD
+            cost = CallCost.WRITE if self._is_change else CallCost.OF_METHOD
         while True:
             given, was_enabled = self.headers.login, self.services.auth.enabled
-            credentials: str | Login = self._login or self.headers.token
+            credentials: str | VerifiedLogin = self._login or self.headers.token
             if given is not None and was_enabled and method is not AUTHENTICATE:
                 credentials = await self._log_in(given)
-            call = ServiceCall(self, Head(method.path, NEEDS_LEADER, None, credentials), message, cost)
+            call = ServiceCall(self, CallHeaders(method.path, NEEDS_LEADER, None, credentials), message, cost)
             call.start()
             while not call.done:
                 self.on_cancel = call.cancel
@@ -228,7 +243,7 @@ class Exchange:
             if not (attempts and (was_just_enabled or isinstance(call.error, OldAuthRevisionError))):
                 raise call.error
 
-    async def catch_up(self, request: Request) -> ServiceCall:
+    async def catch_up(self, request: RestRequest) -> ServiceCall:
         """Wait until this member has all changes before the request, and check that the client may read its keys."""
         key, range_end = request.keys
         count = await self.call(RANGE, RangeRequest(key=key, range_end=range_end, count_only=True).SerializeToString())
@@ -251,7 +266,7 @@ class Exchange:
             result.raiseException()
         return result
 
-    async def _log_in(self, given: Credentials) -> Login:
+    async def _log_in(self, given: BasicCredentials) -> VerifiedLogin:
         """Check a password. Only its first use is a login like that of a gRPC client, with bcrypt and a log entry."""
         login = self._remembered_login(given)
         if login is None:
@@ -261,11 +276,11 @@ class Exchange:
             raise AuthFailedError
         return login
 
-    def _remembered_login(self, given: Credentials) -> Login | None:
+    def _remembered_login(self, given: BasicCredentials) -> VerifiedLogin | None:
         user = self.services.auth.find(given.user)
         if user is None or not self.services.passwords.remembers(*given, user.password.decode("latin-1")):
             return None
-        return Login(given.user, user.password)
+        return VerifiedLogin(given.user, user.password)
 
 
 class ServiceCall(Call):
@@ -278,7 +293,9 @@ class ServiceCall(Call):
 
     __slots__ = ("cost", "error", "exchange", "has_response", "parts")
 
-    def __init__(self, exchange: Exchange, head: Head, message: bytes, cost: Cost = Cost.NOTHING) -> None:
+    def __init__(
+        self, exchange: RestExchange, head: CallHeaders, message: bytes, cost: CallCost = CallCost.NOTHING
+    ) -> None:
         table = exchange.services.table
         super().__init__(table.find(head) or table.by_path[head.path], head, exchange.peer, message)
         self.exchange = exchange
@@ -359,5 +376,5 @@ class ServiceCall(Call):
 
 @coroutine
 def _suspended() -> Generator[None, None, None]:
-    """Wait for :meth:`Exchange.resume`."""
+    """Wait for :meth:`RestExchange.resume`."""
     yield

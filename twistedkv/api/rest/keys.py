@@ -6,19 +6,19 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from twistedkv.api.rest.conditions import ABSENT, ANY, NO_CONDITIONS, Conditions, etag, precondition_failed
+from twistedkv.api.rest.conditions import ABSENT, ANY, NO_CONDITIONS, Preconditions, etag, precondition_failed
 from twistedkv.api.rest.documents import lease_text
-from twistedkv.api.rest.exchange import Exchange, Reading
-from twistedkv.api.rest.leases import Leases
-from twistedkv.api.rest.past import Past
-from twistedkv.api.rest.problems import Kind, Problem, quoted
-from twistedkv.api.rest.requests import KEYS_PATH, MAX_REVISION, Request
+from twistedkv.api.rest.exchange import Representation, RestExchange
+from twistedkv.api.rest.leases import KeyLeases
+from twistedkv.api.rest.past import RevisionResolver
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, quoted
+from twistedkv.api.rest.requests import KEYS_PATH, MAX_REVISION, RestRequest
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE, TXN
 from twistedkv.pb.rpc_pb2 import Compare
-from twistedkv.protocols.http import Answer, Fields
+from twistedkv.protocols.http import CompleteResponse, HeaderFields
 from twistedkv.storage.backend import main_of
 from twistedkv.storage.mvcc.chunks import CREATE_REVISION, LEASE, REVISION
 from twistedkv.storage.mvcc.store import Store
@@ -44,20 +44,20 @@ class _Outcome(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Keys:
+class KeyHandler:
     """Answers the requests for keys."""
 
     store: Store
-    leases: Leases
-    past: Past
+    leases: KeyLeases
+    past: RevisionResolver
 
     # --- GET ---------------------------------------------------------------------------------------
 
-    def current_tag(self, request: Request) -> str:
+    def current_tag(self, request: RestRequest) -> str:
         """The key's entity tag on this member now."""
         return str(main_of(self.store.index.number(request.name, REVISION)))
 
-    async def read(self, exchange: Exchange, request: Request) -> Reading:
+    async def read(self, exchange: RestExchange, request: RestRequest) -> Representation:
         """The value of a key, or 304 or 404."""
         key, conditions, revision = request.name, request.conditions, request.revision
         if request.moment:
@@ -69,11 +69,11 @@ class Keys:
         if not pairs:
             fields = [etag(ABSENT), (b"KV-Revision", b"%d" % revision)]
             if request.wait_s and conditions.is_unchanged(ABSENT):
-                return Reading(ABSENT, Answer(304, Fields(fields), b""))
+                return Representation(ABSENT, CompleteResponse(304, HeaderFields(fields), b""))
             if request.is_past:
                 detail = f"The key {quoted(key)} did not exist at revision {revision}.{_slash_advice(key)}"
-                return Reading(ABSENT, Problem(Kind.NOT_FOUND, detail, fields).answer())
-            return Reading(ABSENT, _not_found(key, fields).answer())
+                return Representation(ABSENT, ProblemError(ProblemKind.NOT_FOUND, detail, fields).answer())
+            return Representation(ABSENT, _not_found(key, fields).answer())
         pair = pairs[0]
         modified = pair.mod_revision
         tag = str(modified)
@@ -86,13 +86,15 @@ class Keys:
         if pair.lease and not request.is_past and not (is_known and request.wait_s):
             block += _lease_fields(pair.lease, await self.leases.remaining_s(exchange, pair.lease))
         if is_known:
-            return Reading(tag, Answer(304, Fields.of(block), b""))
+            return Representation(tag, CompleteResponse(304, HeaderFields.of(block), b""))
         value = pair.value
-        return Reading(tag, Answer(200, Fields.of(block + (_TEXT if _is_text(value) else _BYTES)), value))
+        return Representation(
+            tag, CompleteResponse(200, HeaderFields.of(block + (_TEXT if _is_text(value) else _BYTES)), value)
+        )
 
     # --- PUT and DELETE ----------------------------------------------------------------------------
 
-    async def put(self, exchange: Exchange, request: Request, value: bytes) -> Answer:
+    async def put(self, exchange: RestExchange, request: RestRequest, value: bytes) -> CompleteResponse:
         """Write a key. Without conditions and TTL, that needs no permission to read."""
         key = request.name
         if request.ttl_s:
@@ -108,9 +110,9 @@ class Keys:
             old_lease, revision, is_new = outcome.before.lease, outcome.revision, not outcome.before.version
         if old_lease:
             await self.leases.release(exchange, key, old_lease)
-        return Answer(201 if is_new else 200, Fields.of(_WRITTEN % (revision, revision)), b"")
+        return CompleteResponse(201 if is_new else 200, HeaderFields.of(_WRITTEN % (revision, revision)), b"")
 
-    async def delete(self, exchange: Exchange, request: Request) -> Answer:
+    async def delete(self, exchange: RestExchange, request: RestRequest) -> CompleteResponse:
         """Delete a key."""
         key = request.name
         delete = pb.DeleteRangeRequest(key=key)
@@ -127,9 +129,9 @@ class Keys:
         fields = [(b"KV-Revision", b"%d" % revision)]
         if not has_existed:
             raise _not_found(key, fields)
-        return Answer(204, Fields(fields), b"")
+        return CompleteResponse(204, HeaderFields(fields), b"")
 
-    async def _put_expiring(self, exchange: Exchange, request: Request, value: bytes) -> Answer:
+    async def _put_expiring(self, exchange: RestExchange, request: RestRequest, value: bytes) -> CompleteResponse:
         """Write a key with a TTL. If it has its own lease already, that is renewed, and an equal value not written."""
         key, ttl_s, leases = request.name, request.ttl_s, self.leases
         # As a keepalive is, a heartbeat is never refused for its user's rate: the key would expire.
@@ -146,14 +148,14 @@ class Keys:
                 return self._expiring(200, outcome.revision, outcome.revision, current.lease, ttl_s)
         return await self._put_with_new_lease(exchange, request, value)
 
-    async def _put_with_new_lease(self, exchange: Exchange, request: Request, value: bytes) -> Answer:
+    async def _put_with_new_lease(self, exchange: RestExchange, request: RestRequest, value: bytes) -> CompleteResponse:
         key, leases = request.name, self.leases
         lease_id = await leases.grant(exchange, key, request.ttl_s)
         put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease_id))
         try:
             outcome = await self._change(exchange, request, put)
             outcome.check()
-        except (KVError, Problem) as error:
+        except (KVError, ProblemError) as error:
             may_be_written = isinstance(error, KVError) and error.code is Code.UNAVAILABLE
             if not may_be_written:
                 await leases.release(exchange, key, lease_id)
@@ -162,11 +164,13 @@ class Keys:
         status = 200 if outcome.before.version else 201
         return self._expiring(status, outcome.revision, outcome.revision, lease_id, request.ttl_s)
 
-    def _expiring(self, status: int, mod_revision: int, revision: int, lease_id: int, ttl_s: int) -> Answer:
+    def _expiring(self, status: int, mod_revision: int, revision: int, lease_id: int, ttl_s: int) -> CompleteResponse:
         block = _WRITTEN % (mod_revision, revision) + _lease_fields(lease_id, self.leases.granted_s(ttl_s))
-        return Answer(status, Fields.of(block), b"")
+        return CompleteResponse(status, HeaderFields.of(block), b"")
 
-    async def _change(self, exchange: Exchange, request: Request, change: pb.RequestOp, *more: Compare) -> _Outcome:
+    async def _change(
+        self, exchange: RestExchange, request: RestRequest, change: pb.RequestOp, *more: Compare
+    ) -> _Outcome:
         """Make a change if the request's conditions and ``more`` hold."""
         key, conditions = request.name, request.conditions
         if conditions.match is not None and not _is_one_compare(conditions.match):
@@ -179,7 +183,7 @@ class Keys:
         response = await exchange.ask(TXN, txn)
         return _Outcome(response.succeeded, _pair_of(response.responses[0].response_range), response.header.revision)
 
-    async def _current(self, exchange: Exchange, key: bytes, *, is_free: bool = False) -> tuple[KeyValue, int]:
+    async def _current(self, exchange: RestExchange, key: bytes, *, is_free: bool = False) -> tuple[KeyValue, int]:
         """The key's pair, which is empty if it does not exist, and the store's revision."""
         response = await exchange.ask(RANGE, pb.RangeRequest(key=key), is_free=is_free)
         return _pair_of(response), response.header.revision
@@ -189,7 +193,7 @@ class Keys:
         return self.store.index.number(key, LEASE) if len(self.leases.lessor) > 0 else 0
 
 
-def _compares(key: bytes, conditions: Conditions) -> list[Compare]:
+def _compares(key: bytes, conditions: Preconditions) -> list[Compare]:
     """The conditions for a transaction. ``If-Match`` must be ``*``, a single revision, or the tag of no key."""
     compares = []
     if conditions.match is not None:
@@ -229,9 +233,9 @@ def _lease_fields(lease_id: int, ttl_s: int) -> bytes:
     return b"KV-TTL: %d\r\nKV-Lease: %b\r\n" % (ttl_s, lease_text(lease_id).encode())
 
 
-def _not_found(key: bytes, fields: list[tuple[bytes, bytes]]) -> Problem:
+def _not_found(key: bytes, fields: list[tuple[bytes, bytes]]) -> ProblemError:
     detail = f"The key {quoted(key)} does not exist.{_slash_advice(key)} For a directory, end the path with a slash."
-    return Problem(Kind.NOT_FOUND, detail, fields)
+    return ProblemError(ProblemKind.NOT_FOUND, detail, fields)
 
 
 def _slash_advice(key: bytes) -> str:

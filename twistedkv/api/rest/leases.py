@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from twistedkv.api.rest.exchange import Exchange
+from twistedkv.api.rest.exchange import RestExchange
 from twistedkv.errors import KVError, LeaseExistsError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, LEASE_TIME_TO_LIVE
@@ -20,7 +20,7 @@ from twistedkv.state.lease import Lessor
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Leases:
+class KeyLeases:
     """Grants, renews and revokes the leases of single keys.
 
     Args:
@@ -34,26 +34,26 @@ class Leases:
         """The TTL that a lease gets for the one that was asked for."""
         return max(ttl_s, self.lessor.min_ttl_s)
 
-    async def grant(self, exchange: Exchange, key: bytes, ttl_s: int) -> int:
+    async def grant(self, exchange: RestExchange, key: bytes, ttl_s: int) -> int:
         """Grant a lease for a key, and return its ID."""
         while True:
             lease_id = own_lease_id(key, b"%d" % self.new_id())
             with suppress(LeaseExistsError):
                 return (await exchange.ask(LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=ttl_s))).ID
 
-    async def renew(self, exchange: Exchange, key: bytes, lease_id: int, ttl_s: int) -> bool:
+    async def renew(self, exchange: RestExchange, key: bytes, lease_id: int, ttl_s: int) -> bool:
         """Renew a lease if it is the key's own, and has this TTL. Returns whether it was renewed."""
         if not self.is_own(key, lease_id) or self.lessor.get(lease_id).ttl_s != self.granted_s(ttl_s):
             return False
         return (await exchange.ask(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=lease_id))).TTL > 0
 
-    async def release(self, exchange: Exchange, key: bytes, lease_id: int) -> None:
+    async def release(self, exchange: RestExchange, key: bytes, lease_id: int) -> None:
         """Revoke a lease that a key has left, if it was the key's own. If that fails, the lease expires by itself."""
         if self.is_own(key, lease_id) and not self.lessor.get(lease_id).keys:
             with suppress(KVError):
                 await exchange.ask(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id))
 
-    async def remaining_s(self, exchange: Exchange, lease_id: int) -> int:
+    async def remaining_s(self, exchange: RestExchange, lease_id: int) -> int:
         """The time that a lease has left, rounded down. Only the leader knows it."""
         return max((await exchange.ask(LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease_id))).TTL, 0)
 

@@ -12,10 +12,10 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final
 
-from twistedkv.api.rest.problems import Kind, Problem, quoted
-from twistedkv.protocols.http import Fields, field_of
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, quoted
+from twistedkv.protocols.http import HeaderFields, field_of
 
-PROTECTION: Final = Fields(
+PROTECTION: Final = HeaderFields(
     [
         (b"Cache-Control", b"private, no-cache"),
         (b"Vary", b"Accept, Origin"),
@@ -24,7 +24,7 @@ PROTECTION: Final = Fields(
         (b"Cross-Origin-Resource-Policy", b"same-origin"),
     ]
 )
-PREFLIGHT: Final = Fields(
+PREFLIGHT: Final = HeaderFields(
     [
         (b"Access-Control-Allow-Methods", b"GET, HEAD, PUT, DELETE, POST"),
         (
@@ -41,7 +41,7 @@ _DEFAULT_PORTS: Final = {"http": ":80", "https": ":443"}
 _OWN_SITES: Final = ("same-origin", "none")  # "none": the user has typed the address
 
 
-class Origins:
+class AllowedOrigins:
     """The origins whose pages may use the API.
 
     Args:
@@ -52,7 +52,7 @@ class Origins:
         self._fields = {origin: _fields_for(origin) for origin in map(_as_browsers_write, named) if origin != "*"}
         self.admit = lru_cache(256)(self._admit)  # clients send the same fields with each request
 
-    def _admit(self, host: str, fields: tuple[tuple[str, str], ...]) -> Fields:
+    def _admit(self, host: str, fields: tuple[tuple[str, str], ...]) -> HeaderFields:
         """The header fields for each response to a request. Raises a Problem if it comes from a foreign page."""
         origin, site = field_of(fields, "origin"), field_of(fields, "sec-fetch-site")
         if origin in self._fields:
@@ -63,7 +63,7 @@ class Origins:
             return PROTECTION
         page = f"The origin {quoted(origin)}" if origin else "A page or a link of another origin"
         detail = f"{page} may not use this API. Start the member with --cors and that origin; * is not enough."
-        raise Problem(Kind.FOREIGN_ORIGIN, detail)
+        raise ProblemError(ProblemKind.FOREIGN_ORIGIN, detail)
 
 
 def _as_browsers_write(origin: str) -> str:
@@ -72,8 +72,8 @@ def _as_browsers_write(origin: str) -> str:
     return origin.removesuffix(_DEFAULT_PORTS.get(origin.partition(":")[0], ""))
 
 
-def _fields_for(origin: str) -> Fields:
-    return Fields(
+def _fields_for(origin: str) -> HeaderFields:
+    return HeaderFields(
         [
             *PROTECTION.pairs,
             (b"Access-Control-Allow-Origin", origin.encode()),

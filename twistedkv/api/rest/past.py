@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
-from twistedkv.api.rest.exchange import Exchange
-from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
-from twistedkv.api.rest.requests import Request
+from twistedkv.api.rest.exchange import RestExchange
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, quoted
+from twistedkv.api.rest.requests import RestRequest
 from twistedkv.keyspace.timeparse import FutureTimeError, parse_time
 from twistedkv.pb.history_pb2 import TimesRequest
 from twistedkv.pb.methods import TIMES
@@ -21,7 +21,7 @@ _SPACE_FOR_PLUS: Final = re.compile(r"(?<=[0-9]) (?=[0-9]{2}(?::?[0-9]{2})?$)")
 
 
 @dataclass(frozen=True, slots=True)
-class Past:
+class RevisionResolver:
     """Turns moments into revisions, by the times that this member has recorded.
 
     Args:
@@ -30,7 +30,7 @@ class Past:
 
     wall_s: Callable[[], float]
 
-    async def revision(self, exchange: Exchange, request: Request) -> int:
+    async def revision(self, exchange: RestExchange, request: RestRequest) -> int:
         """The revision of a request; 0 for the current one. The member must be up to date."""
         if not request.moment:
             return request.revision
@@ -42,7 +42,7 @@ class Past:
         if times.oldest_second:
             oldest = datetime.fromtimestamp(times.oldest_second, UTC)
             known = f"This member's history begins at {oldest:%Y-%m-%dT%H:%M:%SZ}. Ask for a later time."
-        raise Problem(Kind.COMPACTED, known)
+        raise ProblemError(ProblemKind.COMPACTED, known)
 
     def _second_of(self, moment: str) -> int:
         now = datetime.fromtimestamp(self.wall_s(), UTC)
@@ -54,7 +54,7 @@ class Past:
             return int(parse_time(moment, now, default_zone=UTC).timestamp())
         except FutureTimeError:
             detail = f"{quoted(moment)} is after this member's time, {now:%Y-%m-%dT%H:%M:%SZ}. Ask for an earlier one."
-            raise Problem(Kind.FUTURE_REVISION, detail) from None
+            raise ProblemError(ProblemKind.FUTURE_REVISION, detail) from None
         except ValueError:
             examples = "2026-12-17T14:00:00Z, 90m or 1797516000"
             raise invalid(f"The parameter at must be a time such as {examples}, not {quoted(moment)}.") from None

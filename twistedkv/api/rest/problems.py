@@ -10,7 +10,7 @@ from typing import Final
 
 from twistedkv import errors
 from twistedkv.errors import Code, KVError
-from twistedkv.protocols.http import Answer, Fields
+from twistedkv.protocols.http import CompleteResponse, HeaderFields
 
 RETRY_AFTER_S: Final = 1  # an election takes about as long, and no user waits longer for its next request
 
@@ -19,7 +19,7 @@ _TITLES: Final = {413: "Content Too Large", 422: "Unprocessable Content"}  # Pyt
 _CHALLENGE: Final = b'Basic realm="twistedkv", charset="UTF-8", Bearer realm="twistedkv"'
 
 
-class Kind(Enum):
+class ProblemKind(Enum):
     """What has gone wrong: the ``code`` of a problem, and its status."""
 
     INVALID_REQUEST = ("invalid-request", 400)
@@ -52,7 +52,7 @@ class Kind(Enum):
         return self.status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 
 
-class Problem(Exception):
+class ProblemError(Exception):
     """A request fails.
 
     Args:
@@ -60,7 +60,7 @@ class Problem(Exception):
         fields: further header fields of the response.
     """
 
-    def __init__(self, kind: Kind, detail: str, fields: Sequence[tuple[bytes, bytes]] = ()) -> None:
+    def __init__(self, kind: ProblemKind, detail: str, fields: Sequence[tuple[bytes, bytes]] = ()) -> None:
         super().__init__(detail)
         self.kind = kind
         self.detail = detail
@@ -73,19 +73,19 @@ class Problem(Exception):
         details = {"type": "about:blank", "title": title, "status": status, "code": self.kind.code}
         return json.dumps({**details, "detail": self.detail}, separators=(",", ":")).encode()
 
-    def answer(self) -> Answer:
+    def answer(self) -> CompleteResponse:
         """The response."""
         pairs = [(b"Content-Type", b"application/problem+json"), *self.fields]
         if self.kind.passes:
             pairs.append((b"Retry-After", b"%d" % RETRY_AFTER_S))
-        if self.kind is Kind.LOGIN_REQUIRED:
+        if self.kind is ProblemKind.LOGIN_REQUIRED:
             pairs.append((b"WWW-Authenticate", _CHALLENGE))
-        return Answer(self.kind.status, Fields(pairs), self.json() + b"\n")
+        return CompleteResponse(self.kind.status, HeaderFields(pairs), self.json() + b"\n")
 
 
-def invalid(detail: str) -> Problem:
+def invalid(detail: str) -> ProblemError:
     """The problem of a request that is malformed."""
-    return Problem(Kind.INVALID_REQUEST, detail)
+    return ProblemError(ProblemKind.INVALID_REQUEST, detail)
 
 
 def quoted(text: str | bytes) -> str:
@@ -95,14 +95,14 @@ def quoted(text: str | bytes) -> str:
     return f"'{shown}'" if len(shown) <= _MAX_QUOTED else f"'{shown[:_MAX_QUOTED]}…'"
 
 
-_WRONG_PASSWORD: Final = (Kind.LOGIN_REQUIRED, "The user name or the password is wrong.")
+_WRONG_PASSWORD: Final = (ProblemKind.LOGIN_REQUIRED, "The user name or the password is wrong.")
 _OLD_TOKEN: Final = (
-    Kind.LOGIN_REQUIRED,
+    ProblemKind.LOGIN_REQUIRED,
     "The token is not valid, or no longer. Send a password instead, or get a new token from /v3/auth/authenticate.",
 )
-_EXPLANATIONS: Final[Mapping[type[KVError], tuple[Kind, str]]] = {
+_EXPLANATIONS: Final[Mapping[type[KVError], tuple[ProblemKind, str]]] = {
     errors.UserEmptyError: (
-        Kind.LOGIN_REQUIRED,
+        ProblemKind.LOGIN_REQUIRED,
         "Authentication is enabled. Send a user name and a password (curl -u), or a token as Authorization: Bearer.",
     ),
     errors.AuthFailedError: _WRONG_PASSWORD,
@@ -110,39 +110,48 @@ _EXPLANATIONS: Final[Mapping[type[KVError], tuple[Kind, str]]] = {
     errors.InvalidAuthTokenError: _OLD_TOKEN,
     errors.OldAuthRevisionError: _OLD_TOKEN,
     errors.PermissionDeniedError: (
-        Kind.PERMISSION_DENIED,
+        ProblemKind.PERMISSION_DENIED,
         "No role of this user permits that. A directory needs the permission for all keys below it, and conditions "
         "and ttl also need the permission to read. An administrator grants it with tkv role grant-permission.",
     ),
-    errors.CompactedError: (Kind.COMPACTED, "That revision has been compacted. Read the current state instead."),
+    errors.CompactedError: (ProblemKind.COMPACTED, "That revision has been compacted. Read the current state instead."),
     errors.FutureRevisionError: (
-        Kind.FUTURE_REVISION,
+        ProblemKind.FUTURE_REVISION,
         "The store has not reached that revision. Leave out rev to read the current one.",
     ),
     errors.RequestTooLargeError: (
-        Kind.TOO_LARGE,
+        ProblemKind.TOO_LARGE,
         "The request is larger than the member's --max-request-bytes. Send less, or raise that limit.",
     ),
     errors.TooManyOpsError: (
-        Kind.TOO_LARGE,
+        ProblemKind.TOO_LARGE,
         "The request has more conditions or operations than the member's --max-txn-ops, or deletes more keys than "
         "one revision can hold. Divide it.",
     ),
     errors.DuplicateKeyError: (
-        Kind.CONTRADICTORY,
+        ProblemKind.CONTRADICTORY,
         "One list of operations puts a key twice, or puts and deletes it. Change each key only once.",
     ),
     errors.NoSpaceError: (
-        Kind.NO_SPACE,
+        ProblemKind.NO_SPACE,
         "The database has reached its quota. Delete keys, run tkv compaction and tkv defrag, then tkv alarm disarm.",
     ),
-    errors.TooManyRequestsError: (Kind.TOO_MANY_REQUESTS, "The member has too many requests. Try again in a moment."),
-    errors.LeaseNotFoundError: (Kind.UNAVAILABLE, "The ttl had passed before the key could be written. Try again."),
+    errors.TooManyRequestsError: (
+        ProblemKind.TOO_MANY_REQUESTS,
+        "The member has too many requests. Try again in a moment.",
+    ),
+    errors.LeaseNotFoundError: (
+        ProblemKind.UNAVAILABLE,
+        "The ttl had passed before the key could be written. Try again.",
+    ),
     errors.NoLeaderError: (
-        Kind.UNAVAILABLE,
+        ProblemKind.UNAVAILABLE,
         "This member has no leader. Try again in a moment, or ask another member; tkv doctor finds the cause.",
     ),
-    errors.NotServingError: (Kind.UNAVAILABLE, "This process is a standby. Ask the active process of the member."),
+    errors.NotServingError: (
+        ProblemKind.UNAVAILABLE,
+        "This process is a standby. Ask the active process of the member.",
+    ),
 }
 # After these errors, a change may still be applied.
 _UNCERTAIN: Final = (
@@ -154,23 +163,25 @@ _UNCERTAIN: Final = (
 )
 
 
-def problem_of(error: KVError, *, is_change: bool) -> Problem:
+def problem_of(error: KVError, *, is_change: bool) -> ProblemError:
     """Explain the error of a service. ``is_change``: whether the request would have changed keys."""
     explanation = _EXPLANATIONS.get(type(error))
     if explanation is not None:
-        return Problem(*explanation)
+        return ProblemError(*explanation)
     if isinstance(error, errors.RateLimitedError):
         detail = f"The request was not carried out: {error.reason}. Try again in {error.retry_after_s:.2g} s."
-        return Problem(Kind.RATE_LIMITED, detail)
+        return ProblemError(ProblemKind.RATE_LIMITED, detail)
     if isinstance(error, errors.QuotaExceededError):
         detail = f"The request was not carried out: {error.reason}. An administrator changes limits with tkv quota set."
-        return Problem(Kind.QUOTA_EXCEEDED, detail)
+        return ProblemError(ProblemKind.QUOTA_EXCEEDED, detail)
     cause = error.text.removeprefix("etcdserver: ").removeprefix("twistedkv: ")
     if is_change and isinstance(error, _UNCERTAIN):
         detail = f"The change may or may not be made: {cause}. Read the keys before you repeat it."
-        return Problem(Kind.OUTCOME_UNKNOWN, detail)
+        return ProblemError(ProblemKind.OUTCOME_UNKNOWN, detail)
     if error.code is Code.UNAVAILABLE or error.text == errors.NotForLearnerError.text:
-        return Problem(Kind.UNAVAILABLE, f"This member cannot answer now: {cause}. Try again, or ask another member.")
+        return ProblemError(
+            ProblemKind.UNAVAILABLE, f"This member cannot answer now: {cause}. Try again, or ask another member."
+        )
     if error.code is Code.RESOURCE_EXHAUSTED:
-        return Problem(Kind.TOO_MANY_REQUESTS, f"The member is overloaded: {cause}.")
-    return Problem(Kind.INTERNAL_ERROR, f"The member has failed: {cause}. Run tkv doctor.")
+        return ProblemError(ProblemKind.TOO_MANY_REQUESTS, f"The member is overloaded: {cause}.")
+    return ProblemError(ProblemKind.INTERNAL_ERROR, f"The member has failed: {cause}. Run tkv doctor.")

@@ -14,9 +14,9 @@ from math import ceil
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
-from twistedkv.api.rest.conditions import NO_CONDITIONS, Conditions, parse_conditions
-from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
-from twistedkv.api.v2.access import Credentials, basic_credentials
+from twistedkv.api.rest.conditions import NO_CONDITIONS, Preconditions, parse_conditions
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, quoted
+from twistedkv.api.v2.access import BasicCredentials, basic_credentials
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.pb.keys import prefix_range
 from twistedkv.state.lease import MAX_TTL_S
@@ -40,11 +40,11 @@ _ESCAPE_ADVICE: Final = "In a key, write ? as %3F."
 _SWITCHES: Final = {"": True, "true": True, "1": True, "false": False, "0": False}
 
 
-class Headers(NamedTuple):
+class RestHeaders(NamedTuple):
     """What the API needs of a request's header fields."""
 
-    conditions: Conditions
-    login: Credentials | None  # from ``Authorization: Basic``
+    conditions: Preconditions
+    login: BasicCredentials | None  # from ``Authorization: Basic``
     token: str  # from any other ``Authorization``
     wants_stream: bool
     last_event_id: str
@@ -53,12 +53,12 @@ class Headers(NamedTuple):
     size_bytes: int  # of all fields
 
 
-class Request(NamedTuple):
+class RestRequest(NamedTuple):
     """A request for a key or a directory. Equal requests get equal responses from the same state."""
 
     name: bytes  # the key, or the prefix of the directory
     is_directory: bool
-    conditions: Conditions = NO_CONDITIONS
+    conditions: Preconditions = NO_CONDITIONS
     revision: int = 0  # 0: the current one
     moment: str = ""  # instead of the revision, as the client has written it
     wait_s: float = 0.0
@@ -79,7 +79,7 @@ class Request(NamedTuple):
 
 
 @lru_cache(256)  # clients send the same fields with each request
-def parse_headers(fields: tuple[tuple[str, str], ...]) -> Headers:
+def parse_headers(fields: tuple[tuple[str, str], ...]) -> RestHeaders:
     """Parse the header fields, whose names are in lower case. Raises a Problem if one is malformed."""
     values: dict[str, str] = {}
     for name, value in fields:
@@ -88,7 +88,7 @@ def parse_headers(fields: tuple[tuple[str, str], ...]) -> Headers:
     scheme, _, token = authorization.partition(" ")
     login = basic_credentials(authorization)
     encoding = values.get("content-encoding", "")
-    return Headers(
+    return RestHeaders(
         conditions=parse_conditions(values.get("if-match"), values.get("if-none-match")),
         login=login,
         token="" if login else token.strip() if scheme.lower() == "bearer" else authorization,
@@ -100,7 +100,7 @@ def parse_headers(fields: tuple[tuple[str, str], ...]) -> Headers:
     )
 
 
-def parse_request(path: str, query: str, allowed: Collection[str], conditions: Conditions) -> Request:
+def parse_request(path: str, query: str, allowed: Collection[str], conditions: Preconditions) -> RestRequest:
     """Parse a target below :data:`KEYS_PATH`. Raises a Problem if it is malformed.
 
     Args:
@@ -108,21 +108,23 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: C
     """
     name, is_directory = _decoded(path[len(KEYS_PATH) + 1 :]), path.endswith("/")
     if not query and (name or is_directory):  # the usual case
-        return Request(name, is_directory, conditions)
+        return RestRequest(name, is_directory, conditions)
     naming = ["prefix"] if is_directory else [] if name else ["key"]
     parameters = parse_parameters(query, [*naming, *allowed])
     if "rev" in parameters and "at" in parameters:
-        raise Problem(Kind.CONTRADICTORY, "The parameters rev and at both choose a revision. Leave out one of them.")
+        raise ProblemError(
+            ProblemKind.CONTRADICTORY, "The parameters rev and at both choose a revision. Leave out one of them."
+        )
     if "wait" in parameters and ("rev" in parameters or "at" in parameters):
         detail = "The past does not change, so there is nothing to wait for. Send your ETag as If-None-Match instead."
-        raise Problem(Kind.CONTRADICTORY, detail)
+        raise ProblemError(ProblemKind.CONTRADICTORY, detail)
     for each in naming:
         if parameters.get(each) == b"":  # a variable that is not set must not turn into "all keys"
             raise invalid(f"The parameter {each} is empty. Give it a value.")
         name += parameters.get(each, b"")
     if not (name or is_directory):
         raise invalid("The request names no key. Use /kv/KEY or /kv?key=KEY, or /kv/ for the top directory.")
-    return Request(
+    return RestRequest(
         name,
         is_directory,
         conditions,
@@ -158,7 +160,7 @@ def parse_parameters(query: str, allowed: Collection[str]) -> dict[str, bytes]:
     return parameters
 
 
-def page_target(request: Request, revision: int, start: bytes) -> str:
+def page_target(request: RestRequest, revision: int, start: bytes) -> str:
     """The path and the query of a further page of a directory."""
     parameters: dict[str, bytes | int | str] = {}
     path = f"{KEYS_PATH}/"

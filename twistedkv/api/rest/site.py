@@ -11,46 +11,48 @@ from typing import Final, Protocol, TypeAlias
 import orjson
 
 from twistedkv import __version__
-from twistedkv.api.rest.directories import Directories
-from twistedkv.api.rest.exchange import Exchange, Services, Work
-from twistedkv.api.rest.keys import Keys
-from twistedkv.api.rest.origins import PREFLIGHT, PROTECTION, Origins
-from twistedkv.api.rest.problems import Kind, Problem, invalid, problem_of, quoted
+from twistedkv.api.rest.directories import DirectoryHandler
+from twistedkv.api.rest.exchange import RestExchange, RestServices, Work
+from twistedkv.api.rest.keys import KeyHandler
+from twistedkv.api.rest.origins import PREFLIGHT, PROTECTION, AllowedOrigins
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, problem_of, quoted
 from twistedkv.api.rest.requests import (
     KEYS_PATH,
-    Headers,
-    Request,
+    RestHeaders,
+    RestRequest,
     parse_headers,
     parse_parameters,
     parse_request,
     plain_key,
 )
-from twistedkv.api.rest.transactions import Transactions, results_lost
-from twistedkv.api.rest.watching.polls import Polls, Resource
-from twistedkv.api.rest.watching.streams import Streams, refusal
+from twistedkv.api.rest.transactions import TransactionHandler, results_lost
+from twistedkv.api.rest.watching.polls import LongPolls, PollableResource
+from twistedkv.api.rest.watching.streams import EventStreams, refusal
 from twistedkv.errors import KVError, RequestTooLargeError
 from twistedkv.protocols.http import (
     JSON,
     MAX_DISCARDED_BYTES,
-    Answer,
-    Fields,
-    Fixed,
-    Outlet,
+    CompleteResponse,
+    FixedHandler,
+    HeaderFields,
     RequestHead,
+    ResponseWriter,
     Route,
     bodiless,
 )
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 
 TXN_PATH: Final = "/txn"
 OPENAPI_PATH: Final = "/openapi.json"
 
-_Work: TypeAlias = Callable[[Exchange, Request, bytes], Work]  # the bytes are the body
+_Work: TypeAlias = Callable[[RestExchange, RestRequest, bytes], Work]  # the bytes are the body
 
 _READS: Final = ("GET", "HEAD")
-_ALL_KEYS: Final = Request(b"", is_directory=True)  # what a transaction may be about
+_ALL_KEYS: Final = RestRequest(b"", is_directory=True)  # what a transaction may be about
 _JSON_PER_BYTE: Final = 2  # Base64 and escapes make JSON longer than the request that it stands for
-_PAGE_DROPPED: Final = Problem(Kind.TOO_MANY_REQUESTS, "Read the earlier responses of this connection first.").answer()
+_PAGE_DROPPED: Final = ProblemError(
+    ProblemKind.TOO_MANY_REQUESTS, "Read the earlier responses of this connection first."
+).answer()
 _RESULT_DROPPED: Final = results_lost("this connection has too many unread responses").answer()
 _TOO_LARGE: Final = problem_of(RequestTooLargeError(), is_change=True).answer()
 
@@ -82,7 +84,7 @@ def is_api_path(path: str) -> bool:
 class _Resources(Protocol):
     """Finds the route of a request whose origin and method are allowed."""
 
-    def route(self, method: str, path: str, query: str, headers: Headers, fields: Fields) -> Route:
+    def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
         """The route; ``fields`` belong to each response. Raises a Problem if the request is refused."""
 
 
@@ -90,7 +92,7 @@ class _Resources(Protocol):
 class RestSite:
     """The paths for which :func:`is_api_path` holds."""
 
-    origins: Origins
+    origins: AllowedOrigins
     resources: _Resources
 
     def find(self, head: RequestHead, path: str, query: str) -> Route:
@@ -100,40 +102,40 @@ class RestSite:
             fields = self.origins.admit(head.host, head.fields)
             methods = _OTHERS.get(path) or (_DIRECTORY if path.endswith("/") else _KEY)
             if head.method not in methods:
-                return bodiless(Fixed(_answer_to_other_method(head.method, methods)), fields)
+                return bodiless(FixedHandler(_answer_to_other_method(head.method, methods)), fields)
             if path == OPENAPI_PATH:
                 parse_parameters(query, ())
-                return bodiless(Fixed(_description()), fields)
+                return bodiless(FixedHandler(_description()), fields)
             return self.resources.route(head.method, path, query, parse_headers(head.fields), fields)
-        except Problem as problem:
-            return bodiless(Fixed(problem.answer()), fields)
+        except ProblemError as problem:
+            return bodiless(FixedHandler(problem.answer()), fields)
 
 
 @dataclass(frozen=True, slots=True)
-class NoResources:
+class NoHandlers:
     """Refuses all requests with this error, as a standby does."""
 
     error: KVError
 
-    def route(self, method: str, path: str, query: str, headers: Headers, fields: Fields) -> Route:
+    def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
         """See :class:`_Resources`."""
         problem = problem_of(self.error, is_change=False)
-        return bodiless(Fixed(refusal(problem, headers)), fields)
+        return bodiless(FixedHandler(refusal(problem, headers)), fields)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Resources:
+class RestHandlers:
     """The keys, directories and transactions of a member."""
 
-    services: Services
-    keys: Keys
-    directories: Directories
-    polls: Polls
-    streams: Streams
-    transactions: Transactions
+    services: RestServices
+    keys: KeyHandler
+    directories: DirectoryHandler
+    polls: LongPolls
+    streams: EventStreams
+    transactions: TransactionHandler
     max_request_bytes: int
 
-    def route(self, method: str, path: str, query: str, headers: Headers, fields: Fields) -> Route:
+    def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
         """See :class:`_Resources`."""
         if path == TXN_PATH:
             parse_parameters(query, ())
@@ -164,19 +166,19 @@ class Resources:
             return Route(responder, fields, self.max_request_bytes, _too_large, for_target=for_target)
         return Route(responder, fields, MAX_DISCARDED_BYTES, None, for_target=for_target, dropped=_PAGE_DROPPED)
 
-    async def _get(self, exchange: Exchange, request: Request, body: bytes) -> Answer | None:
-        resource: Resource = self.directories if request.is_directory else self.keys
+    async def _get(self, exchange: RestExchange, request: RestRequest, body: bytes) -> CompleteResponse | None:
+        resource: PollableResource = self.directories if request.is_directory else self.keys
         if request.wait_s:
             return await self.polls.answer(exchange, resource, request)
         return (await resource.read(exchange, request)).answer
 
-    def _stream(self, only_head: bool, exchange: Exchange, request: Request, body: bytes) -> Work:
+    def _stream(self, only_head: bool, exchange: RestExchange, request: RestRequest, body: bytes) -> Work:
         return self.streams.open(exchange, request, only_head=only_head)
 
-    def _txn(self, exchange: Exchange, request: Request, body: bytes) -> Work:
+    def _txn(self, exchange: RestExchange, request: RestRequest, body: bytes) -> Work:
         return self.transactions.answer(exchange, body)
 
-    def _delete(self, exchange: Exchange, request: Request, body: bytes) -> Work:
+    def _delete(self, exchange: RestExchange, request: RestRequest, body: bytes) -> Work:
         return (self.directories if request.is_directory else self.keys).delete(exchange, request)
 
 
@@ -184,10 +186,10 @@ class Resources:
 class _Responder:
     """Answers the requests that have the same head."""
 
-    services: Services
-    headers: Headers
+    services: RestServices
+    headers: RestHeaders
     work: _Work
-    request: Request
+    request: RestRequest
     is_change: bool
 
     def for_target(self, target: bytes) -> _Responder | None:
@@ -195,44 +197,46 @@ class _Responder:
         key = plain_key(target)
         if key is None:
             return None
-        request = Request(key, False, self.request.conditions)
+        request = RestRequest(key, False, self.request.conditions)
         return _Responder(self.services, self.headers, self.work, request, self.is_change)
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
-        exchange = Exchange(self.services, self.headers, self.request.name, peer, outlet, self.is_change)
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
+        exchange = RestExchange(self.services, self.headers, self.request.name, peer, outlet, self.is_change)
         exchange.run(self.work(exchange, self.request, body))
         return None if exchange.is_over else exchange.cancel
 
 
-def _check_body(headers: Headers) -> None:
+def _check_body(headers: RestHeaders) -> None:
     """Refuse a body that is not the whole value as it is. Source: RFC 9110 §14.5 and §15.5.16."""
     if headers.has_content_range:
         raise invalid("A part of a value cannot be written. Send the whole value, without Content-Range.")
     if headers.content_encoding:
         detail = f"The member does not decode {quoted(headers.content_encoding)}. Send no Content-Encoding."
-        raise Problem(Kind.UNSUPPORTED_ENCODING, detail, [(b"Accept-Encoding", b"identity")])
+        raise ProblemError(ProblemKind.UNSUPPORTED_ENCODING, detail, [(b"Accept-Encoding", b"identity")])
 
 
-def _too_large(length: int) -> Answer:
+def _too_large(length: int) -> CompleteResponse:
     return _TOO_LARGE
 
 
-def _answer_to_other_method(method: str, methods: Mapping[str, object]) -> Answer:
+def _answer_to_other_method(method: str, methods: Mapping[str, object]) -> CompleteResponse:
     names = ", ".join([*methods, "OPTIONS"])
     allow = (b"Allow", names.encode())
     if method == "OPTIONS":
-        return Answer(204, Fields([allow, *PREFLIGHT.pairs]), b"")
+        return CompleteResponse(204, HeaderFields([allow, *PREFLIGHT.pairs]), b"")
     advice = ""
     if methods is _KEY:
         advice = " To write a key with curl, add -X PUT."
     elif methods is _DIRECTORY:
         advice = " A directory exists by its keys. For a key that ends with a slash, write that slash as %2F."
-    return Problem(Kind.METHOD_NOT_ALLOWED, f"This path takes only {names}.{advice}", [allow]).answer()
+    return ProblemError(ProblemKind.METHOD_NOT_ALLOWED, f"This path takes only {names}.{advice}", [allow]).answer()
 
 
 @cache
-def _description() -> Answer:
+def _description() -> CompleteResponse:
     description = orjson.loads(files(__package__).joinpath("openapi.json").read_bytes())
     description["info"]["version"] = __version__
-    return Answer(200, JSON, orjson.dumps(description, option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE))
+    return CompleteResponse(
+        200, JSON, orjson.dumps(description, option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)
+    )

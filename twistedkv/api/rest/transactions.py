@@ -14,19 +14,19 @@ import orjson
 from twistedkv.api.http.jsonslices import slice_bytes
 from twistedkv.api.rest.directories import prefix_warning
 from twistedkv.api.rest.documents import Document, entry_of
-from twistedkv.api.rest.exchange import Exchange
-from twistedkv.api.rest.problems import Kind, Problem, invalid, quoted
+from twistedkv.api.rest.exchange import RestExchange
+from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, quoted
 from twistedkv.api.rest.requests import MAX_REVISION
 from twistedkv.errors import KVError, TooManyOpsError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import Compare
-from twistedkv.protocols.http import JSON, Answer, Fields
+from twistedkv.protocols.http import JSON, CompleteResponse, HeaderFields
 from twistedkv.protocols.parts import Part, take_fields
 from twistedkv.scheduling.slices import Steps, at_once
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.core.readmemory import ReadMemory, Reservation
+from twistedkv.server.core.readmemory import ReadMemory, ReadReservation
 from twistedkv.storage.mvcc.store import Store
 
 _EXAMPLE: Final = '{"if": [{"key": "a", "value": "1"}], "then": [{"op": "put", "key": "a", "value": "2"}], "else": []}'
@@ -38,7 +38,7 @@ _MARKS_PER_ITEM: Final = 16  # quotes, or commas and brackets outside strings; a
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Transactions:
+class TransactionHandler:
     """Answers the requests for transactions."""
 
     store: Store
@@ -46,7 +46,7 @@ class Transactions:
     memory: ReadMemory
     slicer: Slicer
 
-    async def answer(self, exchange: Exchange, body: bytes) -> Answer:
+    async def answer(self, exchange: RestExchange, body: bytes) -> CompleteResponse:
         """Run a transaction. The status is 200 whether its conditions hold or not."""
         txn = parse_transaction(body, self.max_ops)
         warnings = {True: self._warning(txn.success), False: self._warning(txn.failure)}
@@ -70,11 +70,11 @@ class Transactions:
 
     def _encode(
         self,
-        exchange: Exchange,
+        exchange: RestExchange,
         message: list[Part],
         warnings: Mapping[bool, Document],
-        reservation: Reservation | None,
-    ) -> Steps[Answer]:
+        reservation: ReadReservation | None,
+    ) -> Steps[CompleteResponse]:
         """Encode a ``TxnResponse``, which may have a large value for each operation.
 
         Args:
@@ -95,14 +95,14 @@ class Transactions:
         revision = whole.header.revision
         members = orjson.dumps({"succeeded": whole.succeeded, "revision": revision, **warnings[whole.succeeded]})
         opening = members.removesuffix(b"}") + b',"results":['
-        fields = Fields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)])
-        return Answer(200, fields, b"", parts=[opening, *results[1:], b"]}\n"])
+        fields = HeaderFields([*JSON.pairs, (b"KV-Revision", b"%d" % revision)])
+        return CompleteResponse(200, fields, b"", parts=[opening, *results[1:], b"]}\n"])
 
 
-def results_lost(cause: str) -> Problem:
+def results_lost(cause: str) -> ProblemError:
     """The problem of a transaction that has run, but whose response cannot be sent."""
     detail = f"The transaction has run, but its results are lost: {cause}. Read the keys before you repeat it."
-    return Problem(Kind.OUTCOME_UNKNOWN, detail)
+    return ProblemError(ProblemKind.OUTCOME_UNKNOWN, detail)
 
 
 def parse_transaction(body: bytes, max_ops: int) -> pb.TxnRequest:
@@ -245,7 +245,9 @@ def _without_repeats(members: list[tuple[str, Any]]) -> Mapping[str, Any]:
     found: dict[str, Any] = {}
     for name, value in members:
         if name in found:
-            raise Problem(Kind.INVALID_REQUEST, f"An object in the body has {quoted(name)} twice. Give it once.")
+            raise ProblemError(
+                ProblemKind.INVALID_REQUEST, f"An object in the body has {quoted(name)} twice. Give it once."
+            )
         found[name] = value
     return found
 

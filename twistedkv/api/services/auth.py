@@ -21,9 +21,9 @@ from twistedkv.errors import AuthFailedError, AuthNotEnabledError, NoPasswordErr
 from twistedkv.pb import methods as api
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalAuthenticateRequest, InternalRaftRequest
-from twistedkv.protocols.rpc import Call, Peer, ServerMethod
-from twistedkv.server.auth.passwords import Passwords
-from twistedkv.server.auth.tokens import Tokens
+from twistedkv.protocols.rpc import Call, CallPeer, ServerMethod
+from twistedkv.server.auth.passwords import PasswordHasher
+from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.apply import Applier
@@ -43,7 +43,7 @@ class DeleteUser(Protocol):
     """Revokes the certificates and invitations of a user, and deletes the user."""
 
     async def __call__(
-        self, name: str, caller: Peer, check: Callable[[], None], delete: Callable[[], Awaitable[bytes]]
+        self, name: str, caller: CallPeer, check: Callable[[], None], delete: Callable[[], Awaitable[bytes]]
     ) -> bytes:
         """Returns the result of ``delete``. ``check`` raises a KVError if the deletion would be refused."""
 
@@ -55,9 +55,9 @@ class AuthService:
     applier: Applier
     delete_user: DeleteUser
     headers: ResponseHeaders
-    passwords: Passwords
+    passwords: PasswordHasher
     proposer: Proposer
-    tokens: Tokens
+    tokens: TokenProvider
     until_readable: Callable[[], Deferred[None]]
 
     def __post_init__(self) -> None:

@@ -18,14 +18,14 @@ from twistedkv.api.services.kv import KVService
 from twistedkv.api.services.lease import LeaseService
 from twistedkv.api.services.maintenance import MaintenanceService
 from twistedkv.api.services.rangestream import RangeStreamService
-from twistedkv.api.services.reader import Reader
+from twistedkv.api.services.reader import ReadRunner
 from twistedkv.api.services.reflection import ReflectionService
-from twistedkv.api.services.snapshot import SnapshotDownloads
+from twistedkv.api.services.snapshot import SnapshotStreams
 from twistedkv.api.services.watch import WatchService
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
-from twistedkv.server.auth.passwords import Passwords
-from twistedkv.server.auth.tokens import Tokens
+from twistedkv.server.auth.passwords import PasswordHasher
+from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.diagnosis.links import LinkTester
 from twistedkv.server.lease.forward import LeaseForward
@@ -45,9 +45,9 @@ def response_headers(member: Member) -> ResponseHeaders:
     return ResponseHeaders(member.cluster.header, member.state.applier.store, member.wal.node)
 
 
-def reader_of(member: Member, identify: Identify) -> Reader:
+def reader_of(member: Member, identify: Identify) -> ReadRunner:
     """Runs the reads of clients. All readers of a member share its memory for reads."""
-    return Reader(
+    return ReadRunner(
         applier=member.state.applier,
         database=member.state.database,
         identify=identify,
@@ -99,10 +99,10 @@ def all_methods(
     access: AccessControl,
     max_txn_ops: int,
     on_denied: OnDenied | None,
-    passwords: Passwords,
+    passwords: PasswordHasher,
     quotas: MemberQuotas,
     reconfiguration: Reconfiguration,
-    tokens: Tokens,
+    tokens: TokenProvider,
     certificates: Iterable[ServerMethod],
     delete_user: DeleteUser,
     find_authors: FindAuthors | None = None,
@@ -180,7 +180,7 @@ def _maintenance(member: Member, headers: ResponseHeaders) -> MaintenanceService
         quota=requests.quota,
         reads=requests.reads,
         release=member.cluster.release,
-        send_snapshot=SnapshotDownloads(state, member.config.data_dir).send,
+        send_snapshot=SnapshotStreams(state, member.config.data_dir).send,
         sweeper=state.sweeper,
         transfer=lambda target: transfer(member, target, requests.timeout_s),
         wal_writer=member.wal.writer,

@@ -13,14 +13,14 @@ from typing import Final
 
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse
-from twistedkv.pb.methods import OPEN, Kind, Method
+from twistedkv.pb.methods import OPEN, Method, StreamingKind
 from twistedkv.protocols.rpc import Call, ServerMethod
 
 _SERVICE: Final = "/grpc.health.v1.Health"
 _CHECK: Final = Method(f"{_SERVICE}/Check", HealthCheckRequest, HealthCheckResponse, access=OPEN)
 _LIST: Final = Method(f"{_SERVICE}/List", HealthListRequest, HealthListResponse, access=OPEN)
 _WATCH: Final = Method(
-    f"{_SERVICE}/Watch", HealthCheckRequest, HealthCheckResponse, access=OPEN, kind=Kind.SERVER_STREAM
+    f"{_SERVICE}/Watch", HealthCheckRequest, HealthCheckResponse, access=OPEN, kind=StreamingKind.SERVER_STREAM
 )
 
 _SERVING: Final = HealthCheckResponse(status=HealthCheckResponse.SERVING)

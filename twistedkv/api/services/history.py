@@ -12,7 +12,7 @@ from typing import Final
 
 from twisted.internet.defer import Deferred
 
-from twistedkv.api.services.reader import Reader
+from twistedkv.api.services.reader import ReadRunner
 from twistedkv.errors import Code, CompactedError, RPCError
 from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse, TimesRequest, TimesResponse
 from twistedkv.pb.methods import AUTHORS, TIMES
@@ -22,7 +22,7 @@ from twistedkv.scheduling.slices import Steps
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.replies import ResponseHeaders, replying, with_database
 from twistedkv.storage.backend import MAX_MAIN, Backend, TimedBackend
-from twistedkv.storage.mvcc.fetching import Query, RevisionGoneError
+from twistedkv.storage.mvcc.fetching import RevisionGoneError, StorageQuery
 from twistedkv.storage.mvcc.store import Store
 
 MAX_NUMBERS: Final = 5_000  # revisions and seconds in one request
@@ -75,7 +75,7 @@ class AuthorsService:
     store: Store
     database: MemberDatabase
     headers: ResponseHeaders
-    reader: Reader
+    reader: ReadRunner
     find: FindAuthors | None
 
     def methods(self) -> list[ServerMethod]:
@@ -123,7 +123,7 @@ def _ask_times(
         after_write: first write the changes that are applied, with their times.
     """
     needed_revision = MAX_MAIN if after_write else 0
-    query = Query(partial(find_times, request=request, oldest=oldest, newest=newest), needed_revision)
+    query = StorageQuery(partial(find_times, request=request, oldest=oldest, newest=newest), needed_revision)
     return with_database(database, partial(database.ask_for_client, query))
 
 

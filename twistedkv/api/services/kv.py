@@ -12,7 +12,7 @@ from time import monotonic
 from typing import Any
 
 from twistedkv.api.access import when_permitted
-from twistedkv.api.services.reader import Reader
+from twistedkv.api.services.reader import ReadRunner
 from twistedkv.errors import TooManyOpsError
 from twistedkv.pb.encode import HeaderEncoder, prefixed
 from twistedkv.pb.methods import COMPACT, DELETE_RANGE, PUT, RANGE, TXN
@@ -25,7 +25,7 @@ from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.slices import Steps, at_once
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.replies import answer_when
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of
@@ -62,8 +62,8 @@ class KVService:
     node: RaftNode
     prefixes: PrefixLimits
     proposer: Proposer
-    quota: Quota
-    reader: Reader
+    quota: DatabaseQuota
+    reader: ReadRunner
     reads: ReadIndexQueue
     max_txn_ops: int  # see twistedkv.state.operations.check_txn
 

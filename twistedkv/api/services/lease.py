@@ -26,12 +26,12 @@ from twistedkv.scheduling.slices import Steps, at_once, drained
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.proposals import Proposer
-from twistedkv.server.core.readmemory import ReadMemory, Reservation
+from twistedkv.server.core.readmemory import ReadMemory, ReadReservation
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.lease.forward import LeaseForward
 from twistedkv.server.lease.keys import LeaseKeys
 from twistedkv.server.lease.timetolive import TimeToLive
-from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.replies import ResponseHeaders, answer_when
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import Caller, header_of
@@ -60,7 +60,7 @@ class LeaseService:
     memory: ReadMemory
     new_id: Callable[[], int]
     proposer: Proposer
-    quota: Quota
+    quota: DatabaseQuota
     reads: ReadIndexQueue
     slicer: Slicer
 
@@ -138,7 +138,7 @@ class LeaseService:
         async def answer() -> None:
             call.reply_parts(await work())
 
-        def answer_in_turn(_: Reservation) -> Steps[None]:
+        def answer_in_turn(_: ReadReservation) -> Steps[None]:
             yield Deferred.fromCoroutine(answer())
 
         if estimate() <= _TINY_BYTES:

@@ -32,18 +32,18 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
-from twistedkv.raft.state import Stuck
+from twistedkv.raft.state import StuckReason
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.etcdfiles.writer import sorted_keys
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.server.persistence.quota import Quota
-from twistedkv.server.persistence.sweeper import HASHED_ROWS, Sweeper
+from twistedkv.server.persistence.quota import DatabaseQuota
+from twistedkv.server.persistence.sweeper import HASHED_ROWS, CompactionSweeper
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.replies import ResponseHeaders, answer_when, replying, with_database
-from twistedkv.server.tasks.corruption import Hash
+from twistedkv.server.tasks.corruption import MemberHash
 from twistedkv.server.versions.reported import ReportedRelease
 from twistedkv.server.versions.v2guard import V2Guard
 from twistedkv.state.apply import META_INSTALLED, Applier
@@ -74,16 +74,16 @@ class MaintenanceService:
     clock: IReactorTime
     database: MemberDatabase
     guard: V2Guard
-    hash_at: Callable[[int], Coroutine[Any, Any, Hash]]  # hashes all keys at a revision
+    hash_at: Callable[[int], Coroutine[Any, Any, MemberHash]]  # hashes all keys at a revision
     headers: ResponseHeaders
     metrics: Metrics
     node: RaftNode
     proposer: Proposer
-    quota: Quota
+    quota: DatabaseQuota
     reads: ReadIndexQueue
     release: ReportedRelease
     send_snapshot: Callable[[Call], Coroutine[Any, Any, None]]
-    sweeper: Sweeper
+    sweeper: CompactionSweeper
     transfer: Callable[[int], Deferred[int]]  # makes another member the leader
     wal_writer: WALWriter
     watchdog: Watchdog
@@ -141,7 +141,7 @@ class MaintenanceService:
         may_know = self.applier.auth.is_admin(call.caller)  # the reasons may name the database server
         reasons = {DATABASE_FAILS: failure, LOG_FAILS: self.wal_writer.failure}
         if self.watchdog.is_stuck:
-            reasons[LOG_FAILS if self.watchdog.stuck is Stuck.WRITING else APPLY_WAITS] = self.watchdog.reason
+            reasons[LOG_FAILS if self.watchdog.stuck is StuckReason.WRITING else APPLY_WAITS] = self.watchdog.reason
         for text, reason in reasons.items():
             if reason:
                 response.errors.append(f"{text}: {reason}" if may_know else text)

@@ -16,14 +16,14 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from twistedkv.api.services.reader import Reader
+from twistedkv.api.services.reader import ReadRunner
 from twistedkv.errors import Code, CompactedError, RPCError
 from twistedkv.pb.encode import RANGE_PAIRS, range_end, varint
 from twistedkv.pb.methods import RANGE_STREAM
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.core.readmemory import Ledger
+from twistedkv.server.core.readmemory import MemoryAccount
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.replies import ResponseHeaders, answer_when, until_writable
 from twistedkv.state.apply import Applier
@@ -66,9 +66,9 @@ class RangeStreamService:
     applier: Applier
     headers: ResponseHeaders
     reactor: IReactorTime
-    reader: Reader
+    reader: ReadRunner
     reads: ReadIndexQueue
-    view_sizes: Ledger[Call]
+    view_sizes: MemoryAccount[Call]
     part_bytes: int
 
     def __post_init__(self) -> None:

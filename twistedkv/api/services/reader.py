@@ -23,16 +23,16 @@ from twistedkv.api.access import Identify
 from twistedkv.errors import CompactedError, NoDatabaseError
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.protocols.rpc import Call
-from twistedkv.scheduling.fairness import Client, Contention, FairQueue
+from twistedkv.scheduling.fairness import Client, ContentionDetector, FairQueue
 from twistedkv.scheduling.slices import Steps, asking
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.core.readmemory import ReadMemory, Reservation
+from twistedkv.server.core.readmemory import ReadMemory, ReadReservation
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.server.persistence.sweeper import Sweeper, installed_in
+from twistedkv.server.persistence.sweeper import CompactionSweeper, installed_in
 from twistedkv.server.replies import with_database
 from twistedkv.state.apply import Applier
 from twistedkv.storage.backend import Backend, DamagedError
-from twistedkv.storage.mvcc.fetching import Query, RevisionGoneError, RowsGoneError
+from twistedkv.storage.mvcc.fetching import RevisionGoneError, RowsGoneError, StorageQuery
 from twistedkv.storage.mvcc.sizes import bytes_to_read
 
 T = TypeVar("T")
@@ -42,14 +42,14 @@ CLIENT_QUERIES = 2  # long ones of one client at the storage thread, while other
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
+class MemoryRequest:
     """A read yields this to wait until it may hold so much memory, if its response is larger than what it has read."""
 
     size_bytes: int
 
 
 @dataclass(kw_only=True, eq=False)
-class Reader:
+class ReadRunner:
     """Runs the reads of all clients of a member."""
 
     applier: Applier
@@ -57,7 +57,7 @@ class Reader:
     identify: Identify
     memory: ReadMemory
     slicer: Slicer
-    sweeper: Sweeper
+    sweeper: CompactionSweeper
 
     def __post_init__(self) -> None:
         self._lookups = _Lookups(self.database)
@@ -110,7 +110,7 @@ class Reader:
 
     def _check_replaced(self, applied_index: int) -> Steps[None]:
         """Raise unless a snapshot has replaced the state since ``applied_index``, so that the read can begin again."""
-        query = Query(partial(_snapshot_after, applied_index=applied_index), revision=0)
+        query = StorageQuery(partial(_snapshot_after, applied_index=applied_index), revision=0)
         installed = yield _ask(self.database, query)
         if installed > self.applier.applied_index:  # the database has the snapshot, but loading it has failed so far
             raise NoDatabaseError
@@ -122,12 +122,12 @@ class _Queries:
 
     lookups: _Lookups
     scans: _Scans
-    reservation: Reservation
+    reservation: ReadReservation
     client: Client
     asked_bytes: int = 0
 
-    def ask(self, query: Query | Room) -> Steps[Any]:
-        if isinstance(query, Room):
+    def ask(self, query: StorageQuery | MemoryRequest) -> Steps[Any]:
+        if isinstance(query, MemoryRequest):
             return (yield from self.reservation.grow(query.size_bytes))
         self.asked_bytes += query.size_bytes
         yield from self.reservation.grow(self.asked_bytes)
@@ -137,12 +137,12 @@ class _Queries:
 class _Scans:
     """Runs the long queries of all reads. The storage thread takes calls in order, so a client may only send it few."""
 
-    def __init__(self, database: MemberDatabase, contention: Contention) -> None:
+    def __init__(self, database: MemberDatabase, contention: ContentionDetector) -> None:
         self._database = database
         self._contention = contention
         self._turns: dict[Client, DeferredSemaphore] = {}
 
-    def ask(self, query: Query, client: Client) -> Deferred[Any]:
+    def ask(self, query: StorageQuery, client: Client) -> Deferred[Any]:
         """Fires with the result of the query. The Deferred can be cancelled."""
         # While the database takes no writes, a query that needs one would keep its turn from those that do not.
         if not self._contention.is_shared or self._database.needs_write(query):
@@ -172,11 +172,11 @@ class _Lookups:
 
     def __init__(self, database: MemberDatabase) -> None:
         self._database = database
-        self._waiting: dict[Deferred[Any], Query] = {}
+        self._waiting: dict[Deferred[Any], StorageQuery] = {}
         self._turns: FairQueue[Deferred[Any]] = FairQueue()  # the same, and those that were cancelled
         self._is_running = False
 
-    def ask(self, query: Query, client: Client) -> Deferred[Any]:
+    def ask(self, query: StorageQuery, client: Client) -> Deferred[Any]:
         """Fires with the result of the query. The Deferred can be cancelled."""
         answer: Deferred[Any] = Deferred(self._forget)
         self._waiting[answer] = query
@@ -192,7 +192,7 @@ class _Lookups:
     async def _run(self) -> None:
         while answers := self._next_answers():
             queries = [self._waiting.pop(answer) for answer in answers]
-            together = Query(partial(_run_all, queries), max(query.revision for query in queries))
+            together = StorageQuery(partial(_run_all, queries), max(query.revision for query in queries))
             try:
                 results = await _ask(self._database, together)
             except Exception:
@@ -211,7 +211,7 @@ class _Lookups:
         return answers
 
 
-def _run_all(queries: Sequence[Query], backend: Backend) -> list[Any]:
+def _run_all(queries: Sequence[StorageQuery], backend: Backend) -> list[Any]:
     """The result of each query, or its Failure if only its own rows are gone. Blocks."""
     results = []
     for query in queries:
@@ -222,7 +222,7 @@ def _run_all(queries: Sequence[Query], backend: Backend) -> list[Any]:
     return results
 
 
-def _ask(database: MemberDatabase, query: Query) -> Deferred[Any]:
+def _ask(database: MemberDatabase, query: StorageQuery) -> Deferred[Any]:
     return with_database(database, partial(database.ask_for_client, query))
 
 

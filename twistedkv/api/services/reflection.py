@@ -14,7 +14,7 @@ from google.protobuf.descriptor import FileDescriptor
 
 from twistedkv.errors import Code
 from twistedkv.pb import reflection_v1_pb2, reflection_v1alpha_pb2
-from twistedkv.pb.methods import OPEN, Kind, Method
+from twistedkv.pb.methods import OPEN, Method, StreamingKind
 from twistedkv.pb.pool import Default
 from twistedkv.protocols.rpc import Call, ServerMethod
 
@@ -96,4 +96,4 @@ def _service(module: Any) -> str:
 
 def _method(module: Any) -> Method[Any, Any]:
     request, response = module.ServerReflectionRequest, module.ServerReflectionResponse
-    return Method(f"/{_service(module)}/ServerReflectionInfo", request, response, access=OPEN, kind=Kind.BIDI)
+    return Method(f"/{_service(module)}/ServerReflectionInfo", request, response, access=OPEN, kind=StreamingKind.BIDI)

@@ -26,7 +26,7 @@ MAX_DOWNLOADS: Final = 8  # at the same time; each has a temporary file as large
 _log = Logger()
 
 
-class SnapshotDownloads:
+class SnapshotStreams:
     """Sends snapshots to at most :data:`MAX_DOWNLOADS` clients at a time."""
 
     def __init__(self, state: MemberState, directory: Path) -> None:

@@ -19,7 +19,7 @@ from twistedkv.pb.methods import WATCH
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchRequest
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.protocols.status import go_text
-from twistedkv.quotas.accounts import Rate, WatchCount
+from twistedkv.quotas.accounts import RateLimiter, WatchCount
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.stream import WatchStream
 from twistedkv.state.auth.store import AuthStore
@@ -41,7 +41,7 @@ class WatchService:
 
     def __post_init__(self) -> None:
         self.auth.on_changed.append(self.hub.check_permissions)
-        self._refusals = Rate()
+        self._refusals = RateLimiter()
         self._refusals.set_limit(PROMPT_REFUSALS)
 
     def methods(self) -> list[ServerMethod]:

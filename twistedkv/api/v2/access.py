@@ -2,7 +2,7 @@
 
 Auth is off by default; a check then only reads one node of the tree. While it is on, each request is checked against
 this member's current state, so a revoked role takes effect with the next request. A request that has to wait keeps its
-:class:`Permit`, which is checked again whenever the client is about to get data.
+:class:`AccessGrant`, which is checked again whenever the client is about to get data.
 
 Clients authenticate with HTTP basic authentication. If client certificates are required and a request has no
 ``Authorization`` field, the common name of the certificate is the user. All other clients have the role guest for keys,
@@ -23,7 +23,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from twistedkv.api.v2.interfaces import V2Request
-from twistedkv.server.auth.passwords import Passwords
+from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.state.v2.auth import ENABLED, GUEST, ROOT, V2AuthError, V2User, is_enabled, stored_role, stored_user
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.tree import V2Store
@@ -37,14 +37,14 @@ _T = TypeVar("_T")
 _log = Logger()
 
 
-class Credentials(NamedTuple):
+class BasicCredentials(NamedTuple):
     """User name and password from HTTP basic authentication."""
 
     user: str
     password: bytes
 
 
-class Permit(NamedTuple):
+class AccessGrant(NamedTuple):
     """Who was allowed to use which key."""
 
     key: str  # see V2AccessControl.may_use_key
@@ -54,7 +54,7 @@ class Permit(NamedTuple):
     write: bool = False  # otherwise it is for reading
 
 
-def basic_credentials(field: str) -> Credentials | None:
+def basic_credentials(field: str) -> BasicCredentials | None:
     """Parse an ``Authorization`` field; None if it is malformed or not basic authentication."""
     if field[: len(_BASIC)].lower() != _BASIC:
         return None
@@ -67,7 +67,7 @@ def basic_credentials(field: str) -> Credentials | None:
     except UnicodeDecodeError:  # all names and passwords are UTF-8, but Python's requests and aiohttp send Latin-1
         text = decoded.decode("latin-1")
     user, colon, password = text.partition(":")
-    return Credentials(user, password.encode()) if colon else None
+    return BasicCredentials(user, password.encode()) if colon else None
 
 
 class V2AccessControl:
@@ -79,20 +79,20 @@ class V2AccessControl:
         by_certificate: whether clients can authenticate with a certificate, as with ``--client-cert-auth``.
     """
 
-    def __init__(self, store: V2Store, passwords: Passwords, by_certificate: bool) -> None:
+    def __init__(self, store: V2Store, passwords: PasswordHasher, by_certificate: bool) -> None:
         self._store = store
         self._passwords = passwords
         self._by_certificate = by_certificate
         # Thousands of watchers may get one event, so what they check is kept until the store changes.
         self._checked_index = -1
         self._is_enabled = False
-        self._verdicts: dict[Permit, bool] = {}
+        self._verdicts: dict[AccessGrant, bool] = {}
 
     def open_to_all(self) -> bool:
         """Whether all clients may use all keys at the moment. Check this for each request."""
         return not is_enabled(self._store)
 
-    async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> Permit | None:
+    async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> AccessGrant | None:
         """The permit for the client to read ``key`` (GET and HEAD) or to write it (other methods); None if it may not.
 
         Only to be called if :meth:`open_to_all` is false. Guests need no extra permission for recursive access.
@@ -107,17 +107,19 @@ class V2AccessControl:
             user = await self._named_by_password(request)
             if user is None:
                 return None
-            permit = Permit(key, recursive, user.name, user.password, write=write)
+            permit = AccessGrant(key, recursive, user.name, user.password, write=write)
         else:
             user = self._named_by_certificate(request)
-            permit = Permit(key, write=write) if user is None else Permit(key, recursive, user.name, write=write)
+            permit = (
+                AccessGrant(key, write=write) if user is None else AccessGrant(key, recursive, user.name, write=write)
+            )
         user = user or _GUEST
         if self._allows(user, permit):
             return permit
         _log.warn("permission denied: {user} has no access to {key}", user=user.name, key=key)
         return None
 
-    def is_still_valid(self, permit: Permit) -> bool:
+    def is_still_valid(self, permit: AccessGrant) -> bool:
         """Whether the holder of a permit may use its key in the current state."""
         if self._checked_index != self._store.index:
             self._checked_index = self._store.index
@@ -149,13 +151,13 @@ class V2AccessControl:
         _log.warn("permission denied: {user} does not have the role root", user=user.name)
         return False
 
-    def _is_valid(self, permit: Permit) -> bool:
+    def _is_valid(self, permit: AccessGrant) -> bool:
         user = _GUEST if permit.user is None else self._find(stored_user, permit.user)
         if user is None or permit.password_hash not in (None, user.password):
             return False
         return self._allows(user, permit)
 
-    def _allows(self, user: V2User, permit: Permit) -> bool:
+    def _allows(self, user: V2User, permit: AccessGrant) -> bool:
         roles = (self._find(stored_role, name) for name in user.roles or ())
         return any(role.allows(permit.key, permit.write, permit.recursive) for role in roles if role is not None)
 

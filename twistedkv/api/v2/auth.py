@@ -20,13 +20,13 @@ from typing import Final
 from twistedkv.api.v2.access import V2AccessControl
 from twistedkv.api.v2.authstore import V2AuthStore
 from twistedkv.api.v2.interfaces import UNAUTHORIZED, V2Request, json_fields
-from twistedkv.protocols.http import JSON, Answer, Refusal, not_allowed, sized, sized_parts
+from twistedkv.protocols.http import JSON, CompleteResponse, RequestRefusedError, not_allowed, sized, sized_parts
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.state.v2 import auth as v2auth
 from twistedkv.state.v2.auth import V2AuthError, V2Role, V2User
 
-_INVALID_PATH: Final = Answer(400, JSON, b'{"message":"Invalid path"}')
+_INVALID_PATH: Final = CompleteResponse(400, JSON, b'{"message":"Invalid path"}')
 
 
 class V2Auth:
@@ -41,12 +41,12 @@ class V2Auth:
 
     def __init__(self, cluster_id: int, access: V2AccessControl, store: V2AuthStore, slicer: Slicer) -> None:
         self._fields = json_fields(cluster_id)
-        self._done = Answer(HTTPStatus.OK, self._fields, b"")
+        self._done = CompleteResponse(HTTPStatus.OK, self._fields, b"")
         self._access = access
         self._store = store
         self._slicer = slicer
 
-    async def answer(self, request: V2Request) -> Answer:
+    async def answer(self, request: V2Request) -> CompleteResponse:
         """See :data:`~twistedkv.api.v2.interfaces.V2Endpoint`."""
         methods, allowed = "GET,PUT,DELETE", self._access.is_root
         _, _, _, kind, *names = posixpath.normpath(request.path).split("/")
@@ -71,7 +71,7 @@ class V2Auth:
 
     # --- one method for each path ------------------------------------------------------------------
 
-    async def _enable(self, request: V2Request, name: str) -> Answer:
+    async def _enable(self, request: V2Request, name: str) -> CompleteResponse:
         match request.method:
             case "GET":
                 return self._respond(f'{{"enabled":{str(v2auth.is_enabled(self._store.nodes)).lower()}}}')
@@ -81,14 +81,14 @@ class V2Auth:
                 await self._store.disable()
         return self._done
 
-    async def _users(self, request: V2Request, name: str) -> Answer:
+    async def _users(self, request: V2Request, name: str) -> CompleteResponse:
         def show(each: str) -> str:
             user = v2auth.stored_user(self._store.nodes, each)
             return user.shown_with(self._existing_roles(user))
 
         return await self._listed(request, self._list("users", v2auth.user_names(self._store.nodes), show))
 
-    async def _user(self, request: V2Request, name: str) -> Answer:
+    async def _user(self, request: V2Request, name: str) -> CompleteResponse:
         match request.method:
             case "GET":
                 user = v2auth.stored_user(self._store.nodes, name)
@@ -100,17 +100,17 @@ class V2Auth:
                 await self._store.delete_user(name)
                 return self._done
 
-    async def _put_user(self, request: V2Request, name: str) -> Answer:
+    async def _put_user(self, request: V2Request, name: str) -> CompleteResponse:
         try:
             wanted = V2User.decoded(request.body)
         except ValueError as error:
-            raise Refusal(400, "Invalid JSON in request body.") from error
+            raise RequestRefusedError(400, "Invalid JSON in request body.") from error
         if wanted.name != name:
-            raise Refusal(400, "User JSON name does not match the name in the URL")
+            raise RequestRefusedError(400, "User JSON name does not match the name in the URL")
         created = False
         if wanted.grant or wanted.revoke:
             if wanted.roles:
-                raise Refusal(400, "User JSON contains both roles and grant/revoke")
+                raise RequestRefusedError(400, "User JSON contains both roles and grant/revoke")
             user = await self._store.update_user(wanted)
         elif wanted.roles:
             user = await self._store.create_user(wanted)  # answered with 200, like in etcd
@@ -119,13 +119,13 @@ class V2Auth:
         status = HTTPStatus.CREATED if created else HTTPStatus.OK
         return self._respond(user.with_password("").encoded(), status)
 
-    async def _roles(self, request: V2Request, name: str) -> Answer:
+    async def _roles(self, request: V2Request, name: str) -> CompleteResponse:
         def show(each: str) -> str:
             return v2auth.stored_role(self._store.nodes, each).encoded()
 
         return await self._listed(request, self._list("roles", v2auth.role_names(self._store.nodes), show))
 
-    async def _role(self, request: V2Request, name: str) -> Answer:
+    async def _role(self, request: V2Request, name: str) -> CompleteResponse:
         match request.method:
             case "GET":
                 return self._respond(v2auth.stored_role(self._store.nodes, name).encoded())
@@ -135,23 +135,23 @@ class V2Auth:
                 await self._store.delete_role(name)
                 return self._done
 
-    async def _put_role(self, request: V2Request, name: str) -> Answer:
+    async def _put_role(self, request: V2Request, name: str) -> CompleteResponse:
         try:
             wanted = V2Role.decoded(request.body)
         except ValueError as error:
-            raise Refusal(400, "Invalid JSON in request body.") from error
+            raise RequestRefusedError(400, "Invalid JSON in request body.") from error
         if wanted.name != name:
-            raise Refusal(400, "Role JSON name does not match the name in the URL")
+            raise RequestRefusedError(400, "Role JSON name does not match the name in the URL")
         if not wanted.is_change:
             await self._store.create_role(wanted)
             return self._respond(wanted.encoded(), HTTPStatus.CREATED)
         if not wanted.permissions.is_empty:
-            raise Refusal(400, "Role JSON contains both permissions and grant/revoke")
+            raise RequestRefusedError(400, "Role JSON contains both permissions and grant/revoke")
         return self._respond((await self._store.update_role(wanted)).encoded())
 
     # --- responses ---------------------------------------------------------------------------------
 
-    async def _listed(self, request: V2Request, listing: Steps[Answer]) -> Answer:
+    async def _listed(self, request: V2Request, listing: Steps[CompleteResponse]) -> CompleteResponse:
         """The result of ``listing``, unless the client has lost the role root between its slices."""
         index = self._store.nodes.index
         answer = await self._slicer.run(listing, request.peer.client)
@@ -159,7 +159,7 @@ class V2Auth:
             return answer
         return UNAUTHORIZED
 
-    def _list(self, kind: str, names: list[str], show: Callable[[str], str]) -> Steps[Answer]:
+    def _list(self, kind: str, names: list[str], show: Callable[[str], str]) -> Steps[CompleteResponse]:
         """All users or roles. Each is a slice, because it may have any number of roles or permissions.
 
         As in etcd, they are read one after the other, not at one index.
@@ -184,5 +184,5 @@ class V2Auth:
                 roles.append(v2auth.stored_role(self._store.nodes, name))
         return roles
 
-    def _respond(self, text: str, status: HTTPStatus = HTTPStatus.OK) -> Answer:
+    def _respond(self, text: str, status: HTTPStatus = HTTPStatus.OK) -> CompleteResponse:
         return sized(status, self._fields, f"{text}\n".encode())

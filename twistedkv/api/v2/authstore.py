@@ -19,7 +19,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from twistedkv.pb.etcdserver_pb2 import Request
-from twistedkv.server.auth.passwords import Passwords
+from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.waiters import DeferredWaiter
 from twistedkv.state.v2 import auth as v2auth
@@ -42,7 +42,7 @@ class V2AuthStore:
     """
 
     nodes: V2Store  # this member's; it may lag behind the leader's
-    passwords: Passwords
+    passwords: PasswordHasher
     proposer: Proposer
     until_readable: Callable[[], Deferred[None]]
 

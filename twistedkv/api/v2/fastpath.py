@@ -10,19 +10,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from twistedkv.api.v2.access import Permit
+from twistedkv.api.v2.access import AccessGrant
 from twistedkv.api.v2.keys import READS, KeysEndpoint, guest_permit, parse, start_of_request, stored_path, value_field
 from twistedkv.api.v2.parameters import KeyRequest
 from twistedkv.gocompat.forms import FORM_TYPE, FormError, plain_value
-from twistedkv.protocols.http import Outlet, Responder, field_of
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.http import RequestHandler, ResponseWriter, field_of
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.requests import ValueSet
 
 
 def responder_for(
-    method: str, path: str, query: str, fields: tuple[tuple[str, str], ...], keys: KeysEndpoint, others: Responder
-) -> Responder:
+    method: str, path: str, query: str, fields: tuple[tuple[str, str], ...], keys: KeysEndpoint, others: RequestHandler
+) -> RequestHandler:
     """Return what answers the requests for a key with this head, whose parts are those of a ``V2Request``."""
     if method in READS:
         try:
@@ -40,11 +40,11 @@ class _Reads(NamedTuple):
 
     keys: KeysEndpoint
     params: KeyRequest
-    permit: Permit
-    others: Responder
+    permit: AccessGrant
+    others: RequestHandler
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         if not self.keys.access.open_to_all():
             return self.others.serve(body, peer, outlet)
         return self.keys.carry_out(self.params, self.permit, outlet.respond, peer, outlet)
@@ -56,11 +56,11 @@ class _Sets(NamedTuple):
     keys: KeysEndpoint
     path: str
     start: bytes  # of the encoded request
-    permit: Permit
-    others: Responder
+    permit: AccessGrant
+    others: RequestHandler
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         keys, path, start, permit, others = self
         value = plain_value(b"value=", body)
         if value is None or not keys.access.open_to_all():

@@ -19,7 +19,7 @@ import orjson
 
 from twistedkv.gocompat.jsontext import go_object, go_string, timestamp
 from twistedkv.state.v2.errors import V2Error
-from twistedkv.state.v2.events import Action, NodeView, V2Event
+from twistedkv.state.v2.events import NodeView, V2Action, V2Event
 
 KEYS_PREFIX: Final = "/1"  # of all client keys in the store
 
@@ -38,7 +38,7 @@ def event_json(event: V2Event, now_ns: int) -> bytes:
     members = {"action": event.action, "node": _members(node, now_ns)}
     if previous is not None:
         # etcd encodes an expiry when the key expires; here this may happen much later.
-        then_ns = previous.expires_ns if event.action is Action.EXPIRE else now_ns
+        then_ns = previous.expires_ns if event.action is V2Action.EXPIRE else now_ns
         members["prevNode"] = _members(previous, then_ns)
     return go_object(members) + b"\n"
 
@@ -47,7 +47,7 @@ def listing_json(slices: Iterable[list[tuple[int, NodeView]] | None], now_ns: in
     """Encode the result of reading a directory, with a newline at the end. Yields a part for each slice.
 
     Args:
-        slices: see :meth:`twistedkv.state.v2.nodes.Listing.slices`.
+        slices: see :meth:`twistedkv.state.v2.nodes.V2Listing.slices`.
     """
     pieces = [b'{"action":"get","node":']
     ends: list[bytes] = []  # what closes each open directory
@@ -72,7 +72,7 @@ def listing_json(slices: Iterable[list[tuple[int, NodeView]] | None], now_ns: in
     yield b"".join(reversed(ends)) + b"}\n"
 
 
-def without_value(action: Action) -> bytes:
+def without_value(action: V2Action) -> bytes:
     """Encode an event with only its action (``noValueOnSuccess``), with a newline at the end."""
     return f'{{"action":"{action}"}}\n'.encode("ascii")
 

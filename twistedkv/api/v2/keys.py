@@ -22,7 +22,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.api.v2.access import Permit, V2AccessControl
+from twistedkv.api.v2.access import AccessGrant, V2AccessControl
 from twistedkv.api.v2.interfaces import V2Request, json_fields, refusal
 from twistedkv.api.v2.json import KEYS_PREFIX, event_json, listing_json, without_value
 from twistedkv.api.v2.parameters import NAMES, KeyRequest, expiration_ns, parse_key_request
@@ -31,18 +31,26 @@ from twistedkv.errors import KVError
 from twistedkv.gocompat.forms import FormError, FormReader
 from twistedkv.pb.encode import prefixed
 from twistedkv.pb.etcdserver_pb2 import Request
-from twistedkv.protocols.http import Answer, Fields, Outlet, field_of, not_allowed, sized, sized_parts
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.http import (
+    CompleteResponse,
+    HeaderFields,
+    ResponseWriter,
+    field_of,
+    not_allowed,
+    sized,
+    sized_parts,
+)
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.status import for_client
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.proposals import Proposer
-from twistedkv.server.core.readmemory import ReadMemory, Reservation
+from twistedkv.server.core.readmemory import ReadMemory, ReadReservation
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.events import Action, V2Event
+from twistedkv.state.v2.events import V2Action, V2Event
 from twistedkv.state.v2.requests import ValueSet
 from twistedkv.state.v2.tree import V2Store
 
@@ -51,11 +59,11 @@ READS: Final = ("HEAD", "GET")
 
 _PREFIX: Final = "/v2/keys"
 _NO_METHOD: Final = not_allowed(",".join(METHODS))
-_WRITES: Final = frozenset((Action.SET, Action.CREATE, Action.UPDATE, Action.COMPARE_AND_SWAP))
+_WRITES: Final = frozenset((V2Action.SET, V2Action.CREATE, V2Action.UPDATE, V2Action.COMPARE_AND_SWAP))
 _FORM: Final = FormReader(NAMES)
 _METHOD, _PATH, _VAL = b"\x12", b"\x1a", b"\x22"  # tags of fields 2 to 4 of etcdserverpb.Request
 
-Respond = Callable[[Answer], None]
+Respond = Callable[[CompleteResponse], None]
 """Sends the complete response to a request."""
 
 _log = Logger()
@@ -82,7 +90,7 @@ class KeysEndpoint:
         self._latest_change: V2Event | None = None
         self._latest_json = b""
 
-    def serve(self, request: V2Request, respond: Respond, outlet: Outlet) -> Callable[[], None] | None:
+    def serve(self, request: V2Request, respond: Respond, outlet: ResponseWriter) -> Callable[[], None] | None:
         """Answer a request, at once or later. Returns what to call if the client disconnects, or None.
 
         Args:
@@ -101,7 +109,7 @@ class KeysEndpoint:
             return None
 
     def carry_out(
-        self, params: KeyRequest, permit: Permit, respond: Respond, peer: Peer, outlet: Outlet
+        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, outlet: ResponseWriter
     ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
         if params.method not in READS:
@@ -116,7 +124,7 @@ class KeysEndpoint:
             return self._read(params, permit, respond, peer, outlet)
         return None
 
-    def set_value(self, change: ValueSet, fields: bytes, permit: Permit, respond: Respond, peer: Peer) -> None:
+    def set_value(self, change: ValueSet, fields: bytes, permit: AccessGrant, respond: Respond, peer: CallPeer) -> None:
         """Set the value of a key; ``fields`` is the same change as an encoded ``Request`` without id."""
         write = _Write(self, respond, False, permit, self.store.index, peer)
         self.proposer.propose_v2(fields, write, decoded=change)
@@ -152,12 +160,12 @@ class KeysEndpoint:
         respond(refusal(self._json, error))
 
     def _check(
-        self, params: KeyRequest, request: V2Request, respond: Respond, outlet: Outlet
+        self, params: KeyRequest, request: V2Request, respond: Respond, outlet: ResponseWriter
     ) -> Callable[[], None] | None:
         """Carry out a request if the client has the permission."""
         cancel: Callable[[], None] | None = None
 
-        def proceed(permit: Permit | None) -> None:
+        def proceed(permit: AccessGrant | None) -> None:
             nonlocal cancel
             if permit is None:
                 raise _unauthorized()
@@ -176,13 +184,13 @@ class KeysEndpoint:
         return cancel if checking.called else disconnected
 
     def _read(
-        self, params: KeyRequest, permit: Permit, respond: Respond, peer: Peer, outlet: Outlet
+        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, outlet: ResponseWriter
     ) -> Callable[[], None] | None:
         store = self.store
         try:
             node = store.find(params.path, params.recursive)
             if not node.children:
-                body = event_json(V2Event(Action.GET, node.view(), None, store.index), self._now_ns())
+                body = event_json(V2Event(V2Action.GET, node.view(), None, store.index), self._now_ns())
             elif few := node.list_if_tiny(params.sort, params.hidden, self.slicer.size):
                 body = b"".join(listing_json([few], self._now_ns()))
             else:
@@ -194,14 +202,16 @@ class KeysEndpoint:
             respond(answer)
         return None
 
-    def _read_later(self, params: KeyRequest, permit: Permit, respond: Respond, peer: Peer, outlet: Outlet) -> None:
+    def _read_later(
+        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, outlet: ResponseWriter
+    ) -> None:
         if self.access.is_still_valid(permit):
             self._read(params, permit, respond, peer, outlet)  # a listing runs to its end, even if the client leaves
         else:
             self.fail(respond, _unauthorized())
 
     def _list(
-        self, path: str, params: KeyRequest, permit: Permit, respond: Respond, call: _ListingCall
+        self, path: str, params: KeyRequest, permit: AccessGrant, respond: Respond, call: _ListingCall
     ) -> Callable[[], None] | None:
         """Answer with a directory when there is memory for it."""
 
@@ -218,7 +228,7 @@ class KeysEndpoint:
         return None if sending.called else sending.cancel
 
     def _send_listing(
-        self, path: str, params: KeyRequest, permit: Permit, respond: Respond, reservation: Reservation
+        self, path: str, params: KeyRequest, permit: AccessGrant, respond: Respond, reservation: ReadReservation
     ) -> Steps[None]:
         """Send a directory as it is at the first step, although writes go on while it is encoded."""
         if not self.access.is_still_valid(permit):
@@ -237,7 +247,9 @@ class KeysEndpoint:
             listing.close()
         respond(sized_parts(200, fields, parts))
 
-    def _watch(self, params: KeyRequest, permit: Permit, respond: Respond, outlet: Outlet) -> Callable[[], None] | None:
+    def _watch(
+        self, params: KeyRequest, permit: AccessGrant, respond: Respond, outlet: ResponseWriter
+    ) -> Callable[[], None] | None:
         index = self.store.index
         watch = KeyWatch(
             self.encode_change, self.store.hub, self.access, permit, outlet, self._fields(index), params.stream
@@ -261,12 +273,12 @@ class KeysEndpoint:
             self._latest_change, self._latest_json = event, event_json(event, event.shown_ns)
         return self._latest_json
 
-    def _fields(self, index: int) -> Fields:
+    def _fields(self, index: int) -> HeaderFields:
         """The header fields of a successful response; ``index`` is the v2 store's."""
         indexes = (index, self.node.commit, self.node.term)
         if indexes != self._indexes:
             text = b"%bX-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
-            self._indexes, self._latest_fields = indexes, Fields.of(text % (self._json.block, *indexes))
+            self._indexes, self._latest_fields = indexes, HeaderFields.of(text % (self._json.block, *indexes))
         return self._latest_fields
 
     def _proposal(self, params: KeyRequest) -> bytes:
@@ -302,9 +314,9 @@ def parse(method: str, path: str, query: str, fields: tuple[tuple[str, str], ...
     return parse_key_request(method, stored_path(path), form)
 
 
-def guest_permit(method: str, path: str) -> Permit:
+def guest_permit(method: str, path: str) -> AccessGrant:
     """The permit for such a request while auth is off. Its client counts as a guest if auth is turned on."""
-    return Permit(path[len(_PREFIX) :], write=method not in READS)
+    return AccessGrant(path[len(_PREFIX) :], write=method not in READS)
 
 
 def stored_path(path: str) -> str:
@@ -339,9 +351,9 @@ def _encoded(text: str) -> bytes:
 class _ListingCall:
     """A request for a listing, as a :class:`~twistedkv.server.core.readmemory.ReadCall`."""
 
-    peer: Peer
+    peer: CallPeer
     message: bytes
-    outlet: Outlet
+    outlet: ResponseWriter
     waits_for_client: bool = True
 
     @property
@@ -358,9 +370,9 @@ class _Write(NamedTuple):
     keys: KeysEndpoint
     respond: Respond
     no_value: bool
-    permit: Permit
+    permit: AccessGrant
     checked_index: int  # of the store, when the permit was given
-    peer: Peer
+    peer: CallPeer
 
     @property
     def client(self) -> Client:

@@ -23,7 +23,16 @@ from twistedkv.errors import InvalidMemberURLsError, MemberExistsError, MemberNo
 from twistedkv.gocompat.jsonstruct import fields, texts
 from twistedkv.gocompat.jsontext import go_string
 from twistedkv.gocompat.urls import check_urls
-from twistedkv.protocols.http import ERROR_TEXT, TEXT, Answer, Fields, Refusal, error_text, not_allowed, sized
+from twistedkv.protocols.http import (
+    ERROR_TEXT,
+    TEXT,
+    CompleteResponse,
+    HeaderFields,
+    RequestRefusedError,
+    error_text,
+    not_allowed,
+    sized,
+)
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.state.cluster.members import MemberInfo, Membership
@@ -54,11 +63,11 @@ class V2Members:
     def __post_init__(self) -> None:
         cluster = (b"X-Etcd-Cluster-Id", b"%x" % self.cluster_id)
         self._json = json_fields(self.cluster_id)
-        self._done = Answer(204, Fields([cluster]), b"")
-        self._missing_id = error_text(405, "Method Not Allowed", Fields([*ERROR_TEXT.pairs, cluster]))
+        self._done = CompleteResponse(204, HeaderFields([cluster]), b"")
+        self._missing_id = error_text(405, "Method Not Allowed", HeaderFields([*ERROR_TEXT.pairs, cluster]))
         self._methods = {"GET": self._show, "POST": self._add, "DELETE": self._change, "PUT": self._change}
 
-    async def answer(self, request: V2Request) -> Answer:
+    async def answer(self, request: V2Request) -> CompleteResponse:
         """See :data:`~twistedkv.api.v2.interfaces.V2Endpoint`."""
         method = self._methods.get(request.method)
         if method is None:
@@ -68,29 +77,29 @@ class V2Members:
         try:
             return await method(request, request.path.removeprefix(MEMBERS_PATH).removeprefix("/"))
         except (PeerURLExistsError, MemberExistsError, InvalidMemberURLsError) as error:
-            raise Refusal(*_REFUSALS[type(error)]) from error
+            raise RequestRefusedError(*_REFUSALS[type(error)]) from error
 
     # Each gets the part of the path after MEMBERS_PATH.
 
-    async def _show(self, request: V2Request, below: str) -> Answer:
+    async def _show(self, request: V2Request, below: str) -> CompleteResponse:
         if not below:
             return self._respond(200, f'{{"members":[{",".join(map(_member_json, self.membership.listed()))}]}}')
         if below != "leader":
-            raise Refusal(404, "Not found")
+            raise RequestRefusedError(404, "Not found")
         leader = self.membership.members.get(self.node.leader)
         if leader is None:  # no leader is known, or it was just removed
-            raise Refusal(503, "During election")
+            raise RequestRefusedError(503, "During election")
         return self._respond(200, _member_json(leader))
 
-    async def _add(self, request: V2Request, below: str) -> Answer:
+    async def _add(self, request: V2Request, below: str) -> CompleteResponse:
         return self._respond(201, _member_json((await self.changes.add(_urls_in(request), False)).member))
 
-    async def _change(self, request: V2Request, below: str) -> Answer:
+    async def _change(self, request: V2Request, below: str) -> CompleteResponse:
         """Remove a member, or change its URLs."""
         if not below:
             return self._missing_id
         if not _ID.fullmatch(below) or (member_id := int(below, 16)) >= _ID_END:
-            raise Refusal(404, f"No such member: {below}")
+            raise RequestRefusedError(404, f"No such member: {below}")
         try:
             if request.method == "DELETE":
                 await self.changes.remove(member_id)
@@ -98,17 +107,17 @@ class V2Members:
                 await self.changes.update(member_id, _urls_in(request))
         except MemberNotFoundError as error:
             if member_id not in self.membership.removed:
-                raise Refusal(404, f"No such member: {member_id:x}") from error
+                raise RequestRefusedError(404, f"No such member: {member_id:x}") from error
             if request.method == "PUT":
                 raise  # answered with 500, like in etcd
-            raise Refusal(410, f"Member permanently removed: {member_id:x}") from error
+            raise RequestRefusedError(410, f"Member permanently removed: {member_id:x}") from error
         return self._done
 
-    def _respond(self, status: int, text: str) -> Answer:
+    def _respond(self, status: int, text: str) -> CompleteResponse:
         return sized(status, self._json, f"{text}\n".encode())
 
 
-async def machines(membership: Membership, request: V2Request) -> Answer:
+async def machines(membership: Membership, request: V2Request) -> CompleteResponse:
     """Serve ``/v2/machines``: the client URLs of all members, sorted. For HEAD, the connection omits the body."""
     if request.method not in ("GET", "HEAD"):
         return _MACHINE_METHODS
@@ -133,12 +142,12 @@ def _urls_in(request: V2Request) -> Sequence[str]:
     if semicolon:
         content_type = name.lower().strip()
     if content_type != "application/json":
-        raise Refusal(415, f"Bad Content-Type {content_type}, accept application/json")
+        raise RequestRefusedError(415, f"Bad Content-Type {content_type}, accept application/json")
     try:
         urls: Sequence[str] = ()
         for _, value in fields(orjson.loads(request.body), ("peerurls",)):
             urls = texts(value) or ()
         check_urls(urls)
     except ValueError as error:
-        raise Refusal(400, str(error)) from error
+        raise RequestRefusedError(400, str(error)) from error
     return urls

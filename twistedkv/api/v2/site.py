@@ -26,9 +26,17 @@ from twistedkv.api.v2.stats import V2Stats
 from twistedkv.errors import KVError
 from twistedkv.gocompat import forms as goform
 from twistedkv.gocompat.jsontext import go_string
-from twistedkv.protocols.http import PAGE_NOT_FOUND, Answer, Outlet, Refusal, Responder, field_of, sized
-from twistedkv.protocols.rpc import Peer
-from twistedkv.server.auth.passwords import Passwords
+from twistedkv.protocols.http import (
+    PAGE_NOT_FOUND,
+    CompleteResponse,
+    RequestHandler,
+    RequestRefusedError,
+    ResponseWriter,
+    field_of,
+    sized,
+)
+from twistedkv.protocols.rpc import CallPeer
+from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.state.v2.auth import V2AuthError
@@ -42,7 +50,7 @@ _PATH: Final = re.compile(
     re.DOTALL,
 )
 
-OnAnswered = Callable[[V2Request, Answer], None]
+OnAnswered = Callable[[V2Request, CompleteResponse], None]
 
 _log = Logger()
 
@@ -66,7 +74,7 @@ class V2Site:
         # The response to a body of more than MAX_BODY_BYTES.
         self.too_long = refusal(self._fields, V2Error(V2Code.INVALID_FORM, "http: POST too large"))
 
-    def find(self, method: str, path: str, query: str, fields: tuple[tuple[str, str], ...]) -> Responder:
+    def find(self, method: str, path: str, query: str, fields: tuple[tuple[str, str], ...]) -> RequestHandler:
         """Return what answers the requests with this head; see :class:`V2Request` for the parameters."""
         others = _Requests(self, method, path, query, fields)
         if self.on_answered is not None or not is_key(path):
@@ -84,7 +92,7 @@ class V2Site:
         except goform.FormError:
             return False
 
-    def serve(self, request: V2Request, outlet: Outlet) -> Callable[[], None] | None:
+    def serve(self, request: V2Request, outlet: ResponseWriter) -> Callable[[], None] | None:
         """Answer a request through ``outlet``, either at once or later.
 
         Returns:
@@ -99,12 +107,12 @@ class V2Site:
         answering.addErrback(lambda failure: _log.failure("cannot answer {path}", failure, path=request.path))
         return None
 
-    def _respond(self, request: V2Request, outlet: Outlet, answer: Answer) -> None:
+    def _respond(self, request: V2Request, outlet: ResponseWriter, answer: CompleteResponse) -> None:
         if self.on_answered is not None:
             self.on_answered(request, answer)
         outlet.respond(answer)
 
-    async def _answer(self, request: V2Request) -> Answer:
+    async def _answer(self, request: V2Request) -> CompleteResponse:
         match = _PATH.fullmatch(request.path)
         endpoint = self.others.get(match.lastgroup or "") if match else None
         if endpoint is None:
@@ -113,7 +121,7 @@ class V2Site:
             return await endpoint(request)
         except V2Error as error:
             return refusal(self._fields, error)
-        except (Refusal, V2AuthError) as error:
+        except (RequestRefusedError, V2AuthError) as error:
             return self._message(error.status, error.text)
         except KVError as error:
             _log.warn("{method} {path} failed: {error}", method=request.method, path=request.path, error=error)
@@ -121,7 +129,7 @@ class V2Site:
             _log.failure("{method} {path} failed", method=request.method, path=request.path)
         return self._message(500, "Internal Server Error")
 
-    def _message(self, status: int, text: str) -> Answer:
+    def _message(self, status: int, text: str) -> CompleteResponse:
         return sized(status, self._fields, b'{"message":%b}' % go_string(text).encode())
 
 
@@ -134,8 +142,8 @@ class _Requests(NamedTuple):
     query: str
     fields: tuple[tuple[str, str], ...]
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         return self.site.serve(V2Request(*self[1:], body, peer), outlet)
 
 
@@ -143,7 +151,7 @@ def v2_site(
     member: Member,
     reconfiguration: Reconfiguration,
     statistics: V2Stats,
-    passwords: Passwords,
+    passwords: PasswordHasher,
     on_answered: OnAnswered | None,
 ) -> V2Site:
     """Create the site for ``/v2`` on the client port.

@@ -14,11 +14,11 @@ from typing import Final
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.gocompat.durations import duration_text
 from twistedkv.gocompat.jsontext import go_string
-from twistedkv.protocols.http import JSON, NO_METHOD_HERE, Answer, sized
+from twistedkv.protocols.http import JSON, NO_METHOD_HERE, CompleteResponse, sized
 from twistedkv.server.member import Member
-from twistedkv.server.metrics.peerstats import FollowerStats, PeerStats, Rates
+from twistedkv.server.metrics.peerstats import AppendRates, FollowerStats, PeerStats
 
-_NOT_LEADER: Final = Answer(403, JSON, b'{"message":"not current leader"}')
+_NOT_LEADER: Final = CompleteResponse(403, JSON, b'{"message":"not current leader"}')
 _NS_IN_S: Final = 1_000_000_000
 
 
@@ -54,7 +54,7 @@ class V2Stats:
         self._member.reactions.observe_leader(self._note_leader)
         self._note_leader()
 
-    async def answer(self, request: V2Request) -> Answer:
+    async def answer(self, request: V2Request) -> CompleteResponse:
         """See :data:`~twistedkv.api.v2.interfaces.V2Endpoint`."""
         if request.method != "GET":
             return NO_METHOD_HERE
@@ -115,7 +115,7 @@ def go_time(seconds: float) -> str:
     return date + (f".{digits}" if digits else "") + ("Z" if zone == "+00:00" else zone)
 
 
-def _rates(direction: str, rates: Rates) -> str:
+def _rates(direction: str, rates: AppendRates) -> str:
     shown = {f"{direction}PkgRate": rates.appends_per_s, f"{direction}BandwidthRate": rates.bytes_per_s}
     return "".join(f',"{name}":{go_float(rate)}' for name, rate in shown.items() if rate)
 

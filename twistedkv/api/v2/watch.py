@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from twistedkv.api.v2.access import Permit, V2AccessControl
-from twistedkv.protocols.http import Fields, Outlet
+from twistedkv.api.v2.access import AccessGrant, V2AccessControl
+from twistedkv.protocols.http import HeaderFields, ResponseWriter
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.watch import V2Hub, V2Watcher
 
@@ -36,17 +36,17 @@ class KeyWatch:
         encode: Callable[[V2Event], bytes],
         hub: V2Hub,
         access: V2AccessControl,
-        permit: Permit,
-        outlet: Outlet,
-        fields: Fields,
+        permit: AccessGrant,
+        outlet: ResponseWriter,
+        fields: HeaderFields,
         stream: bool,
     ) -> None:
         self._encode = encode
         self._hub = hub
         self._access = access
         self._permit = permit
-        self._outlet: Outlet | None = outlet  # None after the end
-        self._fields: Fields | None = fields  # None after they were sent
+        self._outlet: ResponseWriter | None = outlet  # None after the end
+        self._fields: HeaderFields | None = fields  # None after they were sent
         self._stream = stream
         self._watcher: V2Watcher | None = None
         self._since = 0  # index of the first event that waits until the client reads; 0: none
@@ -106,7 +106,7 @@ class KeyWatch:
             outlet.on_writable = None
             self._hub.catch_up(self._watcher, since)
 
-    def _begin(self, outlet: Outlet) -> None:
+    def _begin(self, outlet: ResponseWriter) -> None:
         """Send the header fields, unless they were sent already."""
         if self._fields is not None:
             outlet.begin(self._fields)

@@ -16,7 +16,7 @@ from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.base import WALLocation
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 Meta = Mapping[bytes, bytes]  # the records of Bucket.META
 
@@ -35,7 +35,7 @@ class TooOldError(BackendError):
         self.is_empty = is_empty
 
 
-def check_not_forgotten(config: Config, meta: Meta, wal: Recovered) -> None:
+def check_not_forgotten(config: Config, meta: Meta, wal: RecoveredLog) -> None:
     """Check that a member that had its data in another database is not started with an empty or outdated one.
 
     Otherwise, the member would fill the wrong database from the WAL, or report that the WAL is too short.
@@ -79,7 +79,7 @@ def _how_to_copy(config: Config, before: str, *, is_empty: bool) -> str:
     return f"{'' if is_empty else 'empty it, and '}run `{shlex.join([*tkv(), *words])}`{note} first"
 
 
-def check_owner(config: Config, meta: Meta, wal: Recovered, location: WALLocation) -> None:
+def check_owner(config: Config, meta: Meta, wal: RecoveredLog, location: WALLocation) -> None:
     """Check that both belong to one member, and were created together. Otherwise, a replay would corrupt the data."""
     storage, identity = without_password(config.storage), Metadata.FromString(wal.metadata)
     owner, cluster = meta.get(META_MEMBER), meta.get(META_CLUSTER)
@@ -98,12 +98,12 @@ def check_owner(config: Config, meta: Meta, wal: Recovered, location: WALLocatio
         )
 
 
-def is_ahead(meta: Meta, wal: Recovered) -> bool:
+def is_ahead(meta: Meta, wal: RecoveredLog) -> bool:
     """Whether the database has changes that the WAL has lost."""
     return _number(meta, META_APPLIED_INDEX) > wal.last_index and not _is_installing(meta, wal)
 
 
-def check_continues(config: Config, meta: Meta, wal: Recovered) -> None:
+def check_continues(config: Config, meta: Meta, wal: RecoveredLog) -> None:
     """Check that the WAL continues where the database ends, or can be made to.
 
     Raises:
@@ -144,7 +144,7 @@ def check_continues(config: Config, meta: Meta, wal: Recovered) -> None:
         )
 
 
-def _is_installing(meta: Meta, wal: Recovered) -> bool:
+def _is_installing(meta: Meta, wal: RecoveredLog) -> bool:
     """Whether the database has a snapshot that the WAL does not know of yet."""
     return wal.snapshot.index < _number(meta, META_INSTALLED) == _number(meta, META_APPLIED_INDEX)
 

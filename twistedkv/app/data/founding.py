@@ -8,17 +8,17 @@ from twistedkv.app.data.urls import RECORD_NAME, former_storage, recorded_storag
 from twistedkv.app.data.wal import missing_wal
 from twistedkv.config.options import ClusterState, Config
 from twistedkv.raft.messages import HardState
-from twistedkv.server.bootstrap.founding import Founding, force_new_cluster
+from twistedkv.server.bootstrap.founding import BootstrapPlan, force_new_cluster
 from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER
-from twistedkv.state.apply import Loaded
+from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.base import WALLocation
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 _log = Logger()
 
 
-def founding_from_database(config: Config, loaded: Loaded, location: WALLocation) -> Founding | None:
+def founding_from_database(config: Config, loaded: LoadedState, location: WALLocation) -> BootstrapPlan | None:
     """How the new WAL of a member begins that has lost its WAL; None if the member is new.
 
     Raises:
@@ -31,16 +31,16 @@ def founding_from_database(config: Config, loaded: Loaded, location: WALLocation
         _check_new(config, loaded, location)
         return None
     member_id, cluster_id = int(meta[META_MEMBER], 16), int(meta[META_CLUSTER], 16)
-    check_can_be_alone(config, loaded, Recovered(snapshot=applied), member_id)
+    check_can_be_alone(config, loaded, RecoveredLog(snapshot=applied), member_id)
     _log.warn(
         "there is no log, so changes that were not in the database yet are lost: it is at index {index}",
         index=applied.index,
     )
     state = HardState(applied.term, commit=applied.index)
-    return Founding(member_id, cluster_id, (), state, {}, meta.get(META_HISTORY, b""))
+    return BootstrapPlan(member_id, cluster_id, (), state, {}, meta.get(META_HISTORY, b""))
 
 
-def check_can_be_alone(config: Config, loaded: Loaded, wal: Recovered, me: int) -> None:
+def check_can_be_alone(config: Config, loaded: LoadedState, wal: RecoveredLog, me: int) -> None:
     """Try ``--force-new-cluster`` without writing anything.
 
     Raises:
@@ -66,7 +66,7 @@ def _check_same_storage(config: Config, location: WALLocation) -> None:
         )
 
 
-def _check_new(config: Config, loaded: Loaded, location: WALLocation) -> None:
+def _check_new(config: Config, loaded: LoadedState, location: WALLocation) -> None:
     """Check that a member without a WAL was never started, or gets its data from a cluster.
 
     Raises:

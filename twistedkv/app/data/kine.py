@@ -22,7 +22,7 @@ from sqlalchemy.exc import SQLAlchemyError
 from twistedkv.app.data.urls import open_backend, storage_place, without_password
 from twistedkv.server.etcdfiles.database import BATCH_BYTES, BATCH_ROWS, ClusterPart, cluster_records, meta_records
 from twistedkv.server.snapshot.memberdata import ROW_BYTES
-from twistedkv.state.lease import GrantedLease, encode_record, record_key
+from twistedkv.state.lease import StoredLease, encode_record, record_key
 from twistedkv.state.v2.records import load_store
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import MAX_MAIN, BackendError, Batch, Bucket, RevisionRow, pack
@@ -155,7 +155,7 @@ class _LiveKey(NamedTuple):
 
 
 class KineTable:
-    """The table in one transaction; a :class:`~twistedkv.server.snapshot.memberdata.Source`.
+    """The table in one transaction; a :class:`~twistedkv.server.snapshot.memberdata.MemberDataSource`.
 
     Needs memory for the names of all live keys, but not for their values.
 
@@ -208,7 +208,7 @@ class KineTable:
             _check_unchanged(connection, self._name, self._last)
         # kine's lease ID is the TTL. As after a restart of kine, the time begins again.
         for ttl_s in {key.ttl_s for key in self._live.values()} - {0}:
-            batch.records[Bucket.LEASES, record_key(ttl_s)] = encode_record(GrantedLease(ttl_s, ttl_s))
+            batch.records[Bucket.LEASES, record_key(ttl_s)] = encode_record(StoredLease(ttl_s, ttl_s))
         for bucket, key, value in cluster_records(cluster):
             batch.records[bucket, key] = value
         for name, text in {**meta_records(cluster, self.revision, self._compacted or -1), **marks}.items():

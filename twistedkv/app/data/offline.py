@@ -27,13 +27,13 @@ from twistedkv.app.data.urls import (
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
 from twistedkv.config.options import Config
 from twistedkv.files.private import sync_directory
-from twistedkv.server.bootstrap.founding import Founding, check_advertised, check_named, new_cluster
+from twistedkv.server.bootstrap.founding import BootstrapPlan, check_advertised, check_named, new_cluster
 from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotDamagedError
 from twistedkv.server.etcdfiles.datadir import read_member
 from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import META_MEMBER
 from twistedkv.server.snapshot.load import open_etcd_file
-from twistedkv.server.snapshot.memberdata import META_ORIGIN, Source, begin_anew, write_member
+from twistedkv.server.snapshot.memberdata import META_ORIGIN, MemberDataSource, begin_anew, write_member
 from twistedkv.state.apply import META_APPLIED_INDEX
 from twistedkv.storage.backend import Backend, BackendError, Bucket
 from twistedkv.storage.encryption.database import EncryptedBackend, encrypted
@@ -123,7 +123,7 @@ def defragment(config: Config) -> None:
         backend.sync()
 
 
-def plan_cluster(config: Config, wal_dir: Path | None) -> tuple[Founding, Path]:
+def plan_cluster(config: Config, wal_dir: Path | None) -> tuple[BootstrapPlan, Path]:
     """Check that a member of a new cluster can be created. Returns its identity, and the directory of its WAL."""
     check_named(config.initial_cluster, config.name)
     check_advertised(config.initial_cluster, config.name, config.initial_advertise_peer_urls)
@@ -144,9 +144,9 @@ def create_member(
     config: Config,
     wal_path: Path,
     digest: hashlib._Hash,
-    file: Source,
+    file: MemberDataSource,
     cluster: ClusterPart,
-    founding: Founding,
+    founding: BootstrapPlan,
     bump_revision: int,
     progress: OnProgress,
     keyring: Keyring | None,
@@ -199,7 +199,7 @@ def _check_no_other_wal(config: Config, wal_path: Path) -> None:
             raise DataDirectoryError(f"{each} already has the write-ahead log of a member")
 
 
-def _check_no_other_member(config: Config, meta: Mapping[bytes, bytes], founding: Founding) -> None:
+def _check_no_other_member(config: Config, meta: Mapping[bytes, bytes], founding: BootstrapPlan) -> None:
     """Refuse a database with data, unless an earlier attempt has written it for the same member."""
     if META_APPLIED_INDEX not in meta:
         return
@@ -227,7 +227,7 @@ def _may_be_unused(config: Config) -> bool:
         return False
 
 
-def _is_initial(location: WALLocation, founding: Founding) -> bool:
+def _is_initial(location: WALLocation, founding: BootstrapPlan) -> bool:
     """Whether no member has written to this WAL. A member that ran briefly may have written only to the WAL."""
     contents = read_wal(location, str(location))
     return (contents.hard_state, contents.entries) == (founding.hard_state, list(founding.entries))

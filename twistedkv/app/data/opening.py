@@ -15,10 +15,10 @@ from twistedkv.app.data import checks
 from twistedkv.app.data.founding import check_can_be_alone, founding_from_database
 from twistedkv.app.data.urls import former_storage, recorded_storage
 from twistedkv.app.data.wal import choose_location, delete_moved_wal, find_wal
-from twistedkv.app.healing.examination import Examiner
-from twistedkv.app.healing.fetching import Fetcher
-from twistedkv.app.healing.healer import Healer
-from twistedkv.app.healing.state import Healing
+from twistedkv.app.healing.examination import IntegrityChecker
+from twistedkv.app.healing.fetching import StateFetcher
+from twistedkv.app.healing.healer import DatabaseRepairer
+from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.pb.etcdserver_pb2 import Metadata
@@ -28,7 +28,7 @@ from twistedkv.server.builder import MemberStorage
 from twistedkv.server.core.installer import finish_installation
 from twistedkv.server.ids import new_history
 from twistedkv.server.snapshot.load import load_state
-from twistedkv.state.apply import Loaded
+from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import Backend, TimedBackend
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import encrypted
@@ -37,7 +37,7 @@ from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.moment import times_repair
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
-from twistedkv.storage.wal.files import Recovered
+from twistedkv.storage.wal.files import RecoveredLog
 
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader
@@ -50,7 +50,7 @@ _log = Logger()
 class _OpenWAL(NamedTuple):
     place: WALLocation  # where it is now
     wal: DurableWAL
-    recovered: Recovered
+    recovered: RecoveredLog
 
 
 class StorageService(Service):
@@ -70,7 +70,7 @@ class StorageService(Service):
         self,
         config: Config,
         platform: Platform,
-        healing: Healing,
+        healing: RepairTracker,
         server_tls: ServerContext | None,
         client_tls: ClientContext | None,
         preloader: KeyPreloader | None,
@@ -161,7 +161,7 @@ class StorageService(Service):
         self._wal = wal
         return _OpenWAL(place, wal, recovered)
 
-    async def _load(self, backend: Backend) -> Loaded:
+    async def _load(self, backend: Backend) -> LoadedState:
         """Load a database that the member must not heal."""
         await self.worker.run(backend.open)
         keys = await self._preloader.finish() if self._preloader else None
@@ -170,7 +170,7 @@ class StorageService(Service):
 
     # --- founding --------------------------------------------------------------------------------------
 
-    async def _found(self, loaded: Loaded, location: WALLocation) -> _OpenWAL:
+    async def _found(self, loaded: LoadedState, location: WALLocation) -> _OpenWAL:
         """Create the WAL of a member that has none."""
         founding = founding_from_database(self._config, loaded, location)
         self._check_ports()  # before founding, because the next start would ignore new options for the cluster
@@ -192,9 +192,9 @@ class StorageService(Service):
         is_known = has_the_wal or recorded_storage(config.data_dir) is not None
         return is_known and former_storage(config.data_dir, config.storage) is None
 
-    def _healer(self, backend: Backend, keyring: Keyring | None, log: _OpenWAL) -> Healer:
-        def new_fetcher(recovered: Recovered) -> Fetcher:
-            return Fetcher(
+    def _healer(self, backend: Backend, keyring: Keyring | None, log: _OpenWAL) -> DatabaseRepairer:
+        def new_fetcher(recovered: RecoveredLog) -> StateFetcher:
+            return StateFetcher(
                 config=self._config,
                 platform=self._platform,
                 server_tls=self._server_tls,
@@ -206,10 +206,10 @@ class StorageService(Service):
                 is_encrypted=keyring is not None,
             )
 
-        examiner = Examiner(
+        examiner = IntegrityChecker(
             config=self._config, worker=self.worker, wal_location=log.place, while_loading=self._while_loading
         )
-        return Healer(
+        return DatabaseRepairer(
             config=self._config,
             platform=self._platform,
             healing=self._healing,
@@ -226,7 +226,7 @@ class StorageService(Service):
 
     # --- checking, and what follows when all checks have passed ----------------------------------------
 
-    def _check(self, loaded: Loaded, log: _OpenWAL) -> None:
+    def _check(self, loaded: LoadedState, log: _OpenWAL) -> None:
         config, recovered = self._config, log.recovered
         checks.check_not_forgotten(config, loaded.meta, recovered)
         checks.check_owner(config, loaded.meta, recovered, log.place)
@@ -248,7 +248,7 @@ class StorageService(Service):
         await self.wal_worker.run(delete_moved_wal, directory, location, log.recovered.metadata)
         return log
 
-    async def _adapt_wal(self, loaded: Loaded, log: _OpenWAL) -> Recovered:
+    async def _adapt_wal(self, loaded: LoadedState, log: _OpenWAL) -> RecoveredLog:
         """Make the WAL continue the database, and carry out ``--force-new-cluster``. Returns the WAL's contents."""
         config, run = self._config, self.wal_worker.run
         recovered, applied = log.recovered, loaded.applied_meta
@@ -262,7 +262,7 @@ class StorageService(Service):
         return recovered
 
 
-def _with_fitting_times(backend: Backend, loaded: Loaded) -> Loaded:
+def _with_fitting_times(backend: Backend, loaded: LoadedState) -> LoadedState:
     """Repair the times of revisions if they are from another moment than the rest of the database. Blocks."""
     replace_times = Capabilities.of(backend).replace_times
     if replace_times is None or not isinstance(backend, TimedBackend):

@@ -17,7 +17,7 @@ from twistedkv.server.bootstrap.founding import BootstrapError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.wal.base import WALLocation
-from twistedkv.storage.wal.format import Recovered, WALError
+from twistedkv.storage.wal.format import RecoveredLog, WALError
 
 # The errors that those commands report in one line, besides OSError.
 DATA_ERRORS: Final = (
@@ -65,7 +65,7 @@ def unless_running(name: str) -> Iterator[None]:
 
 
 @contextmanager
-def locked_wal(location: WALLocation, name: str) -> Iterator[Recovered]:
+def locked_wal(location: WALLocation, name: str) -> Iterator[RecoveredLog]:
     """Read a WAL, and keep it locked during the block."""
     with unless_running(name):
         wal, contents = location.open()
@@ -73,7 +73,7 @@ def locked_wal(location: WALLocation, name: str) -> Iterator[Recovered]:
         yield contents
 
 
-def read_wal(location: WALLocation, name: str) -> Recovered:
+def read_wal(location: WALLocation, name: str) -> RecoveredLog:
     """The contents of a WAL that no member uses."""
     with locked_wal(location, name) as contents:
         return contents

@@ -27,17 +27,17 @@ from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 
-class Storage(NamedTuple):
+class StorageLocation(NamedTuple):
     """A database as the operator names it."""
 
     url: str
     password_command: str = ""
 
 
-class Copied(NamedTuple):
+class CopyResult(NamedTuple):
     """The result of a copy."""
 
     sha256: str  # of the data, in hexadecimal digits
@@ -55,13 +55,13 @@ class _Database(NamedTuple):
 class _WALCopy(NamedTuple):
     """The WAL of the source, and where it goes."""
 
-    contents: Recovered
+    contents: RecoveredLog
     destination: WALLocation
 
 
 def copy_storage(
-    source: Storage, target: Storage, *, data_dir: Path | None, keyring: Keyring | None, progress: OnRow
-) -> Copied:
+    source: StorageLocation, target: StorageLocation, *, data_dir: Path | None, keyring: Keyring | None, progress: OnRow
+) -> CopyResult:
     """Copy a stopped member's database to an empty one, and compare them. After an error the target is still empty.
 
     A WAL in the source is copied, too. A target that is equal to the source already is accepted.
@@ -101,7 +101,7 @@ def copy_storage(
             record_storage(data_dir, target.url)
         if wal is not None:
             wal.destination.create(wal.contents)
-    return Copied(digest.hex(), is_wal_in_target)
+    return CopyResult(digest.hex(), is_wal_in_target)
 
 
 def _check_urls(source: str, target: str) -> None:
@@ -112,7 +112,7 @@ def _check_urls(source: str, target: str) -> None:
         raise BackendError(f"{name} loses the data at the end of this command; choose another target")
 
 
-def _database(storage: Storage, keyring: Keyring | None) -> _Database:
+def _database(storage: StorageLocation, keyring: Keyring | None) -> _Database:
     backend = open_backend(storage.url, storage.password_command)
     offered = location_in(backend)
     wal = None if offered is None else offered.with_keyring(keyring)

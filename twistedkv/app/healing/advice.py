@@ -15,11 +15,11 @@ from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.raft import confchange
 from twistedkv.raft.confchange import Configuration
 from twistedkv.raft.messages import EntryType
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.place import BackupError
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 LISTING_S: Final = 5.0
 
@@ -32,17 +32,17 @@ _FOR_A_CLUSTER: Final = (
 _log = Logger()
 
 
-def has_other_voters(wal: Recovered) -> bool:
+def has_other_voters(wal: RecoveredLog) -> bool:
     """Whether the cluster has another member that can lead, at the end of the log."""
     return bool(_last_configuration(wal).all_voters - {Metadata.FromString(wal.metadata).NodeID})
 
 
-def other_learners(wal: Recovered) -> frozenset[int]:
+def other_learners(wal: RecoveredLog) -> frozenset[int]:
     """The learners and replicas at the end of the log, except this member."""
     return _last_configuration(wal).learners - {Metadata.FromString(wal.metadata).NodeID}
 
 
-def _last_configuration(wal: Recovered) -> Configuration:
+def _last_configuration(wal: RecoveredLog) -> Configuration:
     configuration = Configuration.of(wal.snapshot.conf_state)
     for entry in wal.entries:
         if entry.type is not EntryType.NORMAL:
@@ -51,7 +51,7 @@ def _last_configuration(wal: Recovered) -> Configuration:
     return configuration
 
 
-async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, wal: Recovered) -> str:
+async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, wal: RecoveredLog) -> str:
     """The end of a sentence that names the backup to restore."""
     options, others, then = "", "keys, storage and peer URLs", ""
     if has_other_voters(wal):
@@ -70,7 +70,7 @@ async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | 
     return f"restore the backup in {config.backup_dir}{newest}: {steps}, and {pki}{then}"
 
 
-def _cluster_options(config: Config, wal: Recovered) -> str:
+def _cluster_options(config: Config, wal: RecoveredLog) -> str:
     """Without these, each restored member becomes a cluster of its own, and accepts writes."""
     members, voters = _ALL_MEMBERS, _last_configuration(wal).all_voters
     if len(config.initial_cluster) == len(voters):  # the list of members itself is in the damaged database
@@ -84,7 +84,7 @@ async def _list_backups(config: Config, platform: Platform, keyring: Keyring | N
     worker = platform.new_worker("backup")
     worker.start()
     try:
-        listing = worker.run(lambda: Archive(platform.backup_place(config), keyring).backups())
+        listing = worker.run(lambda: BackupArchive(platform.backup_place(config), keyring).backups())
         return await listing.addTimeout(LISTING_S, platform.reactor)
     except (BackupError, TimeoutError) as error:
         reason = f"no answer for {LISTING_S:g} s" if isinstance(error, TimeoutError) else error

@@ -13,7 +13,7 @@ from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.snapshot.load import load_state
-from twistedkv.state.apply import META_APPLIED_INDEX, Loaded
+from twistedkv.state.apply import META_APPLIED_INDEX, LoadedState
 from twistedkv.storage.backend import (
     MAX_MAIN,
     Backend,
@@ -29,7 +29,7 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import MissingKeyError
 from twistedkv.storage.paging import scan_page
 from twistedkv.storage.wal.base import WALLocation
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader
@@ -39,7 +39,7 @@ _ROWS_PER_STEP: Final = 1_000
 REFUSALS: Final = (checks.MismatchError, MissingKeyError, DatabaseInUseError, MustStopError)
 
 
-class Verdict(Enum):
+class IntegrityStatus(Enum):
     """The outcome of one examination."""
 
     SOUND = "sound"
@@ -50,11 +50,11 @@ class Verdict(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class IntegrityResult:
     """A verdict, with the state if it is SOUND, and otherwise with the error."""
 
-    verdict: Verdict
-    loaded: Loaded | None = None
+    verdict: IntegrityStatus
+    loaded: LoadedState | None = None
     error: BackendError | None = None
 
     @property
@@ -64,7 +64,7 @@ class Finding:
 
 
 @dataclass(kw_only=True, eq=False)
-class Examiner:
+class IntegrityChecker:
     """Examines databases. Each must be closed before, and is left open only if it is sound.
 
     Args:
@@ -76,11 +76,11 @@ class Examiner:
     wal_location: WALLocation
     while_loading: Callable[[], AbstractContextManager[None]]
 
-    async def load(self, backend: Backend, wal: Recovered, preloader: KeyPreloader | None) -> Finding:
+    async def load(self, backend: Backend, wal: RecoveredLog, preloader: KeyPreloader | None) -> IntegrityResult:
         """Like :meth:`examine`, but read only what every start reads."""
         return await self._judge(backend, self._load(backend, wal, preloader))
 
-    async def examine(self, backend: Backend, wal: Recovered) -> Finding:
+    async def examine(self, backend: Backend, wal: RecoveredLog) -> IntegrityResult:
         """Open the database, load the state, and read everything else.
 
         Raises:
@@ -88,32 +88,32 @@ class Examiner:
         """
         return await self._judge(backend, self._read_all(backend, wal))
 
-    async def _judge(self, backend: Backend, reading: Awaitable[Loaded]) -> Finding:
+    async def _judge(self, backend: Backend, reading: Awaitable[LoadedState]) -> IntegrityResult:
         try:
-            return Finding(Verdict.SOUND, loaded=await reading)
+            return IntegrityResult(IntegrityStatus.SOUND, loaded=await reading)
         except BackendError as error:
             await self.worker.run(backend.close)
             if isinstance(error, DamagedError):
                 return await self._damaged_or_unreadable(backend, error)
             if isinstance(error, checks.TooOldError):
-                return Finding(Verdict.LOST, error=error)
+                return IntegrityResult(IntegrityStatus.LOST, error=error)
             if isinstance(error, REFUSALS):
                 raise
             if isinstance(error, UnreadableError):
-                return Finding(Verdict.UNREADABLE, error=error)
-            return Finding(Verdict.UNAVAILABLE, error=error)
+                return IntegrityResult(IntegrityStatus.UNREADABLE, error=error)
+            return IntegrityResult(IntegrityStatus.UNAVAILABLE, error=error)
 
-    async def _damaged_or_unreadable(self, backend: Backend, error: DamagedError) -> Finding:
+    async def _damaged_or_unreadable(self, backend: Backend, error: DamagedError) -> IntegrityResult:
         """SQLite reports a failed read as corruption, so ask the disk itself."""
         files = Capabilities.of(backend).files
         if files is not None:
             try:
                 await self.worker.run(files.check_readable)
             except UnreadableError as unreadable:
-                return Finding(Verdict.UNREADABLE, error=unreadable)
-        return Finding(Verdict.DAMAGED, error=error)
+                return IntegrityResult(IntegrityStatus.UNREADABLE, error=unreadable)
+        return IntegrityResult(IntegrityStatus.DAMAGED, error=error)
 
-    async def _load(self, backend: Backend, wal: Recovered, preloader: KeyPreloader | None) -> Loaded:
+    async def _load(self, backend: Backend, wal: RecoveredLog, preloader: KeyPreloader | None) -> LoadedState:
         try:
             await self.worker.run(backend.open)
         except DamagedError:
@@ -129,7 +129,7 @@ class Examiner:
         with self.while_loading():
             return await self.worker.run(load_state, backend, self.config, keys)
 
-    async def _check_remains(self, wal: Recovered) -> None:
+    async def _check_remains(self, wal: RecoveredLog) -> None:
         """Refuse a log in a database that is only partly restored, if the log was cut, too. It must heal nothing."""
         from twistedkv.storage.sql.checks.tables import remaining_meta  # slow to import, so only when needed
         from twistedkv.storage.sql.log.table import WALDatabase
@@ -140,7 +140,7 @@ class Examiner:
             if checks.is_ahead(meta, wal):
                 checks.check_continues(self.config, meta, wal)
 
-    async def _read_all(self, backend: Backend, wal: Recovered) -> Loaded:
+    async def _read_all(self, backend: Backend, wal: RecoveredLog) -> LoadedState:
         loaded = await self._load(backend, wal, None)
         steps = _steps_of_reading(backend)
         while not await self.worker.run(next, steps, True):  # in steps, so that a stop or a snapshot need not wait

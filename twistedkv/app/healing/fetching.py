@@ -11,7 +11,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.app.healing.advice import has_other_voters, other_learners
-from twistedkv.app.healing.replacement import ReceivedEntries, ReceivedSnapshot, Replacement
+from twistedkv.app.healing.replacement import ReceivedEntries, ReceivedSnapshot, ReplacementData
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError
@@ -20,23 +20,23 @@ from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.raft import sharing
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import Message, Ready, Snapshot, SnapshotMeta
-from twistedkv.raft.refill import Refill
+from twistedkv.raft.refill import RecoveringNode
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.snapshot.load import examine_snapshot
-from twistedkv.server.snapshot.receiver import IncomingSnapshots, Receiving
+from twistedkv.server.snapshot.receiver import IncomingSnapshot, IncomingSnapshots
 from twistedkv.storage.wal.base import DurableWAL
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 _log = Logger()
 
 
 @dataclass(kw_only=True, eq=False)
-class Fetcher:
-    """Takes the member's place in the cluster; a :class:`~twistedkv.protocols.peer.receiver.Receiver`.
+class StateFetcher:
+    """Takes the member's place in the cluster; a :class:`~twistedkv.protocols.peer.receiver.PeerReceiver`.
 
-    It drives a :class:`~twistedkv.raft.refill.Refill` on the member's WAL, and does not touch the database.
+    It drives a :class:`~twistedkv.raft.refill.RecoveringNode` on the member's WAL, and does not touch the database.
 
     Args:
         recovered: the contents of ``wal``. They are final when :meth:`stop` has returned.
@@ -50,7 +50,7 @@ class Fetcher:
     worker: StorageWorker
     wal_worker: StorageWorker
     wal: DurableWAL
-    recovered: Recovered
+    recovered: RecoveredLog
     is_encrypted: bool
 
     def __post_init__(self) -> None:
@@ -71,7 +71,7 @@ class Fetcher:
             # An earlier release has crashed during an installation. The index is that of a snapshot which only the
             # database had, and says nothing about the entries in the log.
             commit = recovered.snapshot.index
-        self._node = Refill(
+        self._node = RecoveringNode(
             self.platform.raft_config(self.config, identity.NodeID),
             RaftLog(recovered.entries, recovered.snapshot.index, recovered.snapshot.term),
             recovered.hard_state._replace(commit=commit),
@@ -88,7 +88,7 @@ class Fetcher:
         self._driving: Deferred[None] = succeed(None)
         self._is_driving = False
         self._is_stopped = False
-        self._outcome: Replacement | Failure | None = None
+        self._outcome: ReplacementData | Failure | None = None
         self._waiting = DeferredGroup[None]()
 
     @property
@@ -107,7 +107,7 @@ class Fetcher:
         self._ticks.start(self.config.heartbeat_interval_ms / 1000, now=False)
         self._peers.listen([str(url) for url in self.config.listen_peer_urls], self.config.shares_peer_port)
 
-    async def wait(self, timeout_s: float) -> Replacement | None:
+    async def wait(self, timeout_s: float) -> ReplacementData | None:
         """The data, as soon as all of it is here; None after the timeout.
 
         Raises:
@@ -153,7 +153,7 @@ class Fetcher:
         if self._node.is_complete:
             self._finish(ReceivedEntries(self._node.beginning))
 
-    def snapshot_begin(self, message: Message, crc32c: int | None) -> Receiving:
+    def snapshot_begin(self, message: Message, crc32c: int | None) -> IncomingSnapshot:
         return self._incoming.begin(message, crc32c, self.received)
 
     def removed(self) -> None:
@@ -201,7 +201,7 @@ class Fetcher:
         )
         return False
 
-    def _finish(self, outcome: Replacement | Failure) -> None:
+    def _finish(self, outcome: ReplacementData | Failure) -> None:
         if self._outcome is None or isinstance(outcome, Failure):
             self._outcome = outcome
 

@@ -23,11 +23,11 @@ from twisted.logger import Logger
 from twistedkv.app.data import checks
 from twistedkv.app.healing import state
 from twistedkv.app.healing.advice import has_other_voters, how_to_restore, other_learners
-from twistedkv.app.healing.examination import REFUSALS, Examiner, Finding, Verdict
-from twistedkv.app.healing.fetching import Fetcher
+from twistedkv.app.healing.examination import REFUSALS, IntegrityChecker, IntegrityResult, IntegrityStatus
+from twistedkv.app.healing.fetching import StateFetcher
 from twistedkv.app.healing.note import delete_note, read_note, write_note
-from twistedkv.app.healing.replacement import OwnLog, Replacement, fill
-from twistedkv.app.healing.state import Healing, State
+from twistedkv.app.healing.replacement import OwnLog, ReplacementData, fill
+from twistedkv.app.healing.state import RepairState, RepairTracker
 from twistedkv.app.platform import Platform
 from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
@@ -39,7 +39,7 @@ from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.ids import owner_records
 from twistedkv.server.persistence.walownership import CONFIRM_S
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.state.apply import Loaded
+from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import (
     Backend,
     BackendError,
@@ -53,20 +53,20 @@ from twistedkv.storage.encryption.database import encrypted
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.mvcc.moment import MixedStateError
 from twistedkv.storage.wal.base import DurableWAL
-from twistedkv.storage.wal.format import Recovered, WALError
+from twistedkv.storage.wal.format import RecoveredLog, WALError
 
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader
 
-EXAMINATIONS = 3  # in a row must find damage
+CONFIRMING_CHECKS = 3  # in a row must find damage
 PAUSE_S = 0.5  # before each of them
 WAITING_PAUSE_S = 2.0  # between later examinations, unless one takes longer
 MAX_RETRY_S = 60.0  # after a replacement has failed; the pause doubles up to this
 # For how long an error may last and still pass. After that, an unreadable database is replaced, and a member that was
 # running stops if nobody has its data.
-PATIENCE_S = 600.0
-START_PATIENCE_S = 3.0  # a member that has just been started stops sooner, because somebody waits for the outcome
-LEARNER_PATIENCE_S = 10.0  # but a learner gets this long to connect, and to repeat its promise of the data
+TIMEOUT_S = 600.0
+START_TIMEOUT_S = 3.0  # a member that has just been started stops sooner, because somebody waits for the outcome
+LEARNER_TIMEOUT_S = 10.0  # but a learner gets this long to connect, and to repeat its promise of the data
 DISTRUST_S = 30.0  # for how long a member with a recurring error looks for a leader, before it serves again
 ADVICE_AFTER_S = 10.0  # without a leader
 ADVICE_EVERY_S = 60.0
@@ -75,7 +75,7 @@ _log = Logger()
 
 
 @dataclass(kw_only=True, eq=False)
-class Healer:
+class DatabaseRepairer:
     """Serves one start of the member.
 
     Args:
@@ -87,28 +87,28 @@ class Healer:
 
     config: Config
     platform: Platform
-    healing: Healing
-    examiner: Examiner
+    healing: RepairTracker
+    examiner: IntegrityChecker
     worker: StorageWorker
     wal_worker: StorageWorker
     keyring: Keyring | None
     backend: Backend
     plain: Backend
     wal: DurableWAL
-    recovered: Recovered
-    new_fetcher: Callable[[Recovered], Fetcher]
+    recovered: RecoveredLog
+    new_fetcher: Callable[[RecoveredLog], StateFetcher]
 
     def __post_init__(self) -> None:
         self._files = Capabilities.of(self.plain).files
         self._now_s = self.platform.monotonic_s
-        self._finding = Finding(Verdict.SOUND)  # of the last examination
+        self._finding = IntegrityResult(IntegrityStatus.SOUND)  # of the last examination
         self._examination_s = 0.0  # how long it took
         self._unreadable_since_s: float | None = None
         self._distrusts_until_s: float | None = None  # only if the error is recurring
         self._advice_due_s = 0.0
         self._obstacle = RepeatedError()
 
-    async def load(self, preloader: KeyPreloader | None) -> Loaded:
+    async def load(self, preloader: KeyPreloader | None) -> LoadedState:
         """Open the database and load its state, which the log continues. Waits for as long as healing takes.
 
         Raises:
@@ -116,7 +116,7 @@ class Healer:
             RemovedError: this member is no longer in the cluster.
         """
         noted = await self.worker.run(read_note, self.config.data_dir)
-        if self.healing.state in (State.SOUND, State.CATCHING_UP) and noted is None:
+        if self.healing.state in (RepairState.SOUND, RepairState.CATCHING_UP) and noted is None:
             finding = await self.examiner.load(self.backend, self.recovered, preloader)
             if finding.loaded is not None:
                 return finding.loaded
@@ -147,7 +147,7 @@ class Healer:
         with suppress(WALError, MustStopError):  # if the error lasts, the next step of the healing raises it
             await self.wal_worker.run(self.wal.confirm_owner)
 
-    async def _heal(self) -> Loaded:
+    async def _heal(self) -> LoadedState:
         if self.healing.is_recurring:
             await self._begin_distrust()
         backoff = Backoff(WAITING_PAUSE_S, MAX_RETRY_S)
@@ -155,22 +155,22 @@ class Healer:
             await self._examine_until_sure()
             if self._finding.loaded is None:
                 self._check_allowance()
-                self.healing.move_to(State.WAITING)
+                self.healing.move_to(RepairState.WAITING)
                 await self._wait_and_replace()
             if self._finding.loaded is not None:
                 return self._conclude(self._finding.loaded)
-            self.healing.move_to(State.SUSPECTED)
+            self.healing.move_to(RepairState.SUSPECTED)
             await self._pause(backoff.failed())
 
-    def _conclude(self, loaded: Loaded) -> Loaded:
-        if self.healing.state is State.CATCHING_UP:
+    def _conclude(self, loaded: LoadedState) -> LoadedState:
+        if self.healing.state is RepairState.CATCHING_UP:
             return loaded
         if loaded.applied_meta.index:
             _log.warn("healing: the whole database is sound, and stays in use; check the disk and the memory")
             self.healing.false_alarm()
         else:
             _log.warn("healing: the database is empty; filling it from this member's log")
-            self.healing.move_to(State.CATCHING_UP)
+            self.healing.move_to(RepairState.CATCHING_UP)
         return loaded
 
     # --- examining -------------------------------------------------------------------------------------
@@ -178,7 +178,7 @@ class Healer:
     async def _examine_until_sure(self) -> None:
         """Return when the database is sound, or several examinations in a row have found that it is not."""
         count = 0
-        while count < EXAMINATIONS:
+        while count < CONFIRMING_CHECKS:
             await self._pause(PAUSE_S if self._obstacle.text is None else self._waiting_pause_s)
             await self._examine()
             if self._finding.loaded is not None:
@@ -189,16 +189,16 @@ class Healer:
         await self.wal_worker.run(self.wal.confirm_owner)  # the database belongs to the process that has the log
         began_s = self._now_s()
         if self._distrusts_until_s is not None and began_s < self._distrusts_until_s:
-            self._finding = Finding(Verdict.DAMAGED, error=DamagedError(self.healing.reason))
+            self._finding = IntegrityResult(IntegrityStatus.DAMAGED, error=DamagedError(self.healing.reason))
             return
         finding = self._finding = await self.examiner.examine(self.backend, self.recovered)
         self._examination_s = self._now_s() - began_s
         self._raise_if_start_fails(finding)
-        if finding.verdict is not Verdict.UNREADABLE:
+        if finding.verdict is not IntegrityStatus.UNREADABLE:
             self._unreadable_since_s = None
         elif self._unreadable_since_s is None:
             self._unreadable_since_s = began_s
-        if finding.error is None or finding.verdict in (Verdict.DAMAGED, Verdict.LOST):
+        if finding.error is None or finding.verdict in (IntegrityStatus.DAMAGED, IntegrityStatus.LOST):
             self._obstacle.clear()
         elif self._obstacle.is_new(finding.error):
             _log.error("healing: cannot examine the database, will retry: {error}", error=finding.error)
@@ -207,30 +207,33 @@ class Healer:
     def _is_beyond_use(self) -> bool:
         """Whether the last examination speaks for a replacement."""
         if self._unreadable_since_s is not None:
-            return self._now_s() - self._unreadable_since_s >= PATIENCE_S
-        return self._finding.verdict in (Verdict.DAMAGED, Verdict.LOST)
+            return self._now_s() - self._unreadable_since_s >= TIMEOUT_S
+        return self._finding.verdict in (IntegrityStatus.DAMAGED, IntegrityStatus.LOST)
 
     @property
     def _is_proven(self) -> bool:
         """Whether the last examination has read data that is wrong or too old."""
-        return self._distrusts_until_s is None and self._finding.verdict in (Verdict.DAMAGED, Verdict.LOST)
+        return self._distrusts_until_s is None and self._finding.verdict in (
+            IntegrityStatus.DAMAGED,
+            IntegrityStatus.LOST,
+        )
 
     @property
     def _waiting_pause_s(self) -> float:
         return max(WAITING_PAUSE_S, self._examination_s)  # so that the disk is idle half of the time
 
-    def _raise_if_start_fails(self, finding: Finding) -> None:
+    def _raise_if_start_fails(self, finding: IntegrityResult) -> None:
         """An error that has nothing to do with damage, such as a wrong password, ends a start as it always does."""
-        if finding.verdict is not Verdict.UNAVAILABLE or finding.error is None or self.healing.was_running:
+        if finding.verdict is not IntegrityStatus.UNAVAILABLE or finding.error is None or self.healing.was_running:
             return
         is_outage = isinstance(finding.error, DatabaseUnavailableError)
-        if not is_outage or self.healing.state is State.SOUND:
+        if not is_outage or self.healing.state is RepairState.SOUND:
             raise finding.error
 
     def _check_allowance(self) -> None:
         if self._is_proven and not self.healing.is_allowed:
             raise BackendError(
-                f"{self._finding.reason}; it was healed {state.MAX_HEALINGS} times within {state.WINDOW_S / 60:g} "
+                f"{self._finding.reason}; it was healed {state.MAX_REPAIRS} times within {state.WINDOW_S / 60:g} "
                 "minutes, so check the disk and the memory of this machine before you start the member again"
             )
 
@@ -263,7 +266,9 @@ class Healer:
         else:
             await self._wait_as_only_voter(None)
 
-    async def _fetch_and_replace(self, source: str, wait: Callable[[Fetcher], Awaitable[Replacement | None]]) -> None:
+    async def _fetch_and_replace(
+        self, source: str, wait: Callable[[StateFetcher], Awaitable[ReplacementData | None]]
+    ) -> None:
         _log.warn("healing: the log does not reach back far enough; waiting for the data from {source}", source=source)
         fetcher = self.new_fetcher(self.recovered)
         try:
@@ -281,7 +286,7 @@ class Healer:
         finally:
             fetcher.delete_snapshot()
 
-    async def _wait_for_leader(self, fetcher: Fetcher) -> Replacement | None:
+    async def _wait_for_leader(self, fetcher: StateFetcher) -> ReplacementData | None:
         """The leader's data; None if the member has a sound database again without it."""
         self._advice_due_s = self._now_s() + ADVICE_AFTER_S
         while True:
@@ -303,14 +308,14 @@ class Healer:
                     advice=await self._advice(),
                 )
 
-    async def _wait_as_only_voter(self, fetcher: Fetcher | None) -> Replacement | None:
+    async def _wait_as_only_voter(self, fetcher: StateFetcher | None) -> ReplacementData | None:
         """A learner's data; None after an end of the error, or with a file that was set aside.
 
         Args:
             fetcher: None if there is no learner to ask.
         """
         was_running = self.healing.was_running
-        end_s = self._now_s() + (PATIENCE_S if was_running else START_PATIENCE_S)
+        end_s = self._now_s() + (TIMEOUT_S if was_running else START_TIMEOUT_S)
         promises = None
         while True:
             await self._put_back_sound_copy()
@@ -318,7 +323,7 @@ class Healer:
                 return None
             if fetcher is not None and fetcher.promises != promises:
                 promises = fetcher.promises
-                end_s = max(end_s, self._now_s() + LEARNER_PATIENCE_S)
+                end_s = max(end_s, self._now_s() + LEARNER_TIMEOUT_S)
                 self._advice_due_s = max(self._advice_due_s, self._now_s() + ADVICE_AFTER_S)
             problem = f"{self._finding.reason}; neither its log nor another member has all the data"
             if self._is_proven and self._now_s() >= end_s:
@@ -349,13 +354,13 @@ class Healer:
 
     # --- replacing -------------------------------------------------------------------------------------
 
-    async def _replace(self, replacement: Replacement) -> None:
+    async def _replace(self, replacement: ReplacementData) -> None:
         """Fill the database and examine it. If either fails, put the former file back."""
         await self.wal_worker.run(self.wal.confirm_owner)  # a standby may have taken over during the last examination
         former, was_damaged = self._finding, self._is_proven
         identity = Metadata.FromString(self.recovered.metadata)
         marks = owner_records(identity.NodeID, identity.ClusterID, identity.History)
-        self.healing.move_to(State.REPLACING)
+        self.healing.move_to(RepairState.REPLACING)
         _log.info("healing: filling the database from {what}", what=str(replacement))
         kept = None
         try:
@@ -401,7 +406,7 @@ class Healer:
                 await self.worker.run(files.put_back, name)
                 await self._examine()
                 if self._finding.loaded is not None:
-                    self.healing.move_to(State.CATCHING_UP)
+                    self.healing.move_to(RepairState.CATCHING_UP)
                 return
 
     async def _is_sound_copy(self, url: str) -> bool:
@@ -414,7 +419,7 @@ class Healer:
         finally:
             await self.worker.run(copy.close)
             self._examination_s += self._now_s() - began_s
-        return finding.verdict is Verdict.SOUND
+        return finding.verdict is IntegrityStatus.SOUND
 
     def _stamp(self) -> str:
         return f"{datetime.fromtimestamp(self.platform.wall_s(), UTC):%Y%m%dT%H%M%S.%fZ}"

@@ -30,7 +30,7 @@ Marks = Mapping[bytes, bytes]  # the records that say whose database it is
 _log = Logger()
 
 
-class Replacement(Protocol):
+class ReplacementData(Protocol):
     """A state that the member's log continues. It is complete, and its checksums were verified."""
 
     def batches(self, config: Config, marks: Marks) -> AbstractContextManager[Iterable[Batch]]:
@@ -82,7 +82,7 @@ class ReceivedEntries:
         yield batches_of(memory)
 
 
-def fill(backend: Backend, plain: Backend, replacement: Replacement, config: Config, marks: Marks) -> None:
+def fill(backend: Backend, plain: Backend, replacement: ReplacementData, config: Config, marks: Marks) -> None:
     """Replace the content of a closed database durably, and close it again.
 
     Args:

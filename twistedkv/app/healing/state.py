@@ -17,13 +17,13 @@ from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.wal.base import WALFailedError, WALUnavailableError
 
 WINDOW_S = 600.0  # for the following two limits
-MAX_HEALINGS = 3  # of a running member; after that, its disk is not to be trusted
+MAX_REPAIRS = 3  # of a running member; after that, its disk is not to be trusted
 MAX_FALSE_ALARMS = 5  # with the same reason; after that, the damage may be of a kind that an examination misses
 
 _log = Logger()
 
 
-class State(Enum):
+class RepairState(Enum):
     """What is known of the database, and what the member does about it."""
 
     SOUND = "sound"  # as far as is known
@@ -35,11 +35,15 @@ class State(Enum):
 
 # Every state leads to SUSPECTED, because a start can fail at any point, and then begins with an examination.
 TRANSITIONS: Final = {
-    State.SOUND: Transitions(State.SUSPECTED),
-    State.SUSPECTED: Transitions(State.SUSPECTED, State.SOUND, State.WAITING, State.CATCHING_UP),
-    State.WAITING: Transitions(State.SUSPECTED, State.SOUND, State.REPLACING, State.CATCHING_UP),
-    State.REPLACING: Transitions(State.SUSPECTED, State.CATCHING_UP),
-    State.CATCHING_UP: Transitions(State.SUSPECTED, State.SOUND),
+    RepairState.SOUND: Transitions(RepairState.SUSPECTED),
+    RepairState.SUSPECTED: Transitions(
+        RepairState.SUSPECTED, RepairState.SOUND, RepairState.WAITING, RepairState.CATCHING_UP
+    ),
+    RepairState.WAITING: Transitions(
+        RepairState.SUSPECTED, RepairState.SOUND, RepairState.REPLACING, RepairState.CATCHING_UP
+    ),
+    RepairState.REPLACING: Transitions(RepairState.SUSPECTED, RepairState.CATCHING_UP),
+    RepairState.CATCHING_UP: Transitions(RepairState.SUSPECTED, RepairState.SOUND),
 }
 
 
@@ -48,7 +52,7 @@ class _FalseAlarm(NamedTuple):
     reason: str
 
 
-class Healing:
+class RepairTracker:
     """The state of healing of one member.
 
     Args:
@@ -60,7 +64,7 @@ class Healing:
     """
 
     def __init__(self, now_s: Callable[[], float]) -> None:
-        self.state = State.SOUND
+        self.state = RepairState.SOUND
         self.reason = ""
         self.was_running = False
         self._now_s = now_s
@@ -89,7 +93,7 @@ class Healing:
         if isinstance(error, MustStopError | WALFailedError):
             return False
         if isinstance(error, DatabaseUnavailableError | WALUnavailableError):
-            return self.state is not State.SOUND
+            return self.state is not RepairState.SOUND
         if isinstance(error, KeysUnavailableError) and self.was_running:
             return True
         cause: BaseException | None = error
@@ -101,8 +105,8 @@ class Healing:
 
     def caught_up(self, revision: int) -> None:
         """The member has applied its log, and is about to serve clients."""
-        if self.state is State.CATCHING_UP:
-            self.move_to(State.SOUND)
+        if self.state is RepairState.CATCHING_UP:
+            self.move_to(RepairState.SOUND)
             _log.warn("healed: the database is complete again, at revision {revision}", revision=revision)
 
     # --- for the healer ------------------------------------------------------------------------------
@@ -111,7 +115,7 @@ class Healing:
     def is_allowed(self) -> bool:
         """Whether the database may be replaced once more."""
         since_s = self._now_s() - WINDOW_S
-        return sum(time_s > since_s for time_s in self._healed_s) < MAX_HEALINGS
+        return sum(time_s > since_s for time_s in self._healed_s) < MAX_REPAIRS
 
     @property
     def is_recurring(self) -> bool:
@@ -120,7 +124,7 @@ class Healing:
         same = [alarm for alarm in self._false_alarms if alarm.time_s > since_s and alarm.reason == self.reason]
         return len(same) >= MAX_FALSE_ALARMS
 
-    def move_to(self, state: State) -> None:
+    def move_to(self, state: RepairState) -> None:
         """Change the state.
 
         Raises:
@@ -131,22 +135,22 @@ class Healing:
     def suspect(self, reason: str) -> None:
         """The database must be examined before the member uses it again."""
         self.reason = reason
-        self.move_to(State.SUSPECTED)
+        self.move_to(RepairState.SUSPECTED)
 
     def false_alarm(self) -> None:
         """The database has turned out to be sound."""
         now_s = self._now_s()
         recent = [alarm for alarm in self._false_alarms if alarm.time_s > now_s - WINDOW_S]
         self._false_alarms = [] if self.is_recurring else [*recent, _FalseAlarm(now_s, self.reason)]
-        self.move_to(State.SOUND)
+        self.move_to(RepairState.SOUND)
 
     def replaced(self, *, was_damaged: bool) -> None:
         """Another database is in place, and has passed its examination.
 
         Args:
-            was_damaged: the former one was proven to be damaged, so this counts towards :data:`MAX_HEALINGS`.
+            was_damaged: the former one was proven to be damaged, so this counts towards :data:`MAX_REPAIRS`.
         """
         if was_damaged and self.was_running:
-            self._healed_s = [*self._healed_s, self._now_s()][-MAX_HEALINGS:]
+            self._healed_s = [*self._healed_s, self._now_s()][-MAX_REPAIRS:]
         self._false_alarms = []
-        self.move_to(State.CATCHING_UP)
+        self.move_to(RepairState.CATCHING_UP)

@@ -11,8 +11,8 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from twistedkv.api.access import AccessControl
-from twistedkv.api.audit import Audit
-from twistedkv.api.http.endpoints import Endpoints, MonitoringEndpoints
+from twistedkv.api.audit import AuditRecorder
+from twistedkv.api.http.endpoints import ClientEndpoints, MonitoringEndpoints
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.api.http.site import AccessRules, HTTPSite
 from twistedkv.api.interceptor import Interceptor
@@ -27,8 +27,8 @@ from twistedkv.app.pki.files.options import tls_for_other_members
 from twistedkv.app.platform import Platform
 from twistedkv.protocols.rpc import CallObserver, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
-from twistedkv.server.auth.passwords import Passwords, patient_threads
-from twistedkv.server.auth.tokens import Tokens
+from twistedkv.server.auth.passwords import PasswordHasher, patient_threads
+from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
@@ -55,8 +55,8 @@ class ClientPortsService(Service):
         *,
         reconfiguration: Reconfiguration,
         statistics: V2Stats,
-        tokens: Tokens,
-        audit: Audit | None,
+        tokens: TokenProvider,
+        audit: AuditRecorder | None,
         find_authors: FindAuthors | None,
         certificates: list[ServerMethod],
         rehearsals: BackupVerifier | None,
@@ -72,7 +72,7 @@ class ClientPortsService(Service):
         self._end_sessions: Callable[[], None] = lambda: None  # of the console, which sample the members
         self._stop_jobs: Callable[[], None] = lambda: None  # of the console
         self._threads = patient_threads()
-        self._passwords = Passwords(partial(platform.in_thread, pool=self._threads), config.bcrypt_cost)
+        self._passwords = PasswordHasher(partial(platform.in_thread, pool=self._threads), config.bcrypt_cost)
         self._access = AccessControl(
             applier=member.state.applier,
             when_applied=member.requests.apply_wait.when_applied,
@@ -155,7 +155,7 @@ class ClientPortsService(Service):
         console = self._console() if config.enable_ui else None
         rest = self._rest.site if config.enable_http_api else None
         quotas = self.quotas.metrics
-        endpoints = Endpoints(health, metrics.exposition, metrics, quotas.for_clients)
+        endpoints = ClientEndpoints(health, metrics.exposition, metrics, quotas.for_clients)
         site = HTTPSite(endpoints, wall_s, gateway, v2, rules, console, rest)
         monitored = MonitoringEndpoints(health, metrics.exposition, metrics, quotas.for_administrators)
         monitoring = HTTPSite(monitored, wall_s)
@@ -163,12 +163,12 @@ class ClientPortsService(Service):
 
     def _console(self) -> ConsoleSite:
         from twistedkv.app.member.console import MemberLogin  # rarely used
-        from twistedkv.console.sessions import Sessions
+        from twistedkv.console.sessions import SessionStore
         from twistedkv.console.site import ConsoleSite
 
         config, reactor = self._member.config, self._reactor
         login = MemberLogin(config.name, reactor, self._access, self.ports.accept, tls_for_other_members(config))
-        sessions = Sessions(reactor)
+        sessions = SessionStore(reactor)
         self._end_sessions = sessions.end_all
         self._stop_jobs = sessions.stop_jobs
         return ConsoleSite(sessions, self._member.host.wall_s, log_failure, login=login)

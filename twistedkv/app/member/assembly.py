@@ -15,13 +15,13 @@ from prometheus_client.registry import Collector
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from twistedkv.api.audit import Audit
+from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.data.lastindex import LastIndex
 from twistedkv.app.data.opening import StorageService
 from twistedkv.app.data.urls import record_storage, recorded_since_s
-from twistedkv.app.healing.state import Healing
+from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.member.certificates import CertificatesService
@@ -37,13 +37,13 @@ from twistedkv.app.platform import Platform
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.options import EXTENSIVE, Config
 from twistedkv.protocols.peer.peers import Peers
-from twistedkv.protocols.peer.receiver import Receiver
+from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.scheduling.periodic import PeriodicCall
-from twistedkv.server.auth.tokens import Tokens, open_tokens
+from twistedkv.server.auth.tokens import TokenProvider, open_tokens
 from twistedkv.server.backup.automatic import AutoBackup
-from twistedkv.server.backup.shipping import Shipper
+from twistedkv.server.backup.shipping import LogShipper
 from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.member import Member
 from twistedkv.server.membership.address import PeerAddress
@@ -51,7 +51,7 @@ from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.metrics.peers import PeerMetrics
 from twistedkv.server.metrics.v2 import V2Metrics
-from twistedkv.server.parts import Host
+from twistedkv.server.parts import HostEnvironment
 from twistedkv.server.tasks.background import BackgroundTasks, data_tasks, peer_site
 from twistedkv.server.tasks.collector import MemberMetrics
 from twistedkv.server.tasks.encryption import KeyChanger
@@ -66,7 +66,7 @@ async def start_member(
     tree: OrderedMultiService,
     config: Config,
     platform: Platform,
-    healing: Healing,
+    healing: RepairTracker,
     on_waiting: Callable[[], None],
     on_failure: Callable[[BaseException], None],
     while_loading: Callable[[], AbstractContextManager[None]] = nullcontext,
@@ -100,7 +100,7 @@ class _Assembly:
     """The steps of :func:`start_member` in their order, and the parts that each step leaves for the later ones."""
 
     # Set by load_key_files():
-    _tokens: Tokens
+    _tokens: TokenProvider
     _peer_server_tls: ServerContext | None
     _peer_client_tls: ClientContext | None
     # Set by open_storage():
@@ -120,7 +120,7 @@ class _Assembly:
         tree: OrderedMultiService,
         config: Config,
         platform: Platform,
-        healing: Healing,
+        healing: RepairTracker,
         process_metrics: Collector | None,
     ) -> None:
         self._tree = tree
@@ -180,7 +180,7 @@ class _Assembly:
         """Build the member from the contents of its storage."""
         platform, contents = self._platform, self._storage.contents
         self._peer_metrics = PeerMetrics(contents.member_id, platform.monotonic_s)
-        host = Host(
+        host = HostEnvironment(
             config=self._config,
             reactor=self._reactor,
             write_batch=self._write_batch,
@@ -300,7 +300,7 @@ class _Assembly:
         contexts = (self._client_tls, self._peer_server_tls, self._peer_client_tls)
         return [context for context in contexts if context is not None]
 
-    def _create_peers(self, receiver: Receiver) -> Peers:
+    def _create_peers(self, receiver: PeerReceiver) -> Peers:
         """Called while the member is built, because the member and its peers need each other."""
         self._peers = self._platform.peers(
             self._config,
@@ -313,11 +313,11 @@ class _Assembly:
         )
         return self._peers
 
-    def _add_audit_log(self) -> tuple[Audit, FindAuthors]:
+    def _add_audit_log(self) -> tuple[AuditRecorder, FindAuthors]:
         config, wall_s = self._config, self._platform.wall_s
         audit_log = AuditLogService(config.audit_log, self._platform.new_worker("audit"), self._reactor)
         self._tree.add("audit-log", audit_log)
-        audit = Audit(self._metrics, self._member.state.applier, audit_log.write, wall_s)
+        audit = AuditRecorder(self._metrics, self._member.state.applier, audit_log.write, wall_s)
         return audit, partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_s())
 
     def _add_rehearsals(self) -> BackupVerifier:
@@ -332,7 +332,7 @@ class _Assembly:
         self._tree.add("rehearsals", rehearsals)
         return rehearsals
 
-    def _add_data_task(self, name: str, task: KeyChanger | Shipper | AutoBackup | None) -> None:
+    def _add_data_task(self, name: str, task: KeyChanger | LogShipper | AutoBackup | None) -> None:
         """Add a task and its metrics, unless the options have turned it off."""
         if task is not None:
             self._tree.add(name, task)

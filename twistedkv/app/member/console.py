@@ -14,11 +14,11 @@ from twistedkv.app.member.client import own_endpoint
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.attempts import AttemptLimiter
-from twistedkv.console.jobs.resources import Resources
-from twistedkv.console.sessions import LoginMethod, Session
+from twistedkv.console.jobs.resources import JobResources
+from twistedkv.console.sessions import ConsoleSession, LoginMethod
 from twistedkv.errors import AuthFailedError, AuthNotEnabledError, Code, KVError, RPCError
 from twistedkv.pb.rpc_pb2 import AuthStatusRequest
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.reactor import Reactor
@@ -50,16 +50,16 @@ class MemberLogin:
         self._accept = accept
         self._tls = tls
         self._limiter = AttemptLimiter(reactor)
-        self._resources = Resources()
+        self._resources = JobResources()
 
-    def needs(self, peer: Peer) -> LoginMethod:
-        """See :class:`~twistedkv.console.sessions.Login`."""
+    def needs(self, peer: CallPeer) -> LoginMethod:
+        """See :class:`~twistedkv.console.sessions.ConsoleLogin`."""
         if self._access.enabled:
             return LoginMethod.NONE if self._user_of(peer) else LoginMethod.PASSWORD
         return LoginMethod.CERTIFICATE if peer.lacks_certificate else LoginMethod.NONE
 
-    async def admit(self, peer: Peer, user: str, password: str) -> Session:
-        """See :class:`~twistedkv.console.sessions.Login`."""
+    async def admit(self, peer: CallPeer, user: str, password: str) -> ConsoleSession:
+        """See :class:`~twistedkv.console.sessions.ConsoleLogin`."""
         need = self.needs(peer)
         if need is LoginMethod.CERTIFICATE:
             raise RPCError(Code.UNAUTHENTICATED, "authentication is disabled, so there are no users to sign in as")
@@ -80,33 +80,33 @@ class MemberLogin:
             raise
         self._limiter.forget(peer.host)
 
-        def is_valid(browser: Peer) -> bool:
+        def is_valid(browser: CallPeer) -> bool:
             """If authentication is disabled later, a password does not open what a certificate protects."""
             return self._access.enabled or not browser.lacks_certificate
 
-        return Session(channel, user, has_password=True, is_valid=is_valid, resources=self._resources)
+        return ConsoleSession(channel, user, has_password=True, is_valid=is_valid, resources=self._resources)
 
-    def _session_without_password(self, peer: Peer) -> Session:
+    def _session_without_password(self, peer: CallPeer) -> ConsoleSession:
         """A session for the user that the browser's certificate names, or for everybody."""
         name, tls = self._user_of(peer), self._tls
         if name and self._access.applier.auth.find(_name_in(tls)) is not None:
             # This member's certificate names a user, too. Other members would grant the browser that user's rights.
             tls = replace(tls, cert_file="", key_file="")
 
-        def is_valid(browser: Peer) -> bool:
+        def is_valid(browser: CallPeer) -> bool:
             """A browser whose certificate was revoked could connect without it."""
             return self.needs(browser) is LoginMethod.NONE and self._user_of(browser) == name
 
         channel = self._channel(peer, tls, certified=name)
-        return Session(channel, name, is_certified=bool(name), is_valid=is_valid, resources=self._resources)
+        return ConsoleSession(channel, name, is_certified=bool(name), is_valid=is_valid, resources=self._resources)
 
-    def _user_of(self, peer: Peer) -> str:
+    def _user_of(self, peer: CallPeer) -> str:
         """The user that the browser's certificate names."""
         is_named = self._access.enabled and self._access.by_certificate and not self._access.is_revoked(peer)
         return (peer.common_name or "") if is_named else ""
 
     def _channel(
-        self, browser: Peer, tls: TLSConfig, *, certified: str = "", user: str = "", password: str = ""
+        self, browser: CallPeer, tls: TLSConfig, *, certified: str = "", user: str = "", password: str = ""
     ) -> Channel:
         async def accept() -> IProtocol:
             return self._accept(certified, browser.host, browser.port)

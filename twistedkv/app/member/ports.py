@@ -10,21 +10,21 @@ from twisted.internet.error import CannotListenError, ConnectionRefusedError
 from twisted.internet.interfaces import IProtocol
 from twisted.logger import Logger
 
-from twistedkv.api.http.gateway import Gateway
+from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.api.standby import refused_methods
 from twistedkv.config.addresses import to_open
 from twistedkv.config.options import Config
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import MemberURL
 from twistedkv.errors import Code, KVError
 from twistedkv.pb.methods import REDEEM
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http import Site
-from twistedkv.protocols.http2.keepalive import Keepalive
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.keepalive import KeepaliveSettings
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.httpserver import HTTP1Connection, HTTP1Server
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import CallObserver, MethodTable, Peer
+from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.issued import INVITATION_NAME
 from twistedkv.protocols.tls.layer import ServerContext
@@ -75,11 +75,11 @@ class ClientPorts:
         self._max_message_bytes = config.max_request_bytes + GRPC_OVERHEAD_BYTES
         self.wall_s = wall_s
         self._on_client = on_client
-        self._limits = Limits(concurrent_streams=min(config.max_concurrent_streams, 2**31 - 1))
+        self._limits = HTTP2Limits(concurrent_streams=min(config.max_concurrent_streams, 2**31 - 1))
         # Over TLS, etcd serves gRPC through Go's HTTP server (embed/serve.go), which does not limit the clients' pings,
         # so we limit them only without TLS. Go's server sends no pings either, but we do, to detect dead clients.
         self._policed, self._free = (
-            Keepalive(
+            KeepaliveSettings(
                 config.grpc_keepalive_min_time_s,
                 config.grpc_keepalive_interval_s,
                 config.grpc_keepalive_timeout_s,
@@ -90,10 +90,10 @@ class ClientPorts:
         self._ports: dict[str, HTTPPort] = {}  # by their purpose
         self._failed: list[Deferred[None]] = []  # fire when the ports that could not be opened in full are closed
 
-    def gateway(self, methods: MethodTable, observer: CallObserver) -> Gateway:
+    def gateway(self, methods: MethodTable, observer: CallObserver) -> JSONGateway:
         """Create the JSON gateway for ``methods``, with the size limit that these ports have for gRPC."""
         slicer = Slicer(self._reactor, contention=self._write_batch.slicer.contention)
-        return Gateway(methods, self._reactor, self._max_message_bytes, log_failure, observer, slicer)
+        return JSONGateway(methods, self._reactor, self._max_message_bytes, log_failure, observer, slicer)
 
     def serve(
         self,
@@ -147,7 +147,7 @@ class ClientPorts:
         port = self._ports.get(_THIS_PROCESS)
         if port is None or port.stopping:
             raise ConnectionRefusedError
-        return port.build(None, Peer(host, number, common_name=None, secure=False, user=user))
+        return port.build(None, CallPeer(host, number, common_name=None, secure=False, user=user))
 
     def certificates(self) -> set[bytes]:
         """The certificates of the clients that are connected now, in DER."""
@@ -164,7 +164,7 @@ class ClientPorts:
     def _serve(
         self,
         purpose: str,
-        urls: Sequence[Url],
+        urls: Sequence[MemberURL],
         methods: MethodTable,
         site: HTTPSite,
         observer: CallObserver,
@@ -184,7 +184,7 @@ class ClientPorts:
             )
         )
 
-        def admit(peer: Peer) -> tuple[MethodTable, Site, HTTP1Server]:
+        def admit(peer: CallPeer) -> tuple[MethodTable, Site, HTTP1Server]:
             if peer.lacks_certificate:
                 return browsers
             if peer.common_name == INVITATION_NAME:
@@ -192,14 +192,14 @@ class ClientPorts:
             self._on_client(peer.certificate)
             return trusted
 
-        def http2(peer: Peer) -> GrpcServerConnection:
+        def http2(peer: CallPeer) -> GrpcServerConnection:
             keepalive = self._free if peer.secure else self._policed
             table, plain, _ = admit(peer)
             return GrpcServerConnection(
                 table, peer, self._limits, self._max_message_bytes, log_failure, observer, keepalive, plain
             )
 
-        def http1(peer: Peer) -> HTTP1Connection:
+        def http1(peer: CallPeer) -> HTTP1Connection:
             return admit(peer)[2].connection(peer)
 
         if purpose in self._ports:

@@ -14,8 +14,8 @@ from twisted.internet.error import CannotListenError
 from twisted.logger import Logger
 
 from twistedkv.api.http.site import HTTPSite
-from twistedkv.api.standby import HealingEndpoints
-from twistedkv.app.healing.state import Healing, State
+from twistedkv.api.standby import RepairEndpoints
+from twistedkv.app.healing.state import RepairState, RepairTracker
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.protocols.rpc import CallObserver
@@ -28,7 +28,7 @@ _log = Logger()
 class ProbesService(Service):
     """Opens the metrics URLs early if the member heals. When it serves again, its own endpoints take their place."""
 
-    def __init__(self, healing: Healing, ports: ClientPorts, observer: CallObserver) -> None:
+    def __init__(self, healing: RepairTracker, ports: ClientPorts, observer: CallObserver) -> None:
         self._healing = healing
         self._ports = ports
         self._observer = observer
@@ -46,10 +46,10 @@ class ProbesService(Service):
 
     def open_if_healing(self) -> None:
         """Open the ports if healing has begun. It goes on if they cannot be opened."""
-        if not self.running or self._has_tried or self._healing.state is State.SOUND:
+        if not self.running or self._has_tried or self._healing.state is RepairState.SOUND:
             return
         self._has_tried = True
         try:
-            self._ports.serve_monitoring(HTTPSite(HealingEndpoints(), self._ports.wall_s), self._observer)
+            self._ports.serve_monitoring(HTTPSite(RepairEndpoints(), self._ports.wall_s), self._observer)
         except CannotListenError as error:
             _log.warn("healing: cannot answer probes: {reason}", reason=explain_port(error))

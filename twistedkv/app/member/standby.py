@@ -18,8 +18,8 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from twistedkv.api.http.site import HTTPSite
-from twistedkv.api.rest.origins import Origins
-from twistedkv.api.rest.site import NoResources, RestSite
+from twistedkv.api.rest.origins import AllowedOrigins
+from twistedkv.api.rest.site import NoHandlers, RestSite
 from twistedkv.api.standby import StandbyEndpoints, refused_methods
 from twistedkv.app.data.preloader import KeyPreloader
 from twistedkv.app.data.urls import without_password
@@ -129,7 +129,7 @@ class StandbyService(Service):
         self.preloader.start()
         config, ports, methods, metrics = self._config, self._ports, refused_methods(), self._metrics
         endpoints = StandbyEndpoints(lambda: self._standby.reason, metrics.exposition)
-        rest = RestSite(Origins(config.cors), NoResources(NotServingError())) if config.enable_http_api else None
+        rest = RestSite(AllowedOrigins(config.cors), NoHandlers(NotServingError())) if config.enable_http_api else None
         site = HTTPSite(endpoints, ports.wall_s, ports.gateway(methods, metrics), rest=rest)
         ports.serve(methods, site, site, metrics)
         self._on_waiting()

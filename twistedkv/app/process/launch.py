@@ -27,7 +27,7 @@ _STARTED = b"started"  # error messages use the same pipe, and end with a newlin
 _ENDED_EARLY = b"twistedkv: the process ended before the member had started; see its log\n"
 
 
-class Launch:
+class StartupReporter:
     """The start of one process, in the foreground or as a daemon."""
 
     def __init__(self) -> None:

@@ -35,7 +35,7 @@ from zope.interface import provider
 from twistedkv.app.process.logstream import LogStream
 from twistedkv.app.process.systemd import JOURNAL, JournalObserver
 from twistedkv.config.options import JSON, Config
-from twistedkv.config.types import Rotation
+from twistedkv.config.types import LogRotation
 
 _DAEMON_LOG = "twistd.log"  # twisted/scripts/_twistd_unix.py, UnixAppLogger
 
@@ -52,7 +52,7 @@ class _LevelFilter(LogLevelFilterPredicate):
         return super().__call__(event)
 
 
-class Log:
+class ProcessLog:
     """The log of one process, with the level, format and rotation that ``config`` has.
 
     Args:
@@ -170,7 +170,7 @@ class Log:
             return False
 
 
-def _open(path: str, rotation: Rotation | None = None) -> LogFile:
+def _open(path: str, rotation: LogRotation | None = None) -> LogFile:
     path = os.path.abspath(path)
     # Without a rule, logrotate or the operator decides when to send SIGHUP.
     most_bytes, most_files = rotation or (None, None)
@@ -209,7 +209,7 @@ def json_line(event: LogEvent) -> str:
     return json.dumps(line, ensure_ascii=False) + "\n"
 
 
-def log_of_twistd(options: Mapping[str, Any], config: Config) -> Log | None:
+def log_of_twistd(options: Mapping[str, Any], config: Config) -> ProcessLog | None:
     """The log for twistd's options. None leaves it to twistd, if ``--logger`` names an observer.
 
     As usual with twistd, a daemon without ``--logfile`` logs to the working directory. If it cannot write there, for
@@ -218,18 +218,18 @@ def log_of_twistd(options: Mapping[str, Any], config: Config) -> Log | None:
     if options["logger"] is not None:
         return None
     if options["syslog"]:
-        return Log(config, lambda: _syslog_observer(options["prefix"]))
+        return ProcessLog(config, lambda: _syslog_observer(options["prefix"]))
     name = options["logfile"]
     if name == "-" or (not name and options["nodaemon"]):
-        return Log(config, "stdout")
+        return ProcessLog(config, "stdout")
     if name:
-        return Log(config, os.path.join(options["rundir"], name))
-    return Log(config, _DAEMON_LOG, otherwise=config.data_dir / _DAEMON_LOG)
+        return ProcessLog(config, os.path.join(options["rundir"], name))
+    return ProcessLog(config, _DAEMON_LOG, otherwise=config.data_dir / _DAEMON_LOG)
 
 
-def log_of_command(config: Config) -> Log:
+def log_of_command(config: Config) -> ProcessLog:
     """The log of the command ``twistedkv``."""
-    return Log(config, *(config.log_outputs or ("stderr",)))
+    return ProcessLog(config, *(config.log_outputs or ("stderr",)))
 
 
 def _syslog_observer(prefix: str) -> ILogObserver:

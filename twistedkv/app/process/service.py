@@ -18,8 +18,8 @@ from twisted.python.components import Componentized
 
 from twistedkv.app.process.busypoll import BusyPoller
 from twistedkv.app.process.garbage import GarbagePolicy
-from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, Launch, stop_once
-from twistedkv.app.process.logging import Log
+from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter, stop_once
+from twistedkv.app.process.logging import ProcessLog
 from twistedkv.app.process.systemd import ServiceManager
 from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.app.service import MemberService, assemble_member, explain, use_monotonic_time
@@ -41,7 +41,9 @@ class MemberProcess(MultiService):
         log: None if twistd configures the log.
     """
 
-    def __init__(self, member: MemberService, reactor: Reactor, launch: Launch, log: Log | None) -> None:
+    def __init__(
+        self, member: MemberService, reactor: Reactor, launch: StartupReporter, log: ProcessLog | None
+    ) -> None:
         super().__init__()
         self._member = member
         self._reactor = reactor
@@ -132,7 +134,7 @@ class _Tuning(Service):
         self._garbage.stop()
 
 
-def make_service(config: Config, reactor: object, log: Log | None = None, *, daemon: bool = False) -> IService:
+def make_service(config: Config, reactor: object, log: ProcessLog | None = None, *, daemon: bool = False) -> IService:
     """Create the top-level service of a process that runs one member.
 
     Args:
@@ -140,7 +142,7 @@ def make_service(config: Config, reactor: object, log: Log | None = None, *, dae
         daemon: the process is about to become a daemon.
     """
     use_monotonic_time(reactor)
-    launch = Launch()
+    launch = StartupReporter()
     if daemon:
         launch.daemonise()
     garbage, turns = GarbagePolicy(cast(Reactor, reactor)), TurnMonitor(reactor)

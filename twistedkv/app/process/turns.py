@@ -20,7 +20,7 @@ from prometheus_client.registry import Collector
 from twisted.logger import Logger, LogLevel
 
 from twistedkv.app.process.sampling import StackSampler
-from twistedkv.server.metrics.metrics import CALL_SECONDS, Distribution, histogram, single
+from twistedkv.server.metrics.metrics import CALL_SECONDS, Histogram, histogram, single
 
 SLOW_S: Final = 0.05
 LOG_INTERVAL_S: Final = 10.0  # at most one line for each cause
@@ -59,7 +59,7 @@ class TurnMonitor(Collector):
         self._sampler = StackSampler(self._note)
         self._samples: list[str] = []  # the stacks that were seen in the current turn
         self._busy_turns = 0  # turns in a row that began after a short wait
-        self._durations = Distribution((0.001, 0.0025, *CALL_SECONDS))
+        self._durations = Histogram((0.001, 0.0025, *CALL_SECONDS))
         self._longest_cpu_s = 0.0
         self._slow = {CPU: 0, WAITING: 0}
         self._logged_s = {CPU: -inf, WAITING: -inf}

@@ -12,15 +12,15 @@ from typing import IO, Final
 from twistedkv.app.data.offline import locked_database, plan_cluster
 from twistedkv.app.restore.newmember import restore_member
 from twistedkv.app.restore.trustplan import RestoredTrust
-from twistedkv.app.restore.trustsources import Origin, trust_for
+from twistedkv.app.restore.trustsources import SnapshotOrigin, trust_for
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
-from twistedkv.server.backup.archive import Archive, Fetched, no_progress
-from twistedkv.server.backup.location import Location
+from twistedkv.server.backup.archive import BackupArchive, FetchedSnapshot, no_progress
+from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.manual import open_snapshot
 from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.replay import Rebuilt, Restored, rebuilt
-from twistedkv.server.backup.spans import Span, Target, spans_of
+from twistedkv.server.backup.replay import RebuiltSnapshot, RestoredState, rebuilt
+from twistedkv.server.backup.spans import RecoveryWindow, RestoreTarget, recovery_windows
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.keyring import Keyring
@@ -37,18 +37,20 @@ class BackupSource:
     """The backups or the single snapshot to restore, and the point in time."""
 
     name: str  # a path or a URL, as it was given
-    location: Location | None = None  # None for a file or a stream
+    location: BackupLocation | None = None  # None for a file or a stream
     stream: IO[bytes] | None = None  # is read instead of the file ``name``
-    target: Target = field(default_factory=Target)
+    target: RestoreTarget = field(default_factory=RestoreTarget)
     series: str = ""  # empty for the series that has the target
     keyring: Keyring | None = None  # decrypts the backup, and encrypts the restored data
     ca: Path | None = None  # a directory with the CA and its key
     check_hash: bool = True  # of a single snapshot
 
     @property
-    def archive(self) -> Archive | None:
+    def archive(self) -> BackupArchive | None:
         """All backups in the directory or bucket; None for a single snapshot."""
-        return Archive(self.location.place, self.keyring) if self.location and self.location.is_whole_place else None
+        return (
+            BackupArchive(self.location.place, self.keyring) if self.location and self.location.is_whole_place else None
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +68,7 @@ class RestoreResult:
     """The member that a restore has created, its point in time, and its trust."""
 
     config: Config
-    restored: Restored | None  # None for a single snapshot
+    restored: RestoredState | None  # None for a single snapshot
     trust: RestoredTrust
     highest_revision: int  # of all series in the place
     newest_s: float  # the last time that the restored series can bring back; 0 for a single snapshot
@@ -129,19 +131,21 @@ def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certi
     config = load_config(options, {})
     token = config.initial_cluster_token
     restored = origin = None
-    spans: list[Span] = []
-    snapshot: Fetched | Rebuilt
+    spans: list[RecoveryWindow] = []
+    snapshot: FetchedSnapshot | RebuiltSnapshot
     with ExitStack() as opened:
         if archive := source.archive:
             plan_cluster(config, wal_dir)  # for its errors, because fetching a snapshot can take long
             with progress("Replaying") as report:
                 snapshot = opened.enter_context(rebuilt(archive, source.target, source.series, config, report))
             restored = snapshot.restored
-            is_newest = source.target == Target()
-            origin = Origin(archive, restored.series, is_newest, may_have_own_series=not request.has_none_started)
+            is_newest = source.target == RestoreTarget()
+            origin = SnapshotOrigin(
+                archive, restored.series, is_newest, may_have_own_series=not request.has_none_started
+            )
             # Members that were restored to different moments get different cluster IDs, and so refuse each other.
             token += f"-{restored.series}-{restored.moment.last or restored.moment.time_ms}"
-            spans = spans_of(archive)
+            spans = recovery_windows(archive)
         else:
             snapshot = opened.enter_context(open_snapshot(source.name, source.location, source.stream, source.keyring))
         report = opened.enter_context(progress("Restoring"))

@@ -10,9 +10,9 @@ from typing import Final
 
 from twistedkv.admin.ages import age_text
 from twistedkv.app.restore.pointintime import BackupSource, RestoreRequest, RestoreResult
-from twistedkv.app.restore.trustplan import ROOT_DAYS, Outcome, names_of
+from twistedkv.app.restore.trustplan import ROOT_DAYS, CAOutcome, names_of
 from twistedkv.server.backup.bucket import SCHEME
-from twistedkv.server.backup.replay import Restored
+from twistedkv.server.backup.replay import RestoredState
 from twistedkv.server.backup.spans import time_text
 from twistedkv.storage.wal.files import WAL
 
@@ -23,15 +23,15 @@ _WITHOUT_CA: Final = (
     "until you run `tkv certs adopt`."
 )
 _OUTCOMES: Final = {
-    Outcome.RESTORED: "The CA {was} restored: {names}. Clients keep their certificates. Revoked keys: {revoked}.",
-    Outcome.UNCHECKED: "The member gets the CA {names}. The backup does not name it, so check that your clients trust "
-    "it. Revoked keys: {revoked}.",
-    Outcome.WITHOUT_KEY: "Warning: {pki} lacks the CA's key. Nothing is renewed, and no one can be invited, until you "
-    "run `tkv certs adopt`.",
-    Outcome.OTHER: "Warning: the member keeps the CA in {pki}, but clients trust {names}. To let them connect, move "
+    CAOutcome.RESTORED: "The CA {was} restored: {names}. Clients keep their certificates. Revoked keys: {revoked}.",
+    CAOutcome.UNCHECKED: "The member gets the CA {names}. The backup does not name it, so check that your clients "
+    "trust it. Revoked keys: {revoked}.",
+    CAOutcome.WITHOUT_KEY: "Warning: {pki} lacks the CA's key. Nothing is renewed, and no one can be invited, until "
+    "you run `tkv certs adopt`.",
+    CAOutcome.OTHER: "Warning: the member keeps the CA in {pki}, but clients trust {names}. To let them connect, move "
     "that directory away, and restore again with --ca and a copy of an old member's pki directory.",
-    Outcome.MISSING: "Warning: the backup lacks the key of the cluster's CA, {names}. " + _WITHOUT_CA,
-    Outcome.UNKNOWN: "This backup has no CA, so the member creates a new one, unless you bring certificates or use "
+    CAOutcome.MISSING: "Warning: the backup lacks the key of the cluster's CA, {names}. " + _WITHOUT_CA,
+    CAOutcome.UNKNOWN: "This backup has no CA, so the member creates a new one, unless you bring certificates or use "
     "plaintext. If clients are to keep their certificates, restore with --ca and a copy of an old member's pki "
     "directory.",
 }
@@ -70,7 +70,7 @@ def outcome_lines(source: BackupSource, result: RestoreResult, *, is_test: bool)
         revoked=trust.revoked_count,
         pki=result.config.own_certificates_directory,
     )
-    if result.restored is None and source.ca is None and trust.outcome is not Outcome.UNKNOWN:
+    if result.restored is None and source.ca is None and trust.outcome is not CAOutcome.UNKNOWN:
         yield _ONLY_FILE
     for warning in trust.warnings:
         yield f"Warning: {warning}."
@@ -86,7 +86,7 @@ def root_login_lines(result: RestoreResult) -> Iterator[str]:
         yield f"  {shlex.join(command)}"
 
 
-def _moment_lines(restored: Restored) -> Iterator[str]:
+def _moment_lines(restored: RestoredState) -> Iterator[str]:
     """Which moment was restored, how far that is from the requested one, and what else the place has."""
     same = f"--series {restored.series} {restored.moment.option}"
     yield f"The data is as of {restored.moment}, {_distance(restored)}. For other members, use: {same}"
@@ -98,7 +98,7 @@ def _moment_lines(restored: Restored) -> Iterator[str]:
         yield f"The backup location also has another series: --series {history.series}: {history}"
 
 
-def _what_follows(restored: Restored) -> str:
+def _what_follows(restored: RestoredState) -> str:
     """Whether anything may have happened between the restored moment and the requested time."""
     if restored.next_ms is None:
         return "The backups end there: either nothing was changed later, or the changes have not arrived."
@@ -110,7 +110,7 @@ def _what_follows(restored: Restored) -> str:
     return f"{text}."
 
 
-def _distance(restored: Restored) -> str:
+def _distance(restored: RestoredState) -> str:
     reached_s = restored.moment.time_ms / 1000
     if restored.requested_ms is not None:
         return f"{age_text(restored.requested_ms / 1000 - reached_s)} before the requested time"

@@ -52,7 +52,7 @@ ROOT_DAYS: Final = 7  # of the administrator's certificate, which nobody renews
 _OF_MEMBERS: Final = (Issued.SERVER, Issued.PEER)  # a member's client.crt stays valid, because clients may use it
 
 
-class Outcome(Enum):
+class CAOutcome(Enum):
     """What has become of the CA."""
 
     RESTORED = auto()  # the member has the CA and its key
@@ -64,7 +64,7 @@ class Outcome(Enum):
 
 
 @dataclass(slots=True)
-class Sources:
+class TrustSources:
     """The copies of the trust in a backup."""
 
     snapshot: TrustCopy  # of the state that is restored
@@ -78,7 +78,7 @@ class Sources:
 class RestoredTrust:
     """What a restore has to write, and to tell."""
 
-    outcome: Outcome = Outcome.UNKNOWN
+    outcome: CAOutcome = CAOutcome.UNKNOWN
     authorities: Sequence[x509.Certificate] = ()  # the cluster's current CAs, the old one first
     revoked_count: int = 0
     records: dict[bytes, bytes | None] = field(default_factory=dict)  # changes of Bucket.CLUSTER; None deletes
@@ -135,7 +135,9 @@ class _Current:
         return self.authorities[-1].not_valid_before_utc.timestamp(), -len(self.authorities), stage
 
 
-def plan_trust(config: Config, sources: Sources, ca: Path | None, *, has_users: bool, now: datetime) -> RestoredTrust:
+def plan_trust(
+    config: Config, sources: TrustSources, ca: Path | None, *, has_users: bool, now: datetime
+) -> RestoredTrust:
     """Decide on the register and the ``pki`` directory of a restored member. Writes nothing.
 
     Args:
@@ -162,7 +164,7 @@ def names_of(authorities: Iterable[x509.Certificate]) -> str:
 class _Planner:
     """Collects the copies that count, and then merges them. Call its methods once each, in their order."""
 
-    def __init__(self, sources: Sources, *, is_alone: bool) -> None:
+    def __init__(self, sources: TrustSources, *, is_alone: bool) -> None:
         self._sources = sources
         self._is_alone = is_alone
         self._copies = [sources.snapshot, *sources.later]
@@ -282,15 +284,15 @@ class _Planner:
     def _issuers(self) -> list[Issuer]:
         return _issuers(self._current.authorities, self._copies)
 
-    def _outcome(self) -> Outcome:
+    def _outcome(self) -> CAOutcome:
         own = _current_in([self._own]).authorities
         if self._has_other_authority:
-            return Outcome.OTHER
+            return CAOutcome.OTHER
         if self._issuers() or _issuers(own, [self._own]):
-            return Outcome.RESTORED if self._current.overlaps(self._in_backup) else Outcome.UNCHECKED
+            return CAOutcome.RESTORED if self._current.overlaps(self._in_backup) else CAOutcome.UNCHECKED
         if own:
-            return Outcome.WITHOUT_KEY
-        return Outcome.MISSING if self._current.authorities else Outcome.UNKNOWN
+            return CAOutcome.WITHOUT_KEY
+        return CAOutcome.MISSING if self._current.authorities else CAOutcome.UNKNOWN
 
     def _check(self, issuers: Sequence[Issuer], now: datetime) -> None:
         if all(each.certificate.not_valid_after_utc <= now for each in issuers):

@@ -8,30 +8,30 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from twistedkv.app.restore.trustplan import RestoredTrust, Sources, plan_trust
+from twistedkv.app.restore.trustplan import RestoredTrust, TrustSources, plan_trust
 from twistedkv.config.options import Config
-from twistedkv.server.backup.archive import Archive, no_progress
-from twistedkv.server.backup.location import Location
+from twistedkv.server.backup.archive import BackupArchive, no_progress
+from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.manual import open_snapshot
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import rebuilt
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.spans import RestoreTarget
 from twistedkv.server.backup.trust import TrustCopy, latest_trust
 from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.state.auth.store import ENABLED
 
 
-class Origin(NamedTuple):
+class SnapshotOrigin(NamedTuple):
     """The place from which a snapshot was rebuilt."""
 
-    archive: Archive
+    archive: BackupArchive
     series: str
     is_newest: bool  # whether the snapshot has the newest moment of the series
-    may_have_own_series: bool = True  # see :class:`Sources`
+    may_have_own_series: bool = True  # see :class:`TrustSources`
 
 
 def trust_for(
-    config: Config, snapshot: Path, authority: Mapping[str, str], *, origin: Origin | None, ca: Path | None
+    config: Config, snapshot: Path, authority: Mapping[str, str], *, origin: SnapshotOrigin | None, ca: Path | None
 ) -> RestoredTrust:
     """Whom a member that is restored from ``snapshot`` has to trust. Writes nothing.
 
@@ -45,7 +45,7 @@ def trust_for(
         SnapshotDamagedError: the snapshot is damaged.
     """
     with open_etcd_file(snapshot) as file:
-        sources = Sources(TrustCopy.in_snapshot(file, authority))
+        sources = TrustSources(TrustCopy.in_snapshot(file, authority))
         has_users = dict(file.items("auth")).get(ENABLED) == b"\1"
     if origin is not None:
         sources.may_have_own_series = origin.may_have_own_series
@@ -58,7 +58,7 @@ def trust_for(
     return plan_trust(config, sources, ca, has_users=has_users, now=datetime.now(UTC))
 
 
-def _warn_of_missing_files(sources: Sources, origin: Origin) -> None:
+def _warn_of_missing_files(sources: TrustSources, origin: SnapshotOrigin) -> None:
     """An earlier release or ``snapshot save`` has written none, or they were not copied with the snapshots."""
     if sources.snapshot.records or sources.snapshot.files:
         sources.warnings.append(
@@ -67,17 +67,17 @@ def _warn_of_missing_files(sources: Sources, origin: Origin) -> None:
         )
 
 
-def _add_newest_moment(sources: Sources, origin: Origin, config: Config) -> None:
+def _add_newest_moment(sources: TrustSources, origin: SnapshotOrigin, config: Config) -> None:
     """Take the trust from the newest moment, for the backups of a release that has written no trust files."""
     archive = origin.archive
     try:
-        with rebuilt(archive, Target(), origin.series, config, no_progress) as newest:
+        with rebuilt(archive, RestoreTarget(), origin.series, config, no_progress) as newest:
             sources.later.append(_in_snapshot(newest.path, newest.authority))
     except BackupError as error:
         sources.warnings.append(f"the latest revocations and a new CA may be missing, because {error}")
         names = [backup.name for backup in archive.backups() if backup.series == origin.series]
         if names:
-            location = Location(archive.place, names[-1])
+            location = BackupLocation(archive.place, names[-1])
             with suppress(BackupError), open_snapshot(location.name, location, None, archive.keyring) as fetched:
                 sources.later.append(_in_snapshot(fetched.path, fetched.authority))
 
@@ -87,7 +87,7 @@ def _in_snapshot(path: Path, authority: Mapping[str, str]) -> TrustCopy:
         return TrustCopy.in_snapshot(file, authority)
 
 
-def _add_other_series(sources: Sources, origin: Origin) -> None:
+def _add_other_series(sources: TrustSources, origin: SnapshotOrigin) -> None:
     for series in sorted({backup.series for backup in origin.archive.backups()} - {"", origin.series}):
         try:
             sources.other_series[series] = latest_trust(origin.archive, series)

@@ -27,14 +27,14 @@ from twistedkv.app.restore.pointintime import BackupSource, verify
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.scheduling.commands import run_command
-from twistedkv.server.backup.archive import place_at
-from twistedkv.server.backup.location import Location
-from twistedkv.server.backup.place import BackupError, Place
+from twistedkv.server.backup.archive import open_store
+from twistedkv.server.backup.location import BackupLocation
+from twistedkv.server.backup.place import BackupError, BackupStore
 from twistedkv.server.diagnosis.backupverifier import (
     LIMIT_S,
     MIN_FREE_DISK_BYTES,
     MIN_FREE_MEMORY_BYTES,
-    Job,
+    VerifyJob,
     not_tested,
 )
 from twistedkv.server.diagnosis.headroom import free_memory_bytes
@@ -53,7 +53,7 @@ _JOB_NAME: Final = "job.json"  # not an argument, because the command for the ke
 _START: Final = f"import sys; sys.path[:] = sys.argv[2:]; from {__name__} import main; main(sys.argv[1])"
 
 
-def run_verify_worker(job: Job, interrupted: Event) -> Rehearsal:
+def run_verify_worker(job: VerifyJob, interrupted: Event) -> Rehearsal:
     """Start the process, and block until it has ended. Another thread may set ``interrupted`` to kill it."""
     directory = Path(job.directory)
     shutil.rmtree(directory, ignore_errors=True)
@@ -76,14 +76,14 @@ def run_verify_worker(job: Job, interrupted: Event) -> Rehearsal:
     return Rehearsal.FromString(ended.stdout)
 
 
-def verify_newest(place: Place, keyring: Keyring | None, series: str) -> Rehearsal:
+def verify_newest(place: BackupStore, keyring: Keyring | None, series: str) -> Rehearsal:
     """Verify the newest point in time of a series. Blocks.
 
     Raises:
         BackendError, DataDirectoryError, WALError, OSError: the temporary files cannot be written.
     """
     try:
-        result = verify(BackupSource(name=str(place), location=Location(place), series=series, keyring=keyring))
+        result = verify(BackupSource(name=str(place), location=BackupLocation(place), series=series, keyring=keyring))
     except (BackupError, SnapshotDamagedError, DamagedError, CertificateFileError) as error:
         return Rehearsal(outcome=Rehearsal.FAILED, reason=str(error))
     return Rehearsal(outcome=Rehearsal.RESTORED, revision=result.revision)
@@ -94,7 +94,7 @@ def verify_newest(place: Place, keyring: Keyring | None, series: str) -> Rehears
 
 def main(job_file: str) -> NoReturn:
     """Carry out the job in this file, and write the result to standard output."""
-    job = Job(**json.loads(Path(job_file).read_text()))
+    job = VerifyJob(**json.loads(Path(job_file).read_text()))
     _give_way()
     tempfile.tempdir = os.environ["SQLITE_TMPDIR"] = job.directory  # /tmp is often in memory
     guard = _Guard(job.directory, job.member_pid, report=os.dup(sys.stdout.fileno()))
@@ -102,7 +102,7 @@ def main(job_file: str) -> NoReturn:
     guard.check()
     Thread(target=guard.watch, daemon=True).start()
     try:
-        result = verify_newest(place_at(job.place), read_keyring(job.key_file, job.key_command), job.series)
+        result = verify_newest(open_store(job.place), read_keyring(job.key_file, job.key_command), job.series)
     except (BackendError, DataDirectoryError, WALError, OSError, MemoryError) as error:
         result = not_tested(str(error) or "there is not enough memory")
     except Exception as error:  # it would end a real restore, too

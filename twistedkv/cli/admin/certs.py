@@ -17,7 +17,7 @@ import click
 from twistedkv.cli.admin import register
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.connections.target import DEFAULT_ENDPOINT, fill_in
-from twistedkv.cli.failures import CommandError, Status, as_command_error
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.terminal import show_table
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.protocols.tls.certificates import common_name
@@ -25,7 +25,7 @@ from twistedkv.protocols.tls.certificates import common_name
 if TYPE_CHECKING:
     from cryptography import x509
 
-    from twistedkv.app.pki.files.directory import Certificates, Pair
+    from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 
 _TIMEOUT_S: Final = 5.0
 _ROLES: Final = ("ca", "server", "peer", "client")
@@ -174,7 +174,11 @@ def _create_for_user(directory: str, authority: str | None, user: str) -> None:
 
 
 def _create_for_member(directory: str, authority: str | None, hosts: tuple[str, ...]) -> None:
-    from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, read_certificate  # slow to import
+    from twistedkv.app.pki.files.directory import (  # slow to import
+        CertificateFileError,
+        CertificateFiles,
+        read_certificate,
+    )
     from twistedkv.app.pki.files.issuing import ensure_certificates, issue_certificates
     from twistedkv.app.pki.files.signing import host_names
 
@@ -183,7 +187,7 @@ def _create_for_member(directory: str, authority: str | None, hosts: tuple[str, 
         click.echo(f"Creating a new CA in {authority}.", err=True)
     before = _read_certificates(directory)
     with suppress(OSError, ValueError):  # a missing or damaged certificate has no hosts to keep
-        old = read_certificate(Certificates.at(Path(directory)).server)
+        old = read_certificate(CertificateFiles.at(Path(directory)).server)
         hosts = (*host_names(old), *hosts)
     now = datetime.now(UTC)
     with as_command_error(CertificateFileError, OSError):
@@ -243,7 +247,7 @@ def _read_certificates(directory: str, names: Iterable[str] = _ROLES) -> dict[st
     return found
 
 
-def _print_files(pairs: dict[str, Pair], before: dict[str, bytes]) -> None:
+def _print_files(pairs: dict[str, KeyPairFiles], before: dict[str, bytes]) -> None:
     """Print the paths of the files, and on standard error what has changed."""
     changes: dict[str, list[str]] = {"created": [], "replaced": [], "kept": []}
     for name, pair in pairs.items():
@@ -259,7 +263,7 @@ def _print_files(pairs: dict[str, Pair], before: dict[str, bytes]) -> None:
             click.echo(f"{change}: {', '.join(names)}", err=True)
 
 
-def _print_member_files(files: Certificates, before: dict[str, bytes]) -> None:
+def _print_member_files(files: CertificateFiles, before: dict[str, bytes]) -> None:
     """Print the paths of a member's files, what has changed, and the hosts in its certificate."""
     from twistedkv.app.pki.files.directory import read_certificate
     from twistedkv.app.pki.files.signing import host_names
@@ -323,7 +327,7 @@ def load_certificates(place: str) -> Iterator[tuple[str, x509.Certificate]]:
             for certificate in x509.load_pem_x509_certificates(content):
                 yield str(file), certificate
     except (OSError, ValueError) as error:
-        raise CommandError(f"cannot read certificates from {place}: {error}", Status.IO) from None
+        raise CommandError(f"cannot read certificates from {place}: {error}", ExitStatus.IO) from None
 
 
 def subject_text(certificate: x509.Certificate) -> str:

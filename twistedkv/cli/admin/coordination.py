@@ -11,9 +11,9 @@ from typing import Final
 import click
 from twisted.internet.defer import CancelledError, Deferred
 
-from twistedkv.agent.supervisor import KILL_AFTER_S, Program, SignalInbox
+from twistedkv.agent.supervisor import KILL_AFTER_S, Program, SignalForwarder
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, SignalError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus, SignalError
 from twistedkv.cli.output import show_response
 from twistedkv.cli.services.options import signal_group_option
 from twistedkv.cli.session import run_connected
@@ -59,14 +59,14 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
     """
     if not arguments:
         usage = "lock takes a lock name argument and an optional command to execute"
-        raise CommandError(usage, Status.BAD_ARGUMENTS)
+        raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
     name, *program = arguments
 
     async def hold(channel: Channel) -> int:
         async with Lease(channel, ttl_s) as lease:
             ours = Lock(channel, os.fsencode(name), lease.id)
             if no_wait and not await _enter_if_free(channel, lease, ours):
-                raise CommandError(f"another client has the lock {name}", Status.LOCKED)
+                raise CommandError(f"another client has the lock {name}", ExitStatus.LOCKED)
             await ours.acquire()  # revoking the lease releases it
             if not lease.is_alive:  # in an outage while we waited; the key is about to expire
                 raise LockLostError
@@ -74,7 +74,7 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
                 return await _run_with_lock(channel, lease, ours, program, stop_if_lost, ttl_s, signals_group)
             if not await _hold_key(channel, lease, ours):
                 raise CommandError("session expired")
-            return Status.OK
+            return ExitStatus.OK
 
     click.get_current_context().exit(run_connected(hold))
 
@@ -94,11 +94,11 @@ def elect(arguments: tuple[str, ...], listen: bool) -> None:
     """
     if len(arguments) not in (1, 2):
         usage = "elect takes one election name argument and an optional proposal argument"
-        raise CommandError(usage, Status.BAD_ARGUMENTS)
+        raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
     if listen and len(arguments) == 2:
-        raise CommandError("proposal given but -l is set", Status.BAD_ARGUMENTS)
+        raise CommandError("proposal given but -l is set", ExitStatus.BAD_ARGUMENTS)
     if not listen and len(arguments) == 1:
-        raise CommandError("no proposal argument but -l not set", Status.BAD_ARGUMENTS)
+        raise CommandError("no proposal argument but -l not set", ExitStatus.BAD_ARGUMENTS)
     name, *value = map(os.fsencode, arguments)
 
     async def lead(channel: Channel) -> None:
@@ -142,7 +142,7 @@ async def _run_with_lock(
     environment = {"ETCD_LOCK_KEY": os.fsdecode(held.key), "ETCD_LOCK_REV": str(held.header.revision)}
     abandoned_s = min(KILL_AFTER_S, ttl_s / 3)  # a lease that is renewed in time has two thirds of its TTL left
     try:
-        with SignalInbox(channel.reactor) as signals:
+        with SignalForwarder(channel.reactor) as signals:
             running = Program(
                 channel.reactor,
                 program,
@@ -162,7 +162,7 @@ async def _run_with_lock(
         if lease.is_alive:
             return status
         click.echo(f"Warning: the lock was lost while {program[0]} was running", err=True)  # we were suspended
-    return status if status and not stops else Status.LOCK_LOST
+    return status if status and not stops else ExitStatus.LOCK_LOST
 
 
 async def _until_lost(channel: Channel, lease: Lease, ours: Contender) -> None:

@@ -12,8 +12,8 @@ from twistedkv.admin.servers import get_status
 from twistedkv.cli.admin.servers import cluster_option, print_errors, selected_endpoints
 from twistedkv.cli.arguments import ignored_arguments, revision_option
 from twistedkv.cli.command import Group
-from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.output import Fields, Unquoted, header_fields, show
+from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.output import Fields, UnquotedText, header_fields, show
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
@@ -81,7 +81,7 @@ def endpoint_status() -> None:
         table=(_STATUS_TITLES, [_short_status_row(*each) for each in answers]),
     )
     if error is not None:
-        click.get_current_context().exit(Status.ERROR)
+        click.get_current_context().exit(ExitStatus.ERROR)
 
 
 @endpoint.command("hashkv", example="endpoint hashkv --cluster --rev 1000")
@@ -175,9 +175,9 @@ def _health_lines(rows: Sequence[tuple[str, str, str, str]]) -> Iterable[str]:
 def _health_fields(rows: Sequence[tuple[str, str, str, str]]) -> Fields:
     for name, is_healthy, took, error in rows:
         yield "Endpoint", name
-        yield "Health", Unquoted(is_healthy)
-        yield "Took", Unquoted(took)
-        yield "Error", Unquoted(error)
+        yield "Health", UnquotedText(is_healthy)
+        yield "Took", UnquotedText(took)
+        yield "Error", UnquotedText(error)
         yield ""
 
 
@@ -227,7 +227,7 @@ def _status_fields(name: str, response: pb.StatusResponse) -> Fields:
     yield "IsLearner", response.isLearner
     yield "RaftIndex", response.raftIndex
     yield "RaftAppliedIndex", response.raftAppliedIndex
-    yield "Errors", Unquoted(f"[{' '.join(response.errors)}]")
+    yield "Errors", UnquotedText(f"[{' '.join(response.errors)}]")
     yield "Endpoint", name
     yield "DowngradeTargetVersion", response.downgradeInfo.targetVersion
     yield "DowngradeEnabled", response.downgradeInfo.enabled

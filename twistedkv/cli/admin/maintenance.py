@@ -17,9 +17,9 @@ from twistedkv.cli.arguments import (
     storage_option,
 )
 from twistedkv.cli.command import Command, Group
-from twistedkv.cli.failures import CommandError, Status, as_command_error
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.memberoptions import member_options
-from twistedkv.cli.output import Unquoted, header_fields, id_value, show
+from twistedkv.cli.output import UnquotedText, header_fields, id_value, show
 from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
 from twistedkv.client.transport.fanout import ask_all
@@ -94,14 +94,14 @@ def defrag(data_dir: str | None, storage: str, storage_password_command: str) ->
         return complete
 
     if not run_connected(defragment_each):
-        click.get_current_context().exit(Status.ERROR)
+        click.get_current_context().exit(ExitStatus.ERROR)
 
 
 @click.command("move-leader", cls=Command, example="move-leader 8e9e05c52164694d")
 @exact_arguments("ID", "move-leader command needs 1 argument")
 def move_leader(text: str) -> None:
     """Transfer leadership to another member. --endpoints must include the current leader."""
-    with as_command_error(ValueError, status=Status.BAD_ARGUMENTS):
+    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
         target = parse_hex_id(text)
 
     async def move(channel: Channel) -> tuple[int, pb.MoveLeaderResponse]:
@@ -114,7 +114,7 @@ def move_leader(text: str) -> None:
         if errors:
             raise errors[-1][1]
         names = " ".join(each.text for each in channel.endpoints)
-        raise CommandError(f"no leader endpoint given at [{names}]", Status.BAD_ARGUMENTS)
+        raise CommandError(f"no leader endpoint given at [{names}]", ExitStatus.BAD_ARGUMENTS)
 
     leader, response = run_connected(move)
     show(response, [f"Leadership transferred from {leader:x} to {target:x}"])
@@ -152,15 +152,17 @@ def _show_alarms(response: pb.AlarmResponse) -> None:
     for each in response.alarms:
         name = pb.AlarmType.Name(each.alarm)
         lines.append(f"memberID:{each.memberID} alarm:{name} ")
-        fields += [("MemberID", id_value(each.memberID)), ("AlarmType", Unquoted(name)), ""]
+        fields += [("MemberID", id_value(each.memberID)), ("AlarmType", UnquotedText(name)), ""]
     show(response, lines, fields=fields)
 
 
 def _parse_version(arguments: tuple[str, ...]) -> str:
     if len(arguments) != 1:
-        raise CommandError("too many arguments" if arguments else "TARGET_VERSION not provided", Status.BAD_ARGUMENTS)
+        raise CommandError(
+            "too many arguments" if arguments else "TARGET_VERSION not provided", ExitStatus.BAD_ARGUMENTS
+        )
     if not arguments[0]:
-        raise CommandError("target version not provided", Status.BAD_ARGUMENTS)
+        raise CommandError("target version not provided", ExitStatus.BAD_ARGUMENTS)
     return arguments[0]
 
 

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from twistedkv.cli.command import Command, settings
-from twistedkv.cli.connections.target import Target
-from twistedkv.cli.failures import CommandError, Status, as_command_error
+from twistedkv.cli.connections.target import CommandTarget
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import Duration
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
@@ -97,9 +97,9 @@ async def create_invitation(channel: Channel, request: pb.InviteRequest) -> pb.I
 
 
 def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
-    from twistedkv.config.invitations import Token
+    from twistedkv.config.invitations import InvitationToken
 
-    token = Token(invitation).text
+    token = InvitationToken(invitation).text
     _say(f"Run this {where}. It works once, within an hour; keep it secret until then.")
     show(None, [line.format(token)], {"token": token})
 
@@ -124,7 +124,7 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
     """
     if not _is_member_name(name):
         text = f"a member cannot have the name {name!r}; use letters, digits and dashes"
-        raise CommandError(text, Status.BAD_ARGUMENTS)
+        raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     invitation = await create_invitation(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
     invitation.is_replica = replica
     line = "twistedkv --join {} --replica" if replica else "twistedkv --join {}"
@@ -267,7 +267,7 @@ async def revoke(channel: Channel, name: str, require_all: bool) -> None:
 
         from twistedkv.protocols.tls.issued import DER
 
-        with as_command_error(ValueError, text=f"{name} has no certificate", status=Status.IO):
+        with as_command_error(ValueError, text=f"{name} has no certificate", status=ExitStatus.IO):
             request.certificate = x509.load_pem_x509_certificate(Path(name).read_bytes()).public_bytes(DER)
     response = await _ask(channel, methods.REVOKE, request)
     revoked = [each for each in response.issued if not each.redeemed_by]
@@ -341,7 +341,7 @@ async def adopt(channel: Channel, directory: str | None) -> None:
     members must be running.
     """
     if not all(each.secure for each in channel.endpoints) or settings().insecure_skip_tls_verify:
-        raise CommandError("the CA's key is only sent over TLS, to a verified server", Status.BAD_ARGUMENTS)
+        raise CommandError("the CA's key is only sent over TLS, to a verified server", ExitStatus.BAD_ARGUMENTS)
     key = Path(directory, "ca.key").read_bytes() if directory else b""
     response = await _ask(channel, methods.ADOPT, pb.AdoptRequest(private_key=key))
     click.echo("The members renew their certificates and the CA from now on.")
@@ -373,9 +373,9 @@ async def rotate_ca(channel: Channel, force: bool, restarted: bool, yes: bool, t
     The command waits for members that are down, for certificates from the old CA, and for connections that were made
     with one. After --force, a member that was down has to be removed and invited again.
     """
-    rotation = Rotation(
+    rotation = RotationMonitor(
         channel,
-        cert_file=Target.of(settings()).tls.cert_file,
+        cert_file=CommandTarget.of(settings()).tls.cert_file,
         is_forced=force,
         timeout_s=timeout_s,
         confirm=_confirm if not yes and sys.stdin.isatty() else None,
@@ -384,7 +384,7 @@ async def rotate_ca(channel: Channel, force: bool, restarted: bool, yes: bool, t
     click.echo("The CA was replaced.")
 
 
-class Rotation:
+class RotationMonitor:
     """Begins or continues the replacement of the CA, and shows its progress until it has ended.
 
     Args:
@@ -497,11 +497,11 @@ def _confirm() -> None:
 @connected
 async def renew_connection(channel: Channel, force: bool) -> None:
     """Renew the certificate of the current connection, if it is due."""
-    files = Target.of(settings()).tls
+    files = CommandTarget.of(settings()).tls
     if not files.cert_file:
         raise CommandError(
-            "this connection has no certificate; specify --cert, --key and --cacert", Status.BAD_ARGUMENTS
+            "this connection has no certificate; specify --cert, --key and --cacert", ExitStatus.BAD_ARGUMENTS
         )
-    with _explaining_etcd(), as_command_error(ValueError, status=Status.IO):
+    with _explaining_etcd(), as_command_error(ValueError, status=ExitStatus.IO):
         is_renewed = await channel.renewal.renew(force)
     click.echo(f"Renewed {files.cert_file}." if is_renewed else f"{files.cert_file} is not due yet.")

@@ -22,7 +22,7 @@ from twistedkv.cli.output import write_lines
 from twistedkv.cli.terminal import progress
 from twistedkv.config.options import Config
 from twistedkv.server.backup.names import Backup
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.spans import RestoreTarget
 
 _COPIED_OPTIONS: Final = (  # from the restore to the command that starts the member
     *("address", "wal-dir", "storage-password-command"),
@@ -34,7 +34,7 @@ def restore_and_report(request: RestoreRequest) -> None:
     """Create the member, and print the command that starts it."""
     source = request.source
 
-    def attempt(target: Target, series: str) -> RestoreResult:
+    def attempt(target: RestoreTarget, series: str) -> RestoreResult:
         return restore(replace(request, source=replace(source, target=target, series=series)), progress)
 
     result = asking_if_ambiguous(attempt, source.target, source.series)
@@ -54,7 +54,7 @@ def restore_and_report(request: RestoreRequest) -> None:
 def verify_and_report(source: BackupSource, max_age_s: float | None) -> None:
     """Verify a backup, and print what it contains. Fails if the backups are too old."""
 
-    def attempt(target: Target, series: str) -> VerifyResult:
+    def attempt(target: RestoreTarget, series: str) -> VerifyResult:
         return verify(replace(source, target=target, series=series), progress)
 
     result = asking_if_ambiguous(attempt, source.target, source.series)

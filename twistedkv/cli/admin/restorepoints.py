@@ -11,15 +11,15 @@ import click
 
 from twistedkv.cli.arguments import exact_arguments, ignored_timeout_option
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status, as_command_error
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.output import show
 from twistedkv.cli.terminal import prompting
 
 if TYPE_CHECKING:
-    from twistedkv.server.backup.location import Location
-    from twistedkv.server.backup.place import Place
-    from twistedkv.server.backup.restoreplan import AmbiguousError, Choice
-    from twistedkv.server.backup.spans import Target
+    from twistedkv.server.backup.location import BackupLocation
+    from twistedkv.server.backup.place import BackupStore
+    from twistedkv.server.backup.restoreplan import AmbiguousError, RestoreCandidate
+    from twistedkv.server.backup.spans import RestoreTarget
 
 _Result = TypeVar("_Result")
 
@@ -41,12 +41,12 @@ def list_spans(place: str) -> None:
     cluster whose history was rolled back, for example by --force-new-cluster on a member that was behind. A snapshot is
     named twistedkv-TIME-rREVISION-MEMBER-CLUSTER-SERIES.db, with the time in UTC, so the names sort by time.
     """
-    from twistedkv.server.backup.archive import Archive, place_at
+    from twistedkv.server.backup.archive import BackupArchive, open_store
     from twistedkv.server.backup.place import BackupError
-    from twistedkv.server.backup.spans import spans_of
+    from twistedkv.server.backup.spans import recovery_windows
 
     with as_command_error(BackupError):
-        spans = spans_of(Archive(place_at(place), keyring=None))  # listing the backups needs no key
+        spans = recovery_windows(BackupArchive(open_store(place), keyring=None))  # listing the backups needs no key
     if not spans:
         raise CommandError(f"{place} has no backups", hint="check the name: it is the members' --backup-dir")
     rows, values = [], []
@@ -71,22 +71,24 @@ def time_ms(text: str) -> int:
     try:
         return int(parse_time(text, datetime.now(UTC)).timestamp() * 1000)
     except ValueError as error:
-        raise CommandError(f"--at: {error}", Status.BAD_ARGUMENTS) from None
+        raise CommandError(f"--at: {error}", ExitStatus.BAD_ARGUMENTS) from None
 
 
-def newest_location(place: Place, series: str) -> Location:
+def newest_location(place: BackupStore, series: str) -> BackupLocation:
     """The newest snapshot in a place. Asks for the series as :func:`asking_if_ambiguous` does."""
-    from twistedkv.server.backup.archive import Archive
-    from twistedkv.server.backup.location import Location
+    from twistedkv.server.backup.archive import BackupArchive
+    from twistedkv.server.backup.location import BackupLocation
     from twistedkv.server.backup.restoreplan import newest_snapshot
-    from twistedkv.server.backup.spans import Target
+    from twistedkv.server.backup.spans import RestoreTarget
 
-    archive = Archive(place, keyring=None)  # listing the backups needs no key
-    newest = asking_if_ambiguous(lambda _, chosen: newest_snapshot(archive, chosen), Target(), series)
-    return Location(place, newest.name)
+    archive = BackupArchive(place, keyring=None)  # listing the backups needs no key
+    newest = asking_if_ambiguous(lambda _, chosen: newest_snapshot(archive, chosen), RestoreTarget(), series)
+    return BackupLocation(place, newest.name)
 
 
-def asking_if_ambiguous(attempt: Callable[[Target, str], _Result], target: Target, series: str) -> _Result:
+def asking_if_ambiguous(
+    attempt: Callable[[RestoreTarget, str], _Result], target: RestoreTarget, series: str
+) -> _Result:
     """Call ``attempt``. If several targets or series could be meant, ask the user, and call it again.
 
     Without a terminal, it fails with a list of the choices.
@@ -107,7 +109,7 @@ def _can_ask() -> bool:
     return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def _ask(error: AmbiguousError) -> Choice:
+def _ask(error: AmbiguousError) -> RestoreCandidate:
     click.echo(f"{error.reason}:", err=True)
     for number, choice in enumerate(error.choices, 1):
         click.echo(f"  {number}) {choice.options}: {choice.description}", err=True)

@@ -26,7 +26,7 @@ from twistedkv.cli.arguments import (
     storage_option,
 )
 from twistedkv.cli.command import Command, Group, settings
-from twistedkv.cli.failures import CommandError, Status, file_error
+from twistedkv.cli.failures import CommandError, ExitStatus, file_error
 from twistedkv.cli.files import STREAM, is_device, open_output
 from twistedkv.cli.memberoptions import (
     KEY_OPTIONS,
@@ -36,11 +36,11 @@ from twistedkv.cli.memberoptions import (
     show_taken_settings,
 )
 from twistedkv.cli.options import Duration
-from twistedkv.cli.output import Unquoted, show, write_lines
+from twistedkv.cli.output import UnquotedText, show, write_lines
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import progress
-from twistedkv.config.types import BACKUP_KEEP, Retention
+from twistedkv.config.types import BACKUP_KEEP, RetentionPolicy
 from twistedkv.errors import KVError
 from twistedkv.gocompat.sizes import size_text
 
@@ -49,8 +49,8 @@ if TYPE_CHECKING:
     from twistedkv.client.transport.channel import Channel
     from twistedkv.client.transport.endpoints import Endpoint
     from twistedkv.pb.rpc_pb2 import ResponseHeader
-    from twistedkv.server.backup.archive import Fetched
-    from twistedkv.server.backup.location import Location
+    from twistedkv.server.backup.archive import FetchedSnapshot
+    from twistedkv.server.backup.location import BackupLocation
     from twistedkv.storage.keyring import Keyring
 
 # Not --initial-cluster and its token, which describe the old cluster.
@@ -116,7 +116,7 @@ def snapshot() -> None:
 @key_options
 @member_options(*KEY_OPTIONS)
 @unwinding_on_signals()
-def save(file: str, keep: Retention | None, **keys: str) -> None:
+def save(file: str, keep: RetentionPolicy | None, **keys: str) -> None:
     """Save the data of a server to FILE, to s3://BUCKET/PREFIX, or to standard output if FILE is "-".
 
     FILE appears only when the snapshot is complete. With several --endpoints, saves the data of the most up-to-date
@@ -130,15 +130,15 @@ def save(file: str, keep: Retention | None, **keys: str) -> None:
     so give each etcd cluster its own directory.
     """
     if file == STREAM and sys.stdout.isatty():
-        raise CommandError("a snapshot is binary data; write it to a file or a pipe", Status.BAD_ARGUMENTS)
-    with file_errors(Status.INTERRUPTED):
+        raise CommandError("a snapshot is binary data; write it to a file or a pipe", ExitStatus.BAD_ARGUMENTS)
+    with file_errors(ExitStatus.INTERRUPTED):
         location = _locate(file, wants_place=keep is not None)
     is_place = location is not None and location.is_whole_place
     if keep is not None and not is_place:
-        raise CommandError(f"--keep requires a directory, and {file} is none", Status.BAD_ARGUMENTS)
+        raise CommandError(f"--keep requires a directory, and {file} is none", ExitStatus.BAD_ARGUMENTS)
     if keep is None and file != STREAM and Path(file).is_dir():
         advice = f"add --keep N to keep the newest N backups there, or name a file, such as {Path(file) / 'backup.db'}"
-        raise CommandError(f"{file} is a directory", Status.INTERRUPTED, hint=advice)  # etcdctl's status
+        raise CommandError(f"{file} is a directory", ExitStatus.INTERRUPTED, hint=advice)  # etcdctl's status
     keyring = keyring_from(keys)
     try:
         if location is None:
@@ -151,19 +151,19 @@ def save(file: str, keep: Retention | None, **keys: str) -> None:
         text = f"could not write {file} ({file_error(error)})"
         if error.filename is not None and keep is None:  # etcdctl's text
             text = f"could not open {file}.part (open {file}.part: {str(error.strerror).lower()})"
-        raise CommandError(text, Status.INTERRUPTED) from error
+        raise CommandError(text, ExitStatus.INTERRUPTED) from error
     except KVError as error:
-        raise CommandError(error.text, Status.INTERRUPTED) from error
+        raise CommandError(error.text, ExitStatus.INTERRUPTED) from error
 
 
-def _retention(text: str) -> Retention:
+def _retention(text: str) -> RetentionPolicy:
     try:
         return BACKUP_KEEP.parse(text)
     except ValueError:
         raise click.BadParameter(f"expected {BACKUP_KEEP.expected}") from None
 
 
-def _locate(name: str, *, wants_place: bool) -> Location | None:
+def _locate(name: str, *, wants_place: bool) -> BackupLocation | None:
     """The place or the object of a bucket that an argument names; None for a file or a stream."""
     from twistedkv.server.backup.location import locate
 
@@ -184,10 +184,10 @@ def _save_to_file(name: str, keyring: Keyring | None) -> None:
         _show_saved(name, version)
 
 
-def _save_to_location(location: Location, keep: Retention | None, keyring: Keyring | None) -> None:
+def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, keyring: Keyring | None) -> None:
     from twistedkv.admin.servers import get_status
-    from twistedkv.server.backup.archive import Archive
-    from twistedkv.server.backup.manual import Downloaded, save_to_place, temporary_snapshot
+    from twistedkv.server.backup.archive import BackupArchive
+    from twistedkv.server.backup.manual import DownloadedSnapshot, save_to_place, temporary_snapshot
     from twistedkv.server.backup.place import BackupError
 
     async def download(channel: Channel) -> tuple[ResponseHeader, str]:
@@ -195,14 +195,14 @@ def _save_to_location(location: Location, keep: Retention | None, keyring: Keyri
             status = await get_status(server)
             return status.header, await _download(server, file)
 
-    archive = Archive(location.place, keyring)
+    archive = BackupArchive(location.place, keyring)
     with temporary_snapshot(location.place, keyring) as file:  # only the complete snapshot tells its series
         began_s = datetime.now(UTC).timestamp()
         header, version = run_connected(download)
         done_s = datetime.now(UTC).timestamp()
         file.flush()
-        downloaded = Downloaded(file, header.member_id, header.cluster_id, began_s, done_s)
-        with file_errors(Status.INTERRUPTED):
+        downloaded = DownloadedSnapshot(file, header.member_id, header.cluster_id, began_s, done_s)
+        with file_errors(ExitStatus.INTERRUPTED):
             backup = save_to_place(archive, downloaded, location.name)
     _show_saved(f"{location.place}/{backup.name}", version)
     if keep is not None:
@@ -287,7 +287,7 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
         ("revision", "revision", "Revision", found.revision, str(found.revision)),
         ("total keys", "totalKey", "Keys", found.keys, str(found.keys)),
         ("total size", "totalSize", "Size", found.size_bytes, size_text(found.size_bytes)),
-        ("version", "version", "Version", Unquoted(found.version), found.version),
+        ("version", "version", "Version", UnquotedText(found.version), found.version),
     )
 
 
@@ -363,7 +363,7 @@ def restore(
     apply if its backups are in the same location; with several members, that requires --none-started.
     """
     if mark_compacted != bool(bump_revision):
-        raise CommandError("--mark-compacted required if --bump-revision > 0", Status.BAD_ARGUMENTS)
+        raise CommandError("--mark-compacted required if --bump-revision > 0", ExitStatus.BAD_ARGUMENTS)
     source = _backup_source(file, at, rev, index, series)
     from twistedkv.app.restore import RestoreRequest
     from twistedkv.cli.admin.restoreoutput import restore_and_report
@@ -406,7 +406,7 @@ def verify(
     so allow more than that. The age of a single snapshot is the time in its name, or else the file's modification time.
     """
     if max_age_s is not None and (at is not None or rev or index):
-        raise CommandError("--max-age cannot be used with --at, --rev or --index", Status.BAD_ARGUMENTS)
+        raise CommandError("--max-age cannot be used with --at, --rev or --index", ExitStatus.BAD_ARGUMENTS)
     source = _backup_source(place, at, rev, index, series)
     from twistedkv.cli.admin.restoreoutput import verify_and_report
 
@@ -417,22 +417,22 @@ def verify(
 def _backup_source(name: str, at: str | None, rev: int | None, index: int | None, series: str) -> BackupSource:
     """Where the backups are, and the moment that the options ask for."""
     if sum(option is not None for option in (at, rev, index)) > 1:
-        raise CommandError("use only one of --at, --rev and --index", Status.BAD_ARGUMENTS)
+        raise CommandError("use only one of --at, --rev and --index", ExitStatus.BAD_ARGUMENTS)
     wants_moment = at is not None or bool(rev or index or series)
     with file_errors():
         location = _locate(name, wants_place=wants_moment)
     if wants_moment and not (location is not None and location.is_whole_place):
         text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {name} is none"
-        raise CommandError(text, Status.BAD_ARGUMENTS)
+        raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     from twistedkv.app.restore import BackupSource
-    from twistedkv.server.backup.spans import Target
+    from twistedkv.server.backup.spans import RestoreTarget
 
-    target = Target(time_ms=None if at is None else time_ms(at), revision=rev, last=index)
+    target = RestoreTarget(time_ms=None if at is None else time_ms(at), revision=rev, last=index)
     return BackupSource(name=name, location=location, stream=_stream(name), target=target, series=series)
 
 
 @click.command(cls=Command, example="hashkv backup.db")
-@exact_arguments("FILE", "accepts 1 arg(s), received {}", Status.ERROR)
+@exact_arguments("FILE", "accepts 1 arg(s), received {}", ExitStatus.ERROR)
 @click.option("--rev", metavar="REVISION", type=int, default=0, help="Last revision to hash.  [default: all]")
 @ignored_timeout_option
 @series_option
@@ -493,7 +493,7 @@ def keyring_from(options: Mapping[str, str]) -> Keyring | None:
 
 
 @contextmanager
-def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iterator[Fetched]:
+def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iterator[FetchedSnapshot]:
     """The plain snapshot in a file, an object or standard input (``-``), or the newest one in a place."""
     from twistedkv.server.backup.manual import open_snapshot
 
@@ -502,7 +502,7 @@ def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iter
         location = newest_location(location.place, series)
         click.echo(f"Reading {location.place}/{location.name}", err=True)
     elif series:
-        raise CommandError(f"--series requires a directory or s3://BUCKET/PREFIX, not {name}", Status.BAD_ARGUMENTS)
+        raise CommandError(f"--series requires a directory or s3://BUCKET/PREFIX, not {name}", ExitStatus.BAD_ARGUMENTS)
     with open_snapshot(name, location, _stream(name), keyring) as fetched:
         yield fetched
 
@@ -512,7 +512,7 @@ def _stream(name: str) -> IO[bytes] | None:
 
 
 @contextmanager
-def file_errors(status: Status = Status.ERROR) -> Iterator[None]:
+def file_errors(status: ExitStatus = ExitStatus.ERROR) -> Iterator[None]:
     """Turn errors of files and databases into a CommandError."""
     from twistedkv.app.data.stopped import DATA_ERRORS
 

@@ -20,7 +20,7 @@ from twistedkv.cli.arguments import (
     storage_option,
 )
 from twistedkv.cli.command import Group
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.memberoptions import (
     KEY_OPTIONS,
     STORAGE_OPTIONS,
@@ -74,9 +74,11 @@ def import_data(
     first watches the table for 11 seconds to make sure that k3s is stopped, and does not change it.
     """
     if kine is not None and len(arguments) != 1:
-        raise CommandError("storage import --kine=URL needs one argument, TO", Status.BAD_ARGUMENTS)
+        raise CommandError("storage import --kine=URL needs one argument, TO", ExitStatus.BAD_ARGUMENTS)
     if kine is None and len(arguments) != 2:
-        raise CommandError("storage import needs an etcd data directory or a snapshot, and TO", Status.BAD_ARGUMENTS)
+        raise CommandError(
+            "storage import needs an etcd data directory or a snapshot, and TO", ExitStatus.BAD_ARGUMENTS
+        )
     source, target = arguments[0], Path(arguments[-1])
     origin: Path | str = Path(source)
     from twistedkv.app.data.offline import import_kine, import_member
@@ -143,14 +145,14 @@ def copy(
     A password for PostgreSQL can be in the URL, in PGPASSWORD or in ~/.pgpass. If the member's environment variables or
     --config-file specify the same database, the password is read from there.
     """
-    from twistedkv.app.data.storagecopy import Storage, copy_storage
+    from twistedkv.app.data.storagecopy import StorageLocation, copy_storage
     from twistedkv.app.data.urls import shown_storage, storage_place
 
     with file_errors(), progress("Copying", "revisions") as report:
         attempt = partial(
             copy_storage,
-            Storage(*with_member_login(source, from_password_command)),
-            Storage(*with_member_login(target, storage_password_command)),
+            StorageLocation(*with_member_login(source, from_password_command)),
+            StorageLocation(*with_member_login(target, storage_password_command)),
             data_dir=Path(data_dir) if data_dir else None,
             keyring=keyring_from(keys),
             progress=report,
@@ -184,15 +186,15 @@ def check(url: str, storage_password_command: str, **keys: str) -> None:
     is not changed. With SQLite, PostgreSQL and MySQL, the member may be running.
     """
     from twistedkv.app.data.urls import open_backend, without_password
-    from twistedkv.server.integrity.check import Content, check_database
-    from twistedkv.server.integrity.faults import Faults
+    from twistedkv.server.integrity.check import DatabaseSummary, check_database
+    from twistedkv.server.integrity.faults import FaultCollector
 
     name = without_password(url)
     with file_errors(), progress("Checking", "revisions") as report:
         backend, keyring = open_backend(*with_member_login(url, storage_password_command)), keyring_from(keys)
 
-        def attempt() -> tuple[Content | None, Faults]:
-            found = Faults()
+        def attempt() -> tuple[DatabaseSummary | None, FaultCollector]:
+            found = FaultCollector()
             return check_database(name, backend, found, report, keyring), found
 
         content, faults = _repeated_if_aborted(attempt)

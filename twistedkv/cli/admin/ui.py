@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
 from twistedkv.cli.command import Command, settings
-from twistedkv.cli.connections.target import Target
+from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.session import connected
 from twistedkv.client import methods
@@ -51,14 +51,14 @@ async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> Non
     """
     from twistedkv.cli.admin.whoami import user_of
     from twistedkv.console.server import ConsoleServer
-    from twistedkv.console.sessions import Session
+    from twistedkv.console.sessions import ConsoleSession
 
     await _check_connection(channel)
 
     def log_failure(error: BaseException, path: str) -> None:
         click.echo(f"{path} failed: {error!r}", err=True)
 
-    session = Session(channel, user_of(Target.of(settings())), read_only, name=profile_name(settings()))
+    session = ConsoleSession(channel, user_of(CommandTarget.of(settings())), read_only, name=profile_name(settings()))
     server = ConsoleServer(session, channel.reactor, wall_time, log_failure)
     try:
         server.start(port)

@@ -11,9 +11,9 @@ import click
 from twistedkv.cli.admin.register import invite_user
 from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option
 from twistedkv.cli.command import Group
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.kv.prefixes import warn_of_later_keys
-from twistedkv.cli.output import Fields, Line, Unquoted, header_fields, quoted, show, show_confirmation, write_lines
+from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, quoted, show, show_confirmation, write_lines
 from twistedkv.cli.session import ask, connected
 from twistedkv.client import methods
 from twistedkv.errors import RoleNotFoundError, RootRoleNotGrantedError
@@ -96,7 +96,7 @@ def add_user(name: str, interactive: bool, new_user_password: str, no_password: 
         if not colon:
             password = _read_new_password(name, interactive)
         elif not name:
-            raise CommandError("empty user name is not allowed", Status.BAD_ARGUMENTS)
+            raise CommandError("empty user name is not allowed", ExitStatus.BAD_ARGUMENTS)
     request = pb.AuthUserAddRequest(name=name, password=password, options=UserAddOptions(no_password=no_password))
     show_confirmation(ask(methods.USER_ADD, request), f"User {name} created")
 
@@ -201,13 +201,13 @@ def _read_new_password(name: str, interactive: bool) -> str:
         return words[0] if words else ""
     if not sys.stdin.isatty():
         hint = "standard input is not a terminal; use --interactive=false to read the password from it"
-        raise CommandError(f"failed to ask password: {hint}", Status.BAD_ARGUMENTS)
+        raise CommandError(f"failed to ask password: {hint}", ExitStatus.BAD_ARGUMENTS)
     password: str = click.prompt(f"Password of {name}", default="", show_default=False, hide_input=True)
     if not password:
-        raise CommandError("empty password", Status.BAD_ARGUMENTS)
+        raise CommandError("empty password", ExitStatus.BAD_ARGUMENTS)
     text = f"Type password of {name} again for confirmation"
     if password != click.prompt(text, default="", show_default=False, hide_input=True):
-        raise CommandError("given passwords are different", Status.BAD_ARGUMENTS)
+        raise CommandError("given passwords are different", ExitStatus.BAD_ARGUMENTS)
     return password
 
 
@@ -256,13 +256,13 @@ def grant_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) -
     if len(arguments) < 3:
         raise CommandError(
             "role grant command requires role name, permission type, and key [endkey] as its argument",
-            Status.BAD_ARGUMENTS,
+            ExitStatus.BAD_ARGUMENTS,
         )
     name, kind, *keys = arguments
     try:
         permission = Permission(permType=kind.upper())
     except ValueError:
-        raise CommandError(f"invalid permission type: {kind}", Status.BAD_ARGUMENTS) from None
+        raise CommandError(f"invalid permission type: {kind}", ExitStatus.BAD_ARGUMENTS) from None
     permission.key, permission.range_end = _permission_range(keys, prefix, from_key)
     request = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
     show_confirmation(ask(methods.ROLE_GRANT_PERMISSION, request), f"Role {name} updated")
@@ -278,7 +278,8 @@ def revoke_permission(arguments: tuple[str, ...], prefix: bool, from_key: bool) 
     """Revoke a permission. Specify exactly the keys for which it was granted."""
     if len(arguments) < 2:
         raise CommandError(
-            "role revoke-permission command requires role name and key [endkey] as its argument", Status.BAD_ARGUMENTS
+            "role revoke-permission command requires role name and key [endkey] as its argument",
+            ExitStatus.BAD_ARGUMENTS,
         )
     name, *keys = arguments
     key, end = _permission_range(keys, prefix, from_key)
@@ -313,7 +314,7 @@ def _role_lines(name: str, response: pb.AuthRoleGetResponse) -> Iterable[Line]:
 def _role_fields(response: pb.AuthRoleGetResponse) -> Fields:
     yield from header_fields(response.header)
     for each in response.perm:
-        yield "PermType", Unquoted(f" {Permission.Type.Name(each.permType)}")
+        yield "PermType", UnquotedText(f" {Permission.Type.Name(each.permType)}")
         yield "Key", each.key
         yield "RangeEnd", each.range_end
 
@@ -325,7 +326,7 @@ def _interval(key: bytes, end: bytes) -> bytes:
 def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
     """The key and the range end of a permission."""
     if prefix and from_key:
-        raise CommandError("--from-key and --prefix flags are mutually exclusive", Status.BAD_ARGUMENTS)
+        raise CommandError("--from-key and --prefix flags are mutually exclusive", ExitStatus.BAD_ARGUMENTS)
     key = keys[0].encode()
     if not key:  # empty keys are invalid, so permissions for all keys start at the first valid one
         return b"\0", FROM_KEY if prefix or from_key else b""
@@ -333,5 +334,5 @@ def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tupl
         return key, prefix_end(key) if prefix else FROM_KEY if from_key else b""
     for name, given in (("--prefix", prefix), ("--from-key", from_key)):
         if given:
-            raise CommandError(f"unexpected endkey argument with {name} flag", Status.BAD_ARGUMENTS)
+            raise CommandError(f"unexpected endkey argument with {name} flag", ExitStatus.BAD_ARGUMENTS)
     return key, keys[1].encode()

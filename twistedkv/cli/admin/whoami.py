@@ -11,7 +11,7 @@ import click
 
 from twistedkv.cli.admin.certs import load_certificates, subject_text
 from twistedkv.cli.command import Command, settings
-from twistedkv.cli.connections.target import Target
+from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.output import show
 from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
@@ -28,7 +28,7 @@ def whoami() -> None:
 
     The user comes from --user. Without it, a server with --client-cert-auth uses the common name of your certificate.
     """
-    target = Target.of(settings())
+    target = CommandTarget.of(settings())
     certificate, certificate_name = target.tls.cert_file, _certificate_name(target)
     user = user_of(target)
 
@@ -57,12 +57,12 @@ def whoami() -> None:
     show(None, lines, value)
 
 
-def user_of(target: Target) -> str:
+def user_of(target: CommandTarget) -> str:
     """The name of the user for whom calls are made if authentication is enabled; "" if it is not known."""
     return target.user or _token_user(target.token) or _certificate_name(target)
 
 
-def _certificate_name(target: Target) -> str:
+def _certificate_name(target: CommandTarget) -> str:
     certificate = target.tls.cert_file
     return subject_text(next(load_certificates(certificate))[1]) if certificate else ""
 

@@ -15,14 +15,14 @@ from twisted.names.client import createResolver
 from twisted.names.error import AuthoritativeDomainError, DNSNameError, DomainError, ResolverError
 
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.options import Settings
+from twistedkv.cli.options import GlobalSettings
 
 _SERVICES: Final = (("https", "etcd-client-ssl"), ("http", "etcd-client"))
 _TIMEOUTS_S: Final = (1, 3)  # of each attempt
 _NOT_FOUND: Final = (AuthoritativeDomainError, DNSNameError)
 
 
-async def discover(chosen: Settings, resolver: IResolver | None = None) -> tuple[str, ...]:
+async def discover(chosen: GlobalSettings, resolver: IResolver | None = None) -> tuple[str, ...]:
     """The URLs in the SRV records of the domain ``chosen.discovery_srv``, sorted by priority."""
     resolver = resolver or createResolver()
     suffix = f"-{chosen.discovery_srv_name}" if chosen.discovery_srv_name else ""

@@ -8,13 +8,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from twistedkv.app.pki.files.directory import Certificates, own_key
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.app.pki.files.directory import CertificateFiles, own_key
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.client.config.profiles import Profile, profiles_file
 from twistedkv.client.invitations import attempts_in, begin_attempt, name_of, redeem
 from twistedkv.client.transport.cafile import authorities_in, ids_of, issuer_ids
 from twistedkv.client.transport.renewal import check_file, save_authorities
-from twistedkv.config.invitations import Token
+from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.redaction import TOKEN_PREFIX
 from twistedkv.files.private import make_directory, replace_file
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest
@@ -37,7 +37,7 @@ def invitation_in(arguments: Sequence[str]) -> Invitation | None:
         is_token or max(map(len, re.split("[./]", first))) > _MAX_LABEL or _FILE.fullmatch(first) or _has_token(first)
     ):
         return None
-    invitation = Token.read(" ".join(arguments)).invitation
+    invitation = InvitationToken.read(" ".join(arguments)).invitation
     if invitation.is_member:
         raise ValueError("this is the invitation of a member: pass it to `twistedkv --join`, or run `tkv user invite`")
     return invitation
@@ -45,7 +45,7 @@ def invitation_in(arguments: Sequence[str]) -> Invitation | None:
 
 def _has_token(name: str) -> bool:
     with suppress(OSError, ValueError):
-        return Path(name).is_file() and bool(Token.read(name))
+        return Path(name).is_file() and bool(InvitationToken.read(name))
     return False
 
 
@@ -56,7 +56,7 @@ def pinned_ids(invitation: Invitation) -> set[str]:
 
 def _has_other_files(home: Path, invitation: Invitation) -> bool:
     """Whether a login would overwrite more than what an unfinished login, or one with the same token, has left."""
-    files, attempts = Certificates.at(home), attempts_in(home)
+    files, attempts = CertificateFiles.at(home), attempts_in(home)
     if not attempts:
         return any(each.exists() for each in (files.ca.certificate, files.client.certificate, files.client.key))
     if not files.ca.certificate.exists():  # a login saves it before the certificate
@@ -72,9 +72,11 @@ async def accept(invitation: Invitation, directory: str | None, reactor: Reactor
     """Create a key, and get its certificate. A second attempt with the same token finds the key of the first one."""
     name = name_of(invitation)
     home = Path(directory).absolute() if directory else profiles_file().parent / "pki" / name
-    files = Certificates.at(home)
+    files = CertificateFiles.at(home)
     if _has_other_files(home, invitation):
-        raise CommandError(f"{home} already has certificates; remove them, or choose another --directory", Status.IO)
+        raise CommandError(
+            f"{home} already has certificates; remove them, or choose another --directory", ExitStatus.IO
+        )
     make_directory(home)
     begin_attempt(invitation, home, [files.client.key])
     request = RedeemRequest(requests=[signing_request(own_key(files.client))])

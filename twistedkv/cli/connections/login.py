@@ -15,8 +15,8 @@ from twistedkv.cli.command import Command, Group, settings
 from twistedkv.cli.connections.invited import accept, invitation_in, pinned_ids
 from twistedkv.cli.connections.sameness import authority_ids_of, check_replaceable
 from twistedkv.cli.connections.target import ask_password_command, get_profile, load_profiles, save_profiles
-from twistedkv.cli.failures import CommandError, Status, as_command_error
-from twistedkv.cli.options import Settings
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
+from twistedkv.cli.options import GlobalSettings
 from twistedkv.cli.session import open_channel, process_reactor, run_reactor
 from twistedkv.cli.terminal import prompting, show_table
 from twistedkv.client import methods
@@ -66,7 +66,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     chosen = settings()
     chosen.is_complete = True  # do not apply the current profile
     auto_sync, chosen.auto_sync = chosen.auto_sync is not False, False  # the login itself tests only the given URLs
-    with as_command_error(ValueError, status=Status.BAD_ARGUMENTS):
+    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
         invitation = invitation_in(urls)
         name = chosen.profile or (invitation.name if invitation else Endpoint.parse(urls[0]).host)
     if name == LOCAL:
@@ -79,7 +79,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
         authority_ids = pinned_ids(invitation)
         outcome = f"Logged in as {invitation.name}, with the files in {Path(new.cert).parent}"
     elif directory:
-        raise CommandError("--directory requires a token from `tkv user invite`", Status.BAD_ARGUMENTS)
+        raise CommandError("--directory requires a token from `tkv user invite`", ExitStatus.BAD_ARGUMENTS)
     else:
         attempt = _Login(chosen, urls, password_command)
         members = run_reactor(lambda: attempt.run(reactor), reactor)
@@ -104,7 +104,7 @@ def _public_urls(members: Sequence[pb.Member]) -> list[str]:
 class _Login:
     """Tries to connect, and prompts for one missing setting after each attempt."""
 
-    def __init__(self, chosen: Settings, urls: tuple[str, ...], password_command: str) -> None:
+    def __init__(self, chosen: GlobalSettings, urls: tuple[str, ...], password_command: str) -> None:
         self._chosen = chosen
         self._password_command = password_command
         chosen.endpoints = tuple(url if "://" in url else f"https://{url}" for url in urls)
@@ -217,7 +217,7 @@ def _prompt(question: str, otherwise: str, default: str | None = None, hide: boo
     except click.Abort:
         if sys.stdin.isatty():
             raise
-        raise CommandError(otherwise, Status.BAD_ARGUMENTS) from None
+        raise CommandError(otherwise, ExitStatus.BAD_ARGUMENTS) from None
     return answer
 
 

@@ -10,13 +10,15 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from twistedkv.cli.failures import CommandError, Status
-from twistedkv.client.config.profiles import Profile, Profiles
+from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.client.config.profiles import Profile, ProfileStore
 from twistedkv.client.transport.cafile import authorities_in, ids_of, issuer_ids
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 
 
-def check_replaceable(profiles: Profiles, name: str, endpoints: Iterable[str], authority_ids: Collection[str]) -> None:
+def check_replaceable(
+    profiles: ProfileStore, name: str, endpoints: Iterable[str], authority_ids: Collection[str]
+) -> None:
     """Raise a CommandError unless the profile of this name is missing, or is for the cluster that is described.
 
     Args:
@@ -36,7 +38,7 @@ def check_replaceable(profiles: Profiles, name: str, endpoints: Iterable[str], a
     raise CommandError(
         f"the profile {name} is for a cluster {difference}; add --profile=NAME to keep both, or run "
         f"`tkv profile remove {name}` first",
-        Status.BAD_ARGUMENTS,
+        ExitStatus.BAD_ARGUMENTS,
     )
 
 

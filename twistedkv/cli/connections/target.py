@@ -12,19 +12,19 @@ from typing import Final
 
 import click
 
-from twistedkv.cli.failures import BAD_FORMAT, CommandError, Status
-from twistedkv.cli.options import FORMATS, Settings, print_settings
+from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
+from twistedkv.cli.options import FORMATS, GlobalSettings, print_settings
 from twistedkv.client.config import profiles as stored
 from twistedkv.client.config import target as finding
 from twistedkv.client.config.choices import SetupError
-from twistedkv.client.config.profiles import Profiles, profiles_file
+from twistedkv.client.config.profiles import ProfileStore, profiles_file
 
 DEFAULT_ENDPOINT: Final = finding.DEFAULT_ENDPOINT
 _STATUSES: Final = {
-    "setting": Status.BAD_ARGUMENTS,
-    "endpoints": Status.BAD_CONNECTION,
-    "file": Status.IO,
-    "command": Status.ERROR,
+    "setting": ExitStatus.BAD_ARGUMENTS,
+    "endpoints": ExitStatus.BAD_CONNECTION,
+    "file": ExitStatus.IO,
+    "command": ExitStatus.ERROR,
 }
 
 
@@ -37,25 +37,25 @@ def _with_status() -> Iterator[None]:
 
 
 load_profiles = _with_status()(stored.load_profiles)
-get_profile = _with_status()(Profiles.get)
+get_profile = _with_status()(ProfileStore.get)
 ask_password_command = _with_status()(stored.ask_password_command)
 
 
-class Target(finding.Target):
+class CommandTarget(finding.ConnectionTarget):
     """The servers and credentials of a command."""
 
     @classmethod
-    def of(cls, chosen: Settings) -> Target:
+    def of(cls, chosen: GlobalSettings) -> CommandTarget:
         """The target that the options specify, or else the profile. Prompts for a missing password."""
         if chosen.write_out not in FORMATS:
-            raise CommandError(BAD_FORMAT, Status.BAD_FEATURE)
+            raise CommandError(BAD_FORMAT, ExitStatus.BAD_FEATURE)
         if chosen.endpoints or "endpoints" not in chosen.given:  # an empty option must not get the profile's
             fill_in(chosen)
         with _with_status():
             return cls.find(chosen, _prompt_for_password)
 
 
-def fill_in(settings: Settings) -> None:
+def fill_in(settings: GlobalSettings) -> None:
     """Complete the connection settings that the user has left open, and print them for ``--debug``."""
     if not settings.is_complete:
         with _with_status():
@@ -78,7 +78,7 @@ def _prompt_for_password() -> str:
         return password
 
 
-def save_profiles(profiles: Profiles) -> None:
+def save_profiles(profiles: ProfileStore) -> None:
     from twistedkv.cli.files import open_output  # slow to import
 
     path = profiles_file()
@@ -93,4 +93,4 @@ def save_profiles(profiles: Profiles) -> None:
         with open_output(str(path)) as file:
             file.write(text.encode())
     except OSError as error:
-        raise CommandError(f"cannot save the profile in {path}: {error.strerror}", Status.IO) from None
+        raise CommandError(f"cannot save the profile in {path}: {error.strerror}", ExitStatus.IO) from None

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.options import GLOBAL_OPTIONS
 
 KEYS_PATH: Final = "/kv/"
@@ -31,14 +31,14 @@ _URL: Final = re.compile(r"[a-zA-Z]+://|[^/]*:[0-9]+(?:/|$)")
 _OPTIONS_OF_TKV: Final = frozenset(name for option in GLOBAL_OPTIONS for name in option.opts)
 
 
-class Option(NamedTuple):
+class CurlOption(NamedTuple):
     """An option of curl."""
 
     name: str  # the long one, with its dashes
     takes_value: bool
 
 
-class Options:
+class CurlOptions:
     """The options of one version of curl.
 
     Args:
@@ -46,26 +46,26 @@ class Options:
     """
 
     def __init__(self, help_text: str) -> None:
-        self._known: dict[str, Option] = {}
+        self._known: dict[str, CurlOption] = {}
         for line in _HELP_LINE.finditer(help_text):
-            option = Option(line["name"], takes_value=bool(line["value"]) or line["name"] in _WITH_UNLISTED_VALUE)
+            option = CurlOption(line["name"], takes_value=bool(line["value"]) or line["name"] in _WITH_UNLISTED_VALUE)
             self._known[option.name] = option
             if line["letter"]:
                 self._known[f"-{line['letter']}"] = option
 
-    def find(self, written: str) -> Option:
+    def find(self, written: str) -> CurlOption:
         """The option with this name or abbreviation. An unknown one takes no value, and is left for curl to refuse."""
         name = written.replace(_EXPANDING, "--", 1)
         if name in self._known:
             return self._known[name]
         if name in _OPTIONS_OF_TKV:
             hint = f"put it before the command: tkv {name} … curl …"
-            raise CommandError(f"{name} is an option of tkv, not of curl", Status.BAD_ARGUMENTS, hint)
+            raise CommandError(f"{name} is an option of tkv, not of curl", ExitStatus.BAD_ARGUMENTS, hint)
         longer = [option for each, option in self._known.items() if each.startswith(name)]
-        return longer[0] if len(longer) == 1 else Option(name, takes_value=False)
+        return longer[0] if len(longer) == 1 else CurlOption(name, takes_value=False)
 
 
-class Word(NamedTuple):
+class CurlArgument(NamedTuple):
     """A word of the command line."""
 
     text: str
@@ -73,7 +73,7 @@ class Word(NamedTuple):
 
 
 @dataclass(slots=True)
-class Operation:
+class CurlOperation:
     """The words up to ``--next``, after which curl forgets the options.
 
     Attributes:
@@ -81,7 +81,7 @@ class Operation:
         has_login: it says itself who the user is.
     """
 
-    words: list[Word] = field(default_factory=list)
+    words: list[CurlArgument] = field(default_factory=list)
     names: set[str] = field(default_factory=set)
     has_login: bool = False
 
@@ -90,20 +90,20 @@ class Operation:
         """The paths that it requests."""
         return [word.text for word in self.words if word.is_path]
 
-    def note(self, option: Option, value: str) -> None:
+    def note(self, option: CurlOption, value: str) -> None:
         """Remember that it has an option."""
         self.names.add(option.name)
         self.has_login |= option.name in _LOGINS
         self.has_login |= option.name == "--header" and value.lower().startswith("authorization:")
 
 
-def parse_operations(arguments: Sequence[str], options: Options) -> list[Operation]:
+def parse_operations(arguments: Sequence[str], options: CurlOptions) -> list[CurlOperation]:
     """Divide a command line at each ``--next``, which is left out, and mark its paths.
 
     Raises:
         CommandError: a word is neither an option, nor its value, nor a path.
     """
-    operations = [Operation()]
+    operations = [CurlOperation()]
     remaining = iter(arguments)
     for word in remaining:
         operation = operations[-1]
@@ -116,34 +116,34 @@ def parse_operations(arguments: Sequence[str], options: Options) -> list[Operati
         else:
             _add_short_options(operation, word, remaining, options)
         if "--next" in operation.names:
-            operations.append(Operation())
+            operations.append(CurlOperation())
     return operations
 
 
-def _add_long_option(operation: Operation, word: str, remaining: Iterator[str], options: Options) -> None:
+def _add_long_option(operation: CurlOperation, word: str, remaining: Iterator[str], options: CurlOptions) -> None:
     written, equals, value = word.partition("=")  # curl accepts this notation from 8.16 on
     option = options.find(written)
-    words = [Word(word)]
+    words = [CurlArgument(word)]
     if option.takes_value and not equals:
         value = _value_of(written, remaining)
-        words.append(Word(value))
+        words.append(CurlArgument(value))
     if option.name == "--url":
-        words = [Word(written), _path(value)]
+        words = [CurlArgument(written), _path(value)]
     if option.name != "--next":
         operation.words += words
     operation.note(option, value)
 
 
-def _add_short_options(operation: Operation, word: str, remaining: Iterator[str], options: Options) -> None:
+def _add_short_options(operation: CurlOperation, word: str, remaining: Iterator[str], options: CurlOptions) -> None:
     """Add a word such as ``-s``, ``-sXPUT`` or ``-so``. The first option that takes a value ends it."""
-    words = [] if word == "-:" else [Word(word)]
+    words = [] if word == "-:" else [CurlArgument(word)]
     for end, letter in enumerate(word[1:], start=2):
         option, value = options.find(f"-{letter}"), word[end:]
         if option.name == "--next" and words:
-            raise CommandError(f"write -: as a word of its own, not in {word}", Status.BAD_ARGUMENTS)
+            raise CommandError(f"write -: as a word of its own, not in {word}", ExitStatus.BAD_ARGUMENTS)
         if option.takes_value and not value:
             value = _value_of(f"-{letter}", remaining)
-            words.append(Word(value))
+            words.append(CurlArgument(value))
         operation.note(option, value)
         if option.takes_value:
             break
@@ -153,21 +153,21 @@ def _add_short_options(operation: Operation, word: str, remaining: Iterator[str]
 def _value_of(written: str, remaining: Iterator[str]) -> str:
     value = next(remaining, None)
     if value is None:  # curl would take one of our own options for it
-        raise CommandError(f"{written} requires a value", Status.BAD_ARGUMENTS)
+        raise CommandError(f"{written} requires a value", ExitStatus.BAD_ARGUMENTS)
     return value
 
 
-def _path(word: str) -> Word:
+def _path(word: str) -> CurlArgument:
     """A path, with those characters escaped that cannot be in a URL."""
     if word.startswith("/"):
-        return Word(quote(os.fsencode(_without_dot_segments(word)), safe=_KEPT_IN_PATH), is_path=True)
+        return CurlArgument(quote(os.fsencode(_without_dot_segments(word)), safe=_KEPT_IN_PATH), is_path=True)
     # curl would take the word for another server's name, and send the credentials there.
     if _URL.match(word):
         hint = "name the server before the command: tkv --endpoints=URL curl /PATH"
-        raise CommandError("tkv curl takes paths, not URLs", Status.BAD_ARGUMENTS, hint)
+        raise CommandError("tkv curl takes paths, not URLs", ExitStatus.BAD_ARGUMENTS, hint)
     hint = f"a path begins with a slash, as in /kv/{word.removeprefix('kv/') or 'KEY'}"
     hint += f"; a method needs -X {word}" if word in _METHODS else "; a value needs -d before it"
-    raise CommandError(f"{word!r} is not a path", Status.BAD_ARGUMENTS, hint)
+    raise CommandError(f"{word!r} is not a path", ExitStatus.BAD_ARGUMENTS, hint)
 
 
 def _without_dot_segments(word: str) -> str:

@@ -20,8 +20,8 @@ from click.shell_completion import CompletionItem
 
 from twistedkv.cli.command import settings
 from twistedkv.cli.completion import complete_key
-from twistedkv.cli.connections.target import Target
-from twistedkv.cli.curl.arguments import KEYS_PATH, Operation, Options, parse_operations
+from twistedkv.cli.connections.target import CommandTarget
+from twistedkv.cli.curl.arguments import KEYS_PATH, CurlOperation, CurlOptions, parse_operations
 from twistedkv.cli.curl.server import choose_endpoint, find_target, log_in
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import complete_file
@@ -93,16 +93,16 @@ def curl(words: tuple[str, ...]) -> None:
     _become(program, arguments)
 
 
-def _options_of(program: str) -> Options:
+def _options_of(program: str) -> CurlOptions:
     command = [program, "--disable", "--help", "all"]
     environment = {**os.environ, "COLUMNS": "200"}  # curl fits its help to the terminal
     done = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     if done.returncode:
         raise CommandError(f"{program} cannot list its options: {os.fsdecode(done.stderr).strip()}")
-    return Options(os.fsdecode(done.stdout))
+    return CurlOptions(os.fsdecode(done.stdout))
 
 
-def _default_options(operation: Operation) -> list[str]:
+def _default_options(operation: CurlOperation) -> list[str]:
     """They precede the user's options, which therefore override them."""
     options = ["--path-as-is", "--globoff", "--no-buffer"]
     options += ["--proxy", ""]  # like all other commands; a proxy would see the password of an http:// request
@@ -111,7 +111,7 @@ def _default_options(operation: Operation) -> list[str]:
     return options
 
 
-def _tls_options(operation: Operation, target: Target) -> list[str]:
+def _tls_options(operation: CurlOperation, target: CommandTarget) -> list[str]:
     options, files = [], target.tls
     if not target.verify:
         options.append("--insecure")
@@ -124,7 +124,7 @@ def _tls_options(operation: Operation, target: Target) -> list[str]:
     return options
 
 
-def _login_options(operation: Operation, target: Target, endpoint: Endpoint, timeout_s: float) -> list[str]:
+def _login_options(operation: CurlOperation, target: CommandTarget, endpoint: Endpoint, timeout_s: float) -> list[str]:
     """Pass the credentials in a file without a name that curl inherits, because all users can see a command line."""
     authorization = "" if operation.has_login else _authorization(operation, target, endpoint, timeout_s)
     if not authorization:
@@ -144,7 +144,7 @@ def _nameless_file() -> int:
     return descriptor
 
 
-def _authorization(operation: Operation, target: Target, endpoint: Endpoint, timeout_s: float) -> str:
+def _authorization(operation: CurlOperation, target: CommandTarget, endpoint: Endpoint, timeout_s: float) -> str:
     if target.token or not target.user:
         return target.token
     if any(path.startswith(_GATEWAY_PATH) for path in operation.paths):
@@ -152,7 +152,7 @@ def _authorization(operation: Operation, target: Target, endpoint: Endpoint, tim
     return f"Basic {b64encode(os.fsencode(f'{target.user}:{target.password}')).decode()}"
 
 
-def _addressed(operation: Operation, endpoint: Endpoint) -> list[str]:
+def _addressed(operation: CurlOperation, endpoint: Endpoint) -> list[str]:
     """The user's words with URLs for their paths, and an option that leads every connection to the server.
 
     Without that option, a redirection or a URL in a configuration file would take the credentials to another host.

@@ -7,9 +7,9 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from twistedkv.cli.connections.oneshot import BlockingConnection, open_socket
-from twistedkv.cli.connections.target import Target
+from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.options import Settings
+from twistedkv.cli.options import GlobalSettings
 from twistedkv.cli.session import run_connected
 from twistedkv.client.config.target import lacks_certificates
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
@@ -31,13 +31,13 @@ class _Health(Enum):
     UNREACHABLE = auto()
 
 
-def find_target(chosen: Settings) -> Target:
+def find_target(chosen: GlobalSettings) -> CommandTarget:
     """The servers and credentials. This connects only if DNS names the servers, or if certificates are due or missing.
 
     Raises:
         CommandError: no certificates were found, and no server answers without them.
     """
-    target = Target.of(chosen)
+    target = CommandTarget.of(chosen)
     # Without certificates, an address means http://. But its member may be starting, or belong to another user.
     is_guess = lacks_certificates(chosen) and any("://" not in each.text for each in target.endpoints)
     if not (is_guess or chosen.discovery_srv or is_check_due(target.tls)):
@@ -51,10 +51,10 @@ def find_target(chosen: Settings) -> Target:
                 raise CommandError(error.text, CANNOT_CONNECT) from None
 
     run_connected(connect)
-    return Target.of(chosen)  # with the servers and certificates that the channel has found
+    return CommandTarget.of(chosen)  # with the servers and certificates that the channel has found
 
 
-def choose_endpoint(target: Target, timeout_s: float) -> Endpoint:
+def choose_endpoint(target: CommandTarget, timeout_s: float) -> Endpoint:
     """The first server that is ready, or else the first that answers, or else the first. curl reports its error."""
     endpoints = target.known_endpoints
     if len(endpoints) == 1:
@@ -69,7 +69,7 @@ def choose_endpoint(target: Target, timeout_s: float) -> Endpoint:
     return (answering or endpoints)[0]
 
 
-def log_in(endpoint: Endpoint, target: Target, timeout_s: float) -> str:
+def log_in(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> str:
     """A token for the user's password; empty if authentication is disabled.
 
     Raises:
@@ -87,7 +87,7 @@ def log_in(endpoint: Endpoint, target: Target, timeout_s: float) -> str:
         raise CommandError(f"cannot log in at {endpoint}: {error}", CANNOT_CONNECT) from None
 
 
-def _health_of(endpoint: Endpoint, target: Target, timeout_s: float) -> _Health:
+def _health_of(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> _Health:
     """Ask as a load balancer does. That needs no user, and leaves no line in the audit log."""
     from http.client import HTTPConnection, HTTPException  # slow to import
 

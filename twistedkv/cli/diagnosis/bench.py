@@ -17,12 +17,12 @@ from twistedkv.cli.command import Command, Group
 from twistedkv.cli.diagnosis.load import (
     BUCKETS_PER_OCTAVE,
     CLEANUP_TIMEOUT_S,
-    Load,
-    Measurements,
+    LoadResults,
+    LoadSpec,
     generate,
     temporary_keys,
 )
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.options import Duration
 from twistedkv.cli.output import quoted, show, write_lines
 from twistedkv.cli.session import run_connected
@@ -51,7 +51,7 @@ _MIB: Final = 1 << 20
 @click.option("--rate", type=click.FloatRange(min=1), default=math.inf, help="Requests per second. [default: no limit]")
 @click.option("--value-size", type=click.IntRange(min=0), default=256, show_default=True, help="Bytes per value.")
 @click.option("--prefix", default="/twistedkvctl-bench/", show_default=True, help="Prefix of the temporary keys.")
-def bench(operation: str, duration_s: float, clients: int, rate: float, value_size: int, prefix: str) -> Status:
+def bench(operation: str, duration_s: float, clients: int, rate: float, value_size: int, prefix: str) -> ExitStatus:
     """Measure throughput and latency.
 
     Each connection waits for the response before it sends the next request. For realistic results, do not run the
@@ -64,13 +64,13 @@ def bench(operation: str, duration_s: float, clients: int, rate: float, value_si
       tkv bench put --rate=500 --duration=1m
     """
     start = os.fsencode(prefix)
-    load = Load(start, 16, value_size, clients, rate=rate, duration_s=duration_s, is_read=operation == "get")
+    load = LoadSpec(start, 16, value_size, clients, rate=rate, duration_s=duration_s, is_read=operation == "get")
 
-    def progress_lines(measured: Measurements) -> Iterator[str]:
+    def progress_lines(measured: LoadResults) -> Iterator[str]:
         yield styled(f"{min(measured.elapsed_s, duration_s):.0f} of {duration_s:.0f} s", dim=True)
         yield from _result_lines(operation, measured)
 
-    async def measure(channel: Channel) -> Measurements:
+    async def measure(channel: Channel) -> LoadResults:
         async with temporary_keys(channel, start):
             if load.is_read:
                 await channel.unary(methods.PUT, pb.PutRequest(key=start, value=bytes(value_size)))
@@ -81,10 +81,10 @@ def bench(operation: str, duration_s: float, clients: int, rate: float, value_si
     value = {"per_second": measured.rate, "answered": measured.answered, "errors": measured.errors}
     quantiles = {f"ms_{share * 100:.4g}": measured.quantile_ms(share) for share in _QUANTILES}
     show(None, _result_lines(operation, measured), value | quantiles)
-    return Status.ERROR if measured.errors else Status.OK
+    return ExitStatus.ERROR if measured.errors else ExitStatus.OK
 
 
-def _result_lines(operation: str, measured: Measurements) -> Iterator[str]:
+def _result_lines(operation: str, measured: LoadResults) -> Iterator[str]:
     if measured.answered or measured.errors:
         times = ", ".join(f"{share * 100:.4g} % {_time_text(measured.quantile_ms(share))}" for share in _QUANTILES)
         yield styled(f"{measured.rate:,.0f} {operation}s per second", bold=True)
@@ -100,7 +100,7 @@ def _time_text(time_ms: float) -> str:
     return f"{time_ms:.3g} ms" if time_ms < 100 else f"{time_ms:,.0f} ms"
 
 
-def _bars(measured: Measurements) -> Iterator[str]:
+def _bars(measured: LoadResults) -> Iterator[str]:
     """A histogram. The limit of each row is twice that of the previous one."""
     rows: Counter[int] = Counter()
     for bucket, count in measured.histogram.items():
@@ -132,9 +132,9 @@ _defrag_option = click.option("--auto-defrag", is_flag=True, help="Release unuse
 def perf(load: str, prefix: str, duration_s: float, auto_compact: bool, auto_defrag: bool) -> None:
     """Check whether the cluster keeps up with 150, 1000, 8000 or 15000 puts per second."""
     clients, rate = _RATES[_parse_size(load)]
-    wanted = Load(os.fsencode(prefix), 256, 1024, clients, rate=rate, duration_s=duration_s)
+    wanted = LoadSpec(os.fsencode(prefix), 256, 1024, clients, rate=rate, duration_s=duration_s)
 
-    async def measure(channel: Channel) -> Measurements:
+    async def measure(channel: Channel) -> LoadResults:
         async with temporary_keys(channel, wanted.prefix, auto_compact):
             with progress("Putting", "seconds") as report:
                 measured = await generate(
@@ -147,7 +147,7 @@ def perf(load: str, prefix: str, duration_s: float, auto_compact: bool, auto_def
     passed, lines = verdict(run_connected(measure), rate)
     write_lines([*lines, "PASS" if passed else "FAIL"])
     if not passed:
-        click.get_current_context().exit(Status.ERROR)
+        click.get_current_context().exit(ExitStatus.ERROR)
 
 
 @check.command(example="check datascale --load m --auto-compact --auto-defrag")
@@ -162,9 +162,9 @@ def datascale(load: str, prefix: str, auto_compact: bool, auto_defrag: bool) -> 
     Measures the first server in --endpoints.
     """
     clients, count = _COUNTS[_parse_size(load)]
-    wanted = Load(os.fsencode(prefix), 512, 512, clients, count=count)
+    wanted = LoadSpec(os.fsencode(prefix), 512, 512, clients, count=count)
 
-    async def measure(channel: Channel) -> tuple[Measurements, float]:
+    async def measure(channel: Channel) -> tuple[LoadResults, float]:
         async with temporary_keys(channel, wanted.prefix, auto_compact):
             before = await _resident_bytes(channel)
             click.echo(
@@ -181,11 +181,11 @@ def datascale(load: str, prefix: str, auto_compact: bool, auto_defrag: bool) -> 
     measured, used = run_connected(measure)
     if measured.errors:
         write_lines(_error_lines(measured))
-        click.get_current_context().exit(Status.ERROR)
+        click.get_current_context().exit(ExitStatus.ERROR)
     write_lines([f"PASS: Approximate system memory used : {used / _MIB:.2f} MB."])
 
 
-def verdict(measured: Measurements, rate: float) -> tuple[bool, Sequence[str]]:
+def verdict(measured: LoadResults, rate: float) -> tuple[bool, Sequence[str]]:
     """Whether the cluster has kept up with ``rate`` puts per second, and a line for each requirement."""
     is_fast = measured.rate > _MIN_SHARE * rate
     is_prompt = measured.slowest_s <= _MAX_SLOWEST_S
@@ -200,7 +200,7 @@ def verdict(measured: Measurements, rate: float) -> tuple[bool, Sequence[str]]:
     return is_fast and is_prompt and is_steady and not measured.errors, lines
 
 
-def _error_lines(measured: Measurements) -> Sequence[str]:
+def _error_lines(measured: LoadResults) -> Sequence[str]:
     errors = [f"FAIL: ERROR({text}) -> {count}" for text, count in measured.errors.items()]
     return ["FAIL: too many errors", *errors] if errors else []
 
@@ -208,7 +208,7 @@ def _error_lines(measured: Measurements) -> Sequence[str]:
 def _parse_size(load: str) -> str:
     size = _SIZES.get(load, load)
     if size not in _RATES:
-        raise CommandError(f"unknown load option {load}", Status.BAD_FEATURE)
+        raise CommandError(f"unknown load option {load}", ExitStatus.BAD_FEATURE)
     return size
 
 

@@ -14,7 +14,7 @@ from typing import Final
 import click
 
 from twistedkv.admin.backupverification import PATIENCE_S, rehearse_restores
-from twistedkv.admin.facts import Finding, Level, collect_facts
+from twistedkv.admin.facts import Finding, Severity, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.production import examine_production
 from twistedkv.cli.command import Command, settings
@@ -29,7 +29,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
 from twistedkv.pb.rpc_pb2 import AuthStatusRequest
 
-_COLOURS: Final = {Level.OK: "green", Level.WARNING: "yellow", Level.PROBLEM: "red"}
+_COLOURS: Final = {Severity.OK: "green", Severity.WARNING: "yellow", Severity.PROBLEM: "red"}
 _INDENT: Final = " " * 9
 
 
@@ -63,7 +63,7 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     """
     findings = await diagnose(channel, production=production)
     show(None, _finding_lines(findings), [each.fields for each in findings])
-    return int(any(each.level is Level.PROBLEM for each in findings))
+    return int(any(each.level is Severity.PROBLEM for each in findings))
 
 
 async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
@@ -84,7 +84,7 @@ async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
                 raise
     text = f"the other checks were left out, because the login or the list of members has failed: {failure}"
     advice = "Add the other members to --endpoints, if any are missing. A client certificate of root needs no login"
-    return [*findings, Finding(Level.WARNING, text, advice)]
+    return [*findings, Finding(Severity.WARNING, text, advice)]
 
 
 async def _check_all(channel: Channel, production: bool) -> list[Finding]:

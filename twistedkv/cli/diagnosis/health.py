@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from twistedkv.admin.checks import examine
-from twistedkv.admin.facts import ClusterFacts, Finding, Level
+from twistedkv.admin.facts import ClusterFacts, Finding, Severity
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.client.transport.fanout import ask_all
@@ -80,7 +80,7 @@ def health_finding(name: str, reason: str) -> Finding:
     else:
         text = f"{name} passes its health check, but a request to it has failed"
         advice = "It may be overloaded or have just recovered. See its log, or increase --command-timeout"
-    return Finding(Level.PROBLEM, text, advice)
+    return Finding(Severity.PROBLEM, text, advice)
 
 
 async def examine_with_health(channel: Channel, facts: ClusterFacts) -> list[Finding]:
@@ -104,7 +104,7 @@ def examine_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> lis
             continue
         members.append(replace(each, refuses=True))
         finding = health_finding(each.name, reason)
-        level = Level.WARNING if each.is_replica else finding.level  # the cluster does not depend on a replica
+        level = Severity.WARNING if each.is_replica else finding.level  # the cluster does not depend on a replica
         better[f"{each.name} does not return its status: {each.error}"] = replace(finding, level=level)
     # An endpoint that has failed may be another name of such a member, and must not be taken for a missing standby.
     facts = replace(facts, members=members, unreachable={} if better else facts.unreachable)
@@ -128,7 +128,7 @@ async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
     responding = {name_of(endpoint) for endpoint, _ in answers}  # a member may have URLs for other networks
     advice = "Start it if it does not run. Otherwise, check its disk, its network and its log"
     findings += [
-        Finding(Level.PROBLEM, f"{name_of(endpoint)} does not respond: {error.text}", advice)
+        Finding(Severity.PROBLEM, f"{name_of(endpoint)} does not respond: {error.text}", advice)
         for endpoint, error in (*errors, *more_errors)
         if name_of(endpoint) not in responding
     ]

@@ -26,7 +26,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from twistedkv.cli.command import settings
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import quoted
 from twistedkv.cli.session import open_channel, process_reactor, run_reactor
 from twistedkv.client import methods
@@ -45,7 +45,7 @@ BUCKETS_PER_OCTAVE: Final = 8  # of the histogram: each is 9 % wide
 
 
 @dataclass(frozen=True, slots=True)
-class Load:
+class LoadSpec:
     """The requests to send.
 
     Attributes:
@@ -64,7 +64,7 @@ class Load:
     count: float = math.inf
     is_read: bool = False
 
-    def shares(self) -> Sequence[Load]:
+    def shares(self) -> Sequence[LoadSpec]:
         wanted = self.clients if math.isinf(self.rate) else math.ceil(self.rate / _MAX_PROCESS_RATE)
         parts = min(wanted, self.clients, os.cpu_count() or 1)
         clients = [self.clients // parts + (each < self.clients % parts) for each in range(parts)]
@@ -78,7 +78,7 @@ class Load:
 
 
 @dataclass(slots=True)
-class Measurements:
+class LoadResults:
     """Response times and errors."""
 
     answered: int = 0
@@ -90,7 +90,7 @@ class Measurements:
     histogram: dict[str, int] = field(default_factory=dict)  # bucket n ends at 2 ** (n / BUCKETS_PER_OCTAVE) ms
 
     @classmethod
-    def sum(cls, parts: Sequence[Measurements]) -> Measurements:
+    def sum(cls, parts: Sequence[LoadResults]) -> LoadResults:
         """Combine the measurements of concurrent processes."""
         return cls(
             sum(each.answered for each in parts),
@@ -133,13 +133,13 @@ class Measurements:
         return math.sqrt(max(0.0, self.squares / self.answered - mean_s * mean_s))
 
 
-async def generate(reactor: Reactor, load: Load, on_progress: Callable[[Measurements], None]) -> Measurements:
+async def generate(reactor: Reactor, load: LoadSpec, on_progress: Callable[[LoadResults], None]) -> LoadResults:
     """Generate the load. Regularly calls ``on_progress`` with the measurements so far."""
     shares = load.shares()
     workers = [_LoadProcess() for _ in shares]
 
     def report() -> None:
-        on_progress(Measurements.sum([each.measured for each in workers]))
+        on_progress(LoadResults.sum([each.measured for each in workers]))
 
     processes = [reactor.spawnProcess(each, sys.executable, [sys.executable, "-m", __name__], None) for each in workers]
     for process, share in zip(processes, shares, strict=True):
@@ -154,7 +154,7 @@ async def generate(reactor: Reactor, load: Load, on_progress: Callable[[Measurem
             with suppress(ProcessExitedAlready):
                 process.signalProcess("TERM")
     report()
-    return Measurements.sum([each.measured for each in workers])
+    return LoadResults.sum([each.measured for each in workers])
 
 
 @asynccontextmanager
@@ -163,7 +163,7 @@ async def temporary_keys(channel: Channel, prefix: bytes, compact: bool = False)
     end = prefix_end(prefix)
     if (await channel.unary(methods.RANGE, pb.RangeRequest(key=prefix, range_end=end, limit=1))).kvs:
         hint = f"Delete with `tkv del --prefix {shlex.quote(os.fsdecode(prefix))}` first"
-        raise CommandError(f"prefix {quoted(prefix)} has keys. {hint}", Status.INVALID_INPUT)
+        raise CommandError(f"prefix {quoted(prefix)} has keys. {hint}", ExitStatus.INVALID_INPUT)
     try:
         yield
     finally:
@@ -181,13 +181,13 @@ class _LoadProcess(ProcessProtocol):
 
     def __init__(self) -> None:
         self._unread = b""
-        self.measured = Measurements()
+        self.measured = LoadResults()
         self.ended: Deferred[None] = Deferred()
 
     def outReceived(self, data: bytes) -> None:
         *lines, self._unread = (self._unread + data).split(b"\n")
         if lines:
-            self.measured = Measurements(**json.loads(lines[-1]))
+            self.measured = LoadResults(**json.loads(lines[-1]))
 
     def errReceived(self, data: bytes) -> None:
         sys.stderr.buffer.write(data)
@@ -201,7 +201,7 @@ class _LoadProcess(ProcessProtocol):
             self.ended.errback(CommandError(f"a load process failed: {reason.getErrorMessage()}"))
 
 
-async def _send_all(channel: Channel, load: Load, measured: Measurements) -> None:
+async def _send_all(channel: Channel, load: LoadSpec, measured: LoadResults) -> None:
     """Send the requests of this process, and add the results to ``measured``."""
     clock = channel.reactor
     began_s = clock.seconds()
@@ -241,7 +241,7 @@ def run_load_process() -> None:
     reactor = process_reactor()
     chosen, load = pickle.load(sys.stdin.buffer)
     channel = open_channel(chosen, reactor)
-    measured = Measurements()
+    measured = LoadResults()
 
     def report() -> None:
         print(json.dumps(asdict(measured)), flush=True)

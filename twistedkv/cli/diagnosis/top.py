@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.cli.arguments import separator_option
 from twistedkv.cli.command import Command, settings
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.listing import split_key
 from twistedkv.cli.options import Duration
 from twistedkv.cli.output import show, write_lines
@@ -43,7 +43,7 @@ _TITLES: Final = ("NAME", "PUTS/S", "DELETES/S", "BYTES/S", "CHANGES")
 
 
 @dataclass(slots=True)
-class Activity:
+class ChangeCounter:
     """Counts changes by the first levels of their keys."""
 
     prefix: bytes
@@ -115,11 +115,11 @@ async def top(
     """
     if users:
         if prefix:
-            raise CommandError("--users takes no prefix", Status.BAD_ARGUMENTS, "`tkv quota list` shows prefixes")
+            raise CommandError("--users takes no prefix", ExitStatus.BAD_ARGUMENTS, "`tkv quota list` shows prefixes")
         with suppress(CancelledError):  # by Ctrl-C
             await _follow_users(channel, interval_s, count)
         return
-    activity = Activity(os.fsencode(prefix), separator.encode(), depth, interval_s)
+    activity = ChangeCounter(os.fsencode(prefix), separator.encode(), depth, interval_s)
 
     start, end = prefix_range(activity.prefix)
     watcher = Watcher(channel, pb.WatchCreateRequest(key=start, range_end=end))

@@ -13,23 +13,23 @@ import click
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.keyspace.revisions import parse_point, resolve_point
-from twistedkv.cli.keyspace.scan import Scan
-from twistedkv.cli.options import Settings
+from twistedkv.cli.keyspace.scan import RangeScan
+from twistedkv.cli.options import GlobalSettings
 from twistedkv.cli.output import json_array, show, write_lines
 from twistedkv.cli.session import open_channel, run_connected
 from twistedkv.cli.terminal import progress, styled
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError
-from twistedkv.keyspace.comparing import Difference, differences
-from twistedkv.keyspace.linediff import Extent, Line, Mark, line_diff
+from twistedkv.keyspace.comparing import KeyDifference, differences
+from twistedkv.keyspace.linediff import DiffLimits, DiffLine, DiffMark, line_diff
 from twistedkv.keyspace.printable import printable
 
 _FAILED = 2  # exit status, as of diff(1)
 VALUE_WIDTH = 72  # characters beside the key
 MAX_CHANGED_LINES = 10_000  # of one value
-_EXTENT = Extent(context_lines=1, changed_lines=MAX_CHANGED_LINES, line_characters=1000, counts_unchanged=False)
-_SIGNS = {Mark.SAME: "  ", Mark.REMOVED: "- ", Mark.ADDED: "+ ", Mark.NOTE: ""}
-_COLOURS = {Mark.REMOVED: "red", Mark.ADDED: "green"}
+_EXTENT = DiffLimits(context_lines=1, changed_lines=MAX_CHANGED_LINES, line_characters=1000, counts_unchanged=False)
+_SIGNS = {DiffMark.SAME: "  ", DiffMark.REMOVED: "- ", DiffMark.ADDED: "+ ", DiffMark.NOTE: ""}
+_COLOURS = {DiffMark.REMOVED: "red", DiffMark.ADDED: "green"}
 
 
 @click.command(cls=Command)
@@ -74,9 +74,9 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
     async def print_differences(channel: Channel) -> int:
         count = 0
         async with open_channel(second, channel.reactor) if other else nullcontext(channel) as far:
-            first = Scan(channel, os.fsencode(left), await resolve_point(channel, parse_point(left_point)))
+            first = RangeScan(channel, os.fsencode(left), await resolve_point(channel, parse_point(left_point)))
             prefix = os.fsencode(left if right is None else right)
-            last = Scan(far, prefix, await resolve_point(far, parse_point(right_point)))
+            last = RangeScan(far, prefix, await resolve_point(far, parse_point(right_point)))
             with progress("Comparing", "keys", sys.stdout) as report, _printer(first.prefix, names_only) as add:
                 async for each in differences(first, last, report):
                     add(each)
@@ -91,17 +91,17 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
         raise CommandError(str(error), _FAILED, error.hint) from None
 
 
-def _settings_of(other: str, chosen: Settings) -> Settings:
+def _settings_of(other: str, chosen: GlobalSettings) -> GlobalSettings:
     """The settings for the other cluster. For a URL, keep certificates and user."""
     if "://" not in other:
         return replace(
-            Settings(profile=other), command_timeout=chosen.command_timeout, dial_timeout=chosen.dial_timeout
+            GlobalSettings(profile=other), command_timeout=chosen.command_timeout, dial_timeout=chosen.dial_timeout
         )
     return replace(chosen, endpoints=(other,), given=chosen.given | {"endpoints"}, is_complete=False)
 
 
 @contextmanager
-def _printer(prefix: bytes, names_only: bool) -> Iterator[Callable[[Difference], None]]:
+def _printer(prefix: bytes, names_only: bool) -> Iterator[Callable[[KeyDifference], None]]:
     """Provide a function that prints a difference. As text, the key that is equal to the prefix has its whole name."""
     if settings().write_out == "json":
         with json_array() as add:
@@ -110,7 +110,7 @@ def _printer(prefix: bytes, names_only: bool) -> Iterator[Callable[[Difference],
         yield lambda each: write_lines(difference_lines(replace(each, key=each.key or prefix), names_only))
 
 
-def _difference_value(each: Difference) -> dict[str, object]:
+def _difference_value(each: KeyDifference) -> dict[str, object]:
     sides = {"left": each.left, "right": each.right}
     return {
         "key": printable(each.key),
@@ -118,7 +118,7 @@ def _difference_value(each: Difference) -> dict[str, object]:
     }
 
 
-def difference_lines(each: Difference, names_only: bool = False) -> Iterator[str]:
+def difference_lines(each: KeyDifference, names_only: bool = False) -> Iterator[str]:
     """How ``diff`` prints a difference."""
     name = printable(each.key)
     if each.left is not None and each.right is not None:
@@ -143,7 +143,7 @@ def value_changes(old: bytes, new: bytes) -> Iterator[str]:
     return styled_lines(line_diff(old or None, new or None, _EXTENT))
 
 
-def styled_lines(lines: Iterable[Line]) -> Iterator[str]:
+def styled_lines(lines: Iterable[DiffLine]) -> Iterator[str]:
     """The lines of a diff with their signs. On a terminal, the parts that differ are highlighted."""
     for line in lines:
         first, *others = line.pieces

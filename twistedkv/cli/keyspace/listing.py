@@ -11,7 +11,7 @@ import click
 
 from twistedkv.cli.arguments import revision_option, separator_option
 from twistedkv.cli.command import Command
-from twistedkv.cli.keyspace.scan import Scan, count_keys
+from twistedkv.cli.keyspace.scan import RangeScan, count_keys
 from twistedkv.cli.output import show
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import key_count, progress, show_table, styled
@@ -28,24 +28,24 @@ _sizes_option: Final = click.option(
 
 
 @dataclass(slots=True)
-class Branch:
+class TreeNode:
     """The keys that start with a name."""
 
     keys: int = 0
     size: int | None = None  # bytes of keys and values; None if the values were not read
-    parts: dict[bytes, Branch] = field(default_factory=dict)  # the next level, in the order of the keys
+    parts: dict[bytes, TreeNode] = field(default_factory=dict)  # the next level, in the order of the keys
 
     def add(self, keys: int, size: int | None) -> None:
         self.keys += keys
         if size is not None:
             self.size = (self.size or 0) + size
 
-    def path(self, parts: Iterable[bytes]) -> Iterator[Branch]:
+    def path(self, parts: Iterable[bytes]) -> Iterator[TreeNode]:
         """This branch and those that ``parts`` lead to, which are created if necessary."""
         branch = self
         yield branch
         for part in parts:
-            branch = branch.parts.setdefault(part, Branch())
+            branch = branch.parts.setdefault(part, TreeNode())
             yield branch
 
 
@@ -66,7 +66,7 @@ def split_key(key: bytes, separator: bytes, depth: int) -> list[bytes]:
 
 async def read_branch(
     channel: Channel, prefix: bytes, separator: bytes, depth: int, revision: int = 0, sizes: bool | None = None
-) -> Branch:
+) -> TreeNode:
     """Count the keys that start with ``prefix``, down to ``depth`` levels below it.
 
     Without sizes, the server counts the keys below the last level, so large branches take no longer than small ones.
@@ -74,10 +74,10 @@ async def read_branch(
     Args:
         sizes: whether to read all values to get their sizes; None to do so unless there are many keys.
     """
-    root = Branch()
+    root = TreeNode()
     if sizes is None:
         sizes = await count_keys(channel, prefix, revision) <= _MAX_SIZED
-    scan = Scan(channel, prefix, revision, keys_only=not sizes)
+    scan = RangeScan(channel, prefix, revision, keys_only=not sizes)
     with progress("Reading", "keys") as report:
         async for page in scan.pages():
             for pair in page:
@@ -136,7 +136,9 @@ def tree(prefix: str, revision: int, separator: str, sizes: bool | None, depth: 
     show(None, lines, _branch_value(directory, root))
 
 
-def _read_directory(prefix: str, separator: str, depth: int, revision: int, sizes: bool | None) -> tuple[bytes, Branch]:
+def _read_directory(
+    prefix: str, separator: str, depth: int, revision: int, sizes: bool | None
+) -> tuple[bytes, TreeNode]:
     """Count the keys below ``prefix``, which gets a separator at its end if it has none."""
     directory = os.fsencode(prefix if not prefix or prefix.endswith(separator) else prefix + separator)
     return directory, run_connected(
@@ -144,7 +146,7 @@ def _read_directory(prefix: str, separator: str, depth: int, revision: int, size
     )
 
 
-def _branch_value(name: bytes, branch: Branch) -> dict[str, object]:
+def _branch_value(name: bytes, branch: TreeNode) -> dict[str, object]:
     below = [_branch_value(each, part) for each, part in branch.parts.items()]
     value: dict[str, object] = {"name": name.decode("utf-8", "backslashreplace"), "keys": branch.keys}
     if branch.size is not None:
@@ -152,8 +154,8 @@ def _branch_value(name: bytes, branch: Branch) -> dict[str, object]:
     return {**value, "below": below} if below else value
 
 
-def _tree_lines(name: str, root: Branch, separator: str) -> Iterator[str]:
-    def lines(branch: Branch, indent: str) -> Iterator[str]:
+def _tree_lines(name: str, root: TreeNode, separator: str) -> Iterator[str]:
+    def lines(branch: TreeNode, indent: str) -> Iterator[str]:
         for at, (name, part) in enumerate(branch.parts.items(), 1):
             is_last = at == len(branch.parts)
             is_branch = part.keys > 1 or name.endswith(separator.encode())
@@ -164,7 +166,7 @@ def _tree_lines(name: str, root: Branch, separator: str) -> Iterator[str]:
     yield from lines(root, "")
 
 
-def _label(name: str, branch: Branch, is_branch: bool) -> str:
+def _label(name: str, branch: TreeNode, is_branch: bool) -> str:
     facts = [key_count(branch.keys)] if is_branch else []
     if branch.size is not None:
         facts.append(size_text(branch.size))

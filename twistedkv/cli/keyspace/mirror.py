@@ -13,8 +13,8 @@ from twisted.internet.task import deferLater
 
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command, settings
-from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.keyspace.scan import Scan
+from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_later_keys
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.session import open_channel, run_connected
@@ -74,7 +74,7 @@ def make_mirror(
     """
     if dest_prefix and no_dest_prefix:
         text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
-        raise CommandError(text, Status.BAD_ARGUMENTS)
+        raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     new_prefix = "" if no_dest_prefix else dest_prefix or prefix
     warn_of_later_keys(os.fsencode(prefix))
     if prefix.endswith("/"):
@@ -113,7 +113,7 @@ class _PrefixCopier:
 
     async def _copy_all(self) -> int:
         """Copy all keys as of one revision, and return that revision."""
-        scan = Scan(self.source, self.prefix)
+        scan = RangeScan(self.source, self.prefix)
         with progress("Copying", "keys") as report:
             async for page in scan.pages():
                 await self._write([self._put(each) for each in page])

@@ -8,20 +8,20 @@ from typing import Final
 
 from twistedkv.cli.keyspace.diff import difference_lines
 from twistedkv.cli.terminal import key_count, styled
-from twistedkv.keyspace.comparing import Difference
-from twistedkv.keyspace.plans.plan import Change, Omitted, Plan
+from twistedkv.keyspace.comparing import KeyDifference
+from twistedkv.keyspace.plans.plan import OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.secrecy import looks_secret
 
 _INDENT: Final = "    "
 
 
-def change_lines(change: Change, *, hides_secrets: bool) -> Iterator[str]:
+def change_lines(change: PlannedChange, *, hides_secrets: bool) -> Iterator[str]:
     """A change as ``diff`` prints it, and what happens to the key's lease."""
     sides = [each for each in (change.before, change.after) if each is not None]
     is_hidden = hides_secrets and any(looks_secret(change.key, each.value) for each in sides)
     is_same = len(sides) == 2 and sides[0].value == sides[1].value  # only its lease changes
-    yield from difference_lines(Difference(change.key, change.before, change.after), is_hidden or is_same)
+    yield from difference_lines(KeyDifference(change.key, change.before, change.after), is_hidden or is_same)
     if is_hidden:
         yield styled(f"{_INDENT}(the value looks like a secret; --show-secrets shows it)", dim=True)
     note = _lease_note(change)
@@ -29,7 +29,7 @@ def change_lines(change: Change, *, hides_secrets: bool) -> Iterator[str]:
         yield styled(f"{_INDENT}({note})", fg="cyan")
 
 
-def _lease_note(change: Change) -> str:
+def _lease_note(change: PlannedChange) -> str:
     has_lease = change.before is not None and bool(change.before.lease)
     if change.after is None:
         return "has a live lease; its program may lose a lock or a registration" if has_lease else ""
@@ -51,7 +51,7 @@ def warning_lines(plan: Plan) -> Iterator[str]:
         yield f"Warning: the same kind of problem affects another {key_count(others)}."
 
 
-def omitted_names(omitted: Omitted) -> Iterator[str]:
+def omitted_names(omitted: OmittedKeys) -> Iterator[str]:
     """The first keys that are left out for one reason."""
     for key in omitted.keys:
         yield _INDENT + printable(key)

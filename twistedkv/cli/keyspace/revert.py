@@ -11,8 +11,15 @@ import click
 from twistedkv.cli.arguments import prefix_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.completion import complete_key
-from twistedkv.cli.failures import CommandError, Status
-from twistedkv.cli.keyspace.review import Flags, Review, Wording, dry_run_option, live_leases_option, show_all_option
+from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.keyspace.review import (
+    PlanReview,
+    ReviewFlags,
+    ReviewMessages,
+    dry_run_option,
+    live_leases_option,
+    show_all_option,
+)
 from twistedkv.cli.keyspace.revisions import HistoryGoneError, Point, compaction_error, parse_point, resolve_point
 from twistedkv.cli.kv.prefixes import check_prefix
 from twistedkv.cli.session import connected
@@ -56,7 +63,7 @@ async def revert(
     with_leases: bool | None,
     live_leases: bool,
     show_all: bool,
-) -> Status:
+) -> ExitStatus:
     """Revert keys to an earlier time or revision.
 
     Shows what would change, and asks for confirmation. Then changes all keys in one transaction, or none if any of them
@@ -75,7 +82,7 @@ async def revert(
     """
     if not key and not prefix:
         raise EmptyKeyError
-    flags = Flags(
+    flags = ReviewFlags(
         yes=yes,
         dry_run=dry_run,
         with_leases=with_leases,
@@ -89,7 +96,7 @@ async def revert(
         raise CommandError(str(error), hint=f"{error.hint}; --to={error.oldest} reverts to it; {_BACKUPS}") from None
 
 
-async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, flags: Flags) -> Status:
+async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, flags: ReviewFlags) -> ExitStatus:
     revision = await resolve_point(channel, point)
     if revision == _EMPTY_STORE and not isinstance(point, int):  # probably a wrong time zone; would delete all keys
         hint = "times are local unless they have a zone; to delete the keys, use `del`"
@@ -104,10 +111,10 @@ async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, f
             start, end = prefix_range(key) if is_prefix else (key, b"")
             raise await compaction_error(channel, start, end) from None
 
-    return await Review(_Reverting(channel, revision, is_prefix), flags).run(channel, make_plan)
+    return await PlanReview(_Reverting(channel, revision, is_prefix), flags).run(channel, make_plan)
 
 
-class _Reverting(Wording):
+class _Reverting(ReviewMessages):
     """The lines of ``revert``."""
 
     def __init__(self, channel: Channel, revision: int, is_prefix: bool) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 import click
 
 from twistedkv.cli.command import settings
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.preview import change_lines, omitted_names, warning_lines
 from twistedkv.cli.options import cluster_options
 from twistedkv.cli.output import write_lines
@@ -20,9 +20,9 @@ from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
-from twistedkv.keyspace.plans.applying import Application, StoppedError, UncertainError
-from twistedkv.keyspace.plans.plan import Action, Change, Plan, Reason
-from twistedkv.keyspace.plans.planner import Leases, Planner
+from twistedkv.keyspace.plans.applying import PlanExecutor, PlanStoppedError, UncertainError
+from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, Plan, PlannedChange
+from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
@@ -32,17 +32,17 @@ _QUOTA_HINT: Final = (
     "delete keys first, or have an administrator raise the limit with `tkv quota set`; then run the command again"
 )
 
-_LEASE_REASONS: Final = (Reason.LIVE_LEASE, Reason.HAD_LEASE)
+_LEASE_REASONS: Final = (OmissionReason.LIVE_LEASE, OmissionReason.HAD_LEASE)
 _SKIPPED: Final = {
-    Reason.LIVE_LEASE: (
+    OmissionReason.LIVE_LEASE: (
         "Skipped {keys} with a live lease, such as a lock of a running program. "
         "Add --live-leases to include them, or --without-leases to leave them out."
     ),
-    Reason.HAD_LEASE: (
+    OmissionReason.HAD_LEASE: (
         "Skipped {keys} {had_lease}. Add --with-leases to {write} them, or --without-leases to leave them out."
     ),
-    Reason.FORBIDDEN: "Skipped {keys} that you may not change. `tkv whoami` shows your user and roles.",
-    Reason.TOO_LARGE: "Skipped {keys} whose values are too large for the server.",
+    OmissionReason.FORBIDDEN: "Skipped {keys} that you may not change. `tkv whoami` shows your user and roles.",
+    OmissionReason.TOO_LARGE: "Skipped {keys} whose values are too large for the server.",
 }
 
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would change.")
@@ -52,7 +52,7 @@ show_secrets_option = click.option("--show-secrets", is_flag=True, help="Show va
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flags:
+class ReviewFlags:
     """What the user has asked for.
 
     Attributes:
@@ -75,7 +75,7 @@ class Flags:
 
 
 @dataclass(kw_only=True)
-class Wording:
+class ReviewMessages:
     """The lines of a command that copies keys. Other commands override them. Scripts read these lines.
 
     Attributes:
@@ -94,7 +94,7 @@ class Wording:
 
     def applied(self, plan: Plan, revision: int) -> str:
         """The line after the last transaction, which has this revision."""
-        return f"{self.verb.capitalize()}ed {key_count(plan.count - plan.counts[Action.DELETE])}: {_counts(plan)}."
+        return f"{self.verb.capitalize()}ed {key_count(plan.count - plan.counts[KeyAction.DELETE])}: {_counts(plan)}."
 
     def warnings(self, plan: Plan) -> Iterator[str]:
         """The lines for standard error, with or without a preview."""
@@ -102,30 +102,32 @@ class Wording:
 
 
 def _counts(plan: Plan) -> str:
-    counts = f"{plan.counts[Action.CREATE]:,} new, {plan.counts[Action.CHANGE]:,} changed, {plan.same:,} unchanged"
-    return f"{counts}, {plan.counts[Action.DELETE]:,} deleted" if plan.counts[Action.DELETE] else counts
+    counts = (
+        f"{plan.counts[KeyAction.CREATE]:,} new, {plan.counts[KeyAction.CHANGE]:,} changed, {plan.same:,} unchanged"
+    )
+    return f"{counts}, {plan.counts[KeyAction.DELETE]:,} deleted" if plan.counts[KeyAction.DELETE] else counts
 
 
 @dataclass
-class Review:
+class PlanReview:
     """Takes the user through one plan.
 
     Attributes:
         report_others: prints the keys that the command cannot pass to a plan, and returns whether that is an error.
     """
 
-    wording: Wording
-    flags: Flags
+    wording: ReviewMessages
+    flags: ReviewFlags
     report_others: Callable[[], bool] = lambda: False
     _lines: list[str] = field(default_factory=list, init=False)  # of all changes, for --show-all
     _replaces_leases: bool = field(default=False, init=False)  # which `revert` would not restore
 
-    async def run(self, channel: Channel, make_plan: Callable[[Planner], Awaitable[Plan]]) -> Status:
+    async def run(self, channel: Channel, make_plan: Callable[[Planner], Awaitable[Plan]]) -> ExitStatus:
         """Make a plan, and carry it out if the user agrees. Returns the exit status."""
         with progress("Comparing", "keys") as report:
             planner = Planner(
                 channel=channel,
-                leases=Leases(live=self.flags.live_leases, ended=bool(self.flags.with_leases)),
+                leases=LeasePolicy(live=self.flags.live_leases, ended=bool(self.flags.with_leases)),
                 limit_bytes=None,
                 request_bytes=settings().max_request_bytes,
                 on_change=self.note,
@@ -134,14 +136,14 @@ class Review:
             plan = await make_plan(planner)
         return await self.carry_out(plan, lambda: self._apply(channel, plan))
 
-    def note(self, change: Change) -> None:
+    def note(self, change: PlannedChange) -> None:
         """Must get each change of the plan."""
         if change.end_s is not None and change.before is not None and (change.end_s or change.before.lease):
             self._replaces_leases = True
         if self.flags.show_all and self.flags.has_preview:
             self._lines += self._change_lines(change)
 
-    async def carry_out(self, plan: Plan, apply: Callable[[], Awaitable[None]]) -> Status:
+    async def carry_out(self, plan: Plan, apply: Callable[[], Awaitable[None]]) -> ExitStatus:
         """Show a plan, ask, and call ``apply``, which prints what it has done. Returns the exit status."""
         if not self.flags.has_preview:
             self._warn(plan)
@@ -150,17 +152,17 @@ class Review:
         await self._show(plan)
         status = self._report_skipped(plan)
         if self.flags.dry_run:
-            return Status.OK
+            return ExitStatus.OK
         if not plan.count:
             return status
         if not self.flags.can_ask or not sys.stdin.isatty():
             click.echo(f"Nothing was changed. Add --yes to {self.wording.verb} the keys.")
-            return Status.ERROR
+            return ExitStatus.ERROR
         with prompting():
             is_confirmed = click.confirm(f"{self.wording.verb.capitalize()} the keys?")
         if not is_confirmed:
             click.echo("Nothing was changed.")
-            return Status.INTERRUPTED
+            return ExitStatus.INTERRUPTED
         await apply()
         return status
 
@@ -170,7 +172,7 @@ class Review:
         try:
             with progress(f"{self.wording.verb.capitalize()}ing", "keys") as report:
                 yield lambda: report(done(), plan.count)
-        except StoppedError as error:
+        except PlanStoppedError as error:
             raise CommandError(error.text, hint=AGAIN) from None
         except UncertainError:
             raise  # says how far the plan has got
@@ -183,7 +185,7 @@ class Review:
 
     async def _apply(self, channel: Channel, plan: Plan) -> None:
         can_revert = bool(plan.count) and not self._replaces_leases and await _can_revert(channel, plan)
-        application = Application(channel, plan, keeps_receipt=False)
+        application = PlanExecutor(channel, plan, keeps_receipt=False)
         is_uncertain = False
         try:
             with self.applying(plan, lambda: application.done) as report:
@@ -211,14 +213,14 @@ class Review:
             click.echo(f"That takes {len(plan.parts):,} transactions, so other clients can see a part of the change.")
         self._warn(plan)
 
-    def _change_lines(self, change: Change) -> Iterator[str]:
+    def _change_lines(self, change: PlannedChange) -> Iterator[str]:
         return change_lines(change, hides_secrets=not self.flags.show_secrets)
 
     def _warn(self, plan: Plan) -> None:
         for line in self.wording.warnings(plan):
             click.echo(line, err=True)
 
-    def _report_skipped(self, plan: Plan) -> Status:
+    def _report_skipped(self, plan: Plan) -> ExitStatus:
         """Print the keys that are left out. That is an error, unless the user has asked for it."""
         is_error = self.report_others()
         wording = self.wording
@@ -226,13 +228,13 @@ class Review:
             if reason in _LEASE_REASONS and self.flags.with_leases is False:
                 continue
             is_error = True
-            if reason is Reason.TOO_LARGE and omitted.count == 1:
+            if reason is OmissionReason.TOO_LARGE and omitted.count == 1:
                 click.echo(f"Skipped {printable(omitted.keys[0])}: its value is too large for the server", err=True)
                 continue
             keys = key_count(omitted.count)
             title = _SKIPPED[reason].format(keys=keys, had_lease=wording.had_lease, write=wording.write)
             click.echo("\n".join([title, *omitted_names(omitted)]), err=wording.skips_to_stderr)
-        return Status.ERROR if is_error else Status.OK
+        return ExitStatus.ERROR if is_error else ExitStatus.OK
 
 
 async def _can_revert(channel: Channel, plan: Plan) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Final
 
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.client.kv.history import oldest_revision
 from twistedkv.client.kv.times import NoTimesError, TooEarlyError, known_times, revision_at
 from twistedkv.client.transport.channel import Channel
@@ -36,7 +36,7 @@ def parse_past_time(text: str, or_else: str = "") -> datetime:
     try:
         return parse_time(text, datetime.now(UTC))
     except ValueError as error:
-        raise CommandError(f"{error}{or_else}", Status.BAD_ARGUMENTS) from None
+        raise CommandError(f"{error}{or_else}", ExitStatus.BAD_ARGUMENTS) from None
 
 
 def parse_point(text: str) -> Point:

@@ -14,7 +14,7 @@ from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
 
 
-class Scan(RangeReader):
+class RangeScan(RangeReader):
     """Reads a range, and explains the error if its revision has been compacted."""
 
     async def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:

@@ -16,31 +16,31 @@ import click
 
 from twistedkv.cli.arguments import revision_option
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.files import STREAM, open_output, seekable_input
 from twistedkv.cli.keyspace.preview import omitted_names
 from twistedkv.cli.keyspace.review import (
-    Flags,
-    Review,
-    Wording,
+    PlanReview,
+    ReviewFlags,
+    ReviewMessages,
     dry_run_option,
     live_leases_option,
     show_all_option,
     show_secrets_option,
 )
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
-from twistedkv.cli.keyspace.scan import Scan
+from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_neighbours
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.plans.kinds import Scope, plan_import
+from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
-from twistedkv.keyspace.prefixes import Neighbours
+from twistedkv.keyspace.prefixes import PrefixOverlap
 from twistedkv.keyspace.printable import printable
-from twistedkv.keyspace.records import Format, RecordError, json_format, yaml_format
+from twistedkv.keyspace.records import ExportFormat, RecordError, json_format, yaml_format
 from twistedkv.keyspace.syntax import CHUNK
-from twistedkv.keyspace.transfer import Source, export_keys
+from twistedkv.keyspace.transfer import ImportSource, export_keys
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _BATCH_KEYS: Final = 2000  # that are read from a file at a time
@@ -64,11 +64,11 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
       tkv export | tkv --profile=test import --yes
     """
     if time is not None and revision:
-        raise CommandError("`--rev` and `--at` cannot be set at the same time, choose one", Status.BAD_ARGUMENTS)
+        raise CommandError("`--rev` and `--at` cannot be set at the same time, choose one", ExitStatus.BAD_ARGUMENTS)
     if as_yaml is None:
         if output.lower().endswith(".env"):
             advice = "use a file name that ends with .json or .yaml, or add --json or --yaml"
-            raise CommandError("export writes JSON or YAML, not .env files", Status.BAD_ARGUMENTS, hint=advice)
+            raise CommandError("export writes JSON or YAML, not .env files", ExitStatus.BAD_ARGUMENTS, hint=advice)
         as_yaml = output.lower().endswith((".yaml", ".yml"))
     style = yaml_format() if as_yaml else json_format()
     try:
@@ -79,20 +79,20 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
     except BrokenPipeError:  # the reader of standard output has exited
         raise
     except OSError as error:
-        raise CommandError(f"cannot write {output}: {error.strerror}", Status.IO) from None
+        raise CommandError(f"cannot write {output}: {error.strerror}", ExitStatus.IO) from None
     if output != STREAM or sys.stderr.isatty():
         note = f", {leased:,} of them with a lease" if leased else ""
         click.echo(f"Exported {key_count(count)} as of revision {at}{note}.", err=True)
 
 
 async def _write_all(
-    channel: Channel, prefix: bytes, revision: int, time: str | None, style: Format, file: BinaryIO
+    channel: Channel, prefix: bytes, revision: int, time: str | None, style: ExportFormat, file: BinaryIO
 ) -> tuple[int, int, int]:
     """Returns the number of keys, how many of them have a lease, and the revision."""
     if time is not None:
         revision = await resolve_point(channel, parse_past_time(time, "; for a revision, use --rev"))
-    scan = Scan(channel, prefix, revision)
-    neighbours = Neighbours(prefix)
+    scan = RangeScan(channel, prefix, revision)
+    neighbours = PrefixOverlap(prefix)
     count = leased = 0
     with progress("Exporting", "keys", file) as report:
         async for text, page in export_keys(scan, style):
@@ -105,9 +105,9 @@ async def _write_all(
     return count, leased, scan.revision
 
 
-async def _batches(source: Source, path: Path) -> AsyncIterator[Sequence[KeyValue]]:
+async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[KeyValue]]:
     """The keys to import. ``path`` is the file, or a copy of it."""
-    neighbours = Neighbours(source.old)
+    neighbours = PrefixOverlap(source.old)
     with open(path, "rb", buffering=CHUNK) as file:
         records = source.records(cast(io.BufferedReader, file), lambda text: click.echo(f"Warning: {text}.", err=True))
         while True:
@@ -120,10 +120,10 @@ async def _batches(source: Source, path: Path) -> AsyncIterator[Sequence[KeyValu
     warn_of_neighbours(neighbours)
 
 
-class _Importing(Wording):
-    """The lines of ``import``. ``prefix`` is that of its :class:`Scope`."""
+class _Importing(ReviewMessages):
+    """The lines of ``import``. ``prefix`` is that of its :class:`ImportScope`."""
 
-    def __init__(self, source: Source, prefix: bytes) -> None:
+    def __init__(self, source: ImportSource, prefix: bytes) -> None:
         super().__init__(verb="import")
         self._source = source
         self._prefix = prefix
@@ -168,7 +168,7 @@ class _Importing(Wording):
 @live_leases_option
 @show_all_option
 @show_secrets_option
-def import_(file: str, old: str, new: str | None, prune: bool, nested: str | None, **chosen: Any) -> Status:
+def import_(file: str, old: str, new: str | None, prune: bool, nested: str | None, **chosen: Any) -> ExitStatus:
     """Import keys from a JSON, YAML, TOML, INI or .env file.
 
     Reads the output of `tkv export`, `etcdctl get -w json` and `consul kv export`, or settings with names and
@@ -204,16 +204,16 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
       tkv import .env --to=/shop/ --prune
       tkv --profile=old export | tkv --profile=new import --yes
     """
-    source = Source(file, os.fsencode(old), os.fsencode(old if new is None else new), nested)
+    source = ImportSource(file, os.fsencode(old), os.fsencode(old if new is None else new), nested)
     is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # an unset variable leaves only "/"
-    scope = Scope(source.new if is_folder else b"", prune)
+    scope = ImportScope(source.new if is_folder else b"", prune)
     if prune and not scope.prefix:
         hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
-        raise CommandError("--prune needs the folder whose other keys it may delete", Status.BAD_ARGUMENTS, hint)
+        raise CommandError("--prune needs the folder whose other keys it may delete", ExitStatus.BAD_ARGUMENTS, hint)
     warn_of_joined_names(source.old, source.new)
-    review = Review(_Importing(source, scope.prefix), Flags(can_ask=file != STREAM, **chosen))
+    review = PlanReview(_Importing(source, scope.prefix), ReviewFlags(can_ask=file != STREAM, **chosen))
 
-    async def work(channel: Channel) -> Status:
+    async def work(channel: Channel) -> ExitStatus:
         with ExitStack() as stack:
             with prompting():  # a pipe may be slow
                 path = stack.enter_context(seekable_input(file))
@@ -223,6 +223,6 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
         return run_connected(work)
     except RecordError as error:
         name = "standard input" if file == STREAM else file
-        raise CommandError(f"cannot import {name}: {error}", Status.INVALID_INPUT) from None
+        raise CommandError(f"cannot import {name}: {error}", ExitStatus.INVALID_INPUT) from None
     except FileNotFoundError:
-        raise CommandError(f"{file}: no such file", Status.IO) from None
+        raise CommandError(f"{file}: no such file", ExitStatus.IO) from None

@@ -22,7 +22,7 @@ from twistedkv.cli.arguments import (
 )
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.completion import complete_key
-from twistedkv.cli.failures import CommandError, SignalError, Status, as_command_error
+from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, as_command_error
 from twistedkv.cli.options import complete_words
 from twistedkv.cli.output import show_response
 from twistedkv.cli.session import ask, ask_first_server, run_connected
@@ -84,7 +84,7 @@ def put(
         ttl_s = int(ttl) if ttl.isdecimal() else parse_duration_s(ttl)
     if not 1 <= ttl_s < 2**63 or ttl_s % 1:
         raise CommandError(
-            f"--ttl needs whole seconds, at least 1, such as 90 or 5m, not {ttl!r}", Status.BAD_ARGUMENTS
+            f"--ttl needs whole seconds, at least 1, such as 90 or 5m, not {ttl!r}", ExitStatus.BAD_ARGUMENTS
         )
     show_response(run_connected(lambda channel: put_expiring(channel, request, int(ttl_s))))
 
@@ -147,9 +147,9 @@ def get(
     if response is None:
         response = run_connected(lambda channel: _get(channel, request, at, stream, unseen))
     if count_only and settings().write_out != "fields":
-        raise CommandError("--count-only is only for `--write-out=fields`", Status.BAD_ARGUMENTS)
+        raise CommandError("--count-only is only for `--write-out=fields`", ExitStatus.BAD_ARGUMENTS)
     if print_value_only and settings().write_out != "simple":
-        raise CommandError("print-value-only is only for `--write-out=simple`", Status.BAD_ARGUMENTS)
+        raise CommandError("print-value-only is only for `--write-out=simple`", ExitStatus.BAD_ARGUMENTS)
     show_response(response, print_value_only)
 
 
@@ -223,16 +223,16 @@ def put_request(
     """The request for the arguments and options of ``put``."""
     usage = "put command needs 1 argument and input from stdin or 2 arguments"
     if not arguments:
-        raise CommandError(usage, Status.BAD_ARGUMENTS)
+        raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
     value = b""
     if ignore_value:
         if len(arguments) > 1:
-            raise CommandError("put command needs only 1 argument when 'ignore-value' is set", Status.BAD_ARGUMENTS)
+            raise CommandError("put command needs only 1 argument when 'ignore-value' is set", ExitStatus.BAD_ARGUMENTS)
     elif len(arguments) > 1:
         value = os.fsencode(arguments[1])
     elif not (value := sys.stdin.buffer.read()):
-        raise CommandError(usage, Status.BAD_ARGUMENTS)
-    with as_command_error(ValueError, text="bad lease ID ({}), expecting ID in Hex", status=Status.BAD_ARGUMENTS):
+        raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
+    with as_command_error(ValueError, text="bad lease ID ({}), expecting ID in Hex", status=ExitStatus.BAD_ARGUMENTS):
         lease_id = parse_int(lease, 16)
     return pb.PutRequest(
         key=os.fsencode(arguments[0]),
@@ -264,19 +264,19 @@ def range_request(
     """The request for the arguments and options of ``get``, except for those that only concern the output."""
     if not arguments:
         usage = "get command needs one argument as key and an optional argument as range_end"
-        raise CommandError(usage, Status.BAD_ARGUMENTS)
+        raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
     if keys_only and count_only:
         raise _exclusive("--keys-only", "--count-only")
     if consistency not in ("l", "s"):
-        raise CommandError(f'unknown consistency flag "{consistency}"', Status.BAD_FEATURE)
+        raise CommandError(f'unknown consistency flag "{consistency}"', ExitStatus.BAD_FEATURE)
     key, range_end = _key_range(arguments, prefix, from_key)
     if order.upper() not in _ORDERS:
-        raise CommandError(f"bad sort order {order}", Status.BAD_FEATURE)
+        raise CommandError(f"bad sort order {order}", ExitStatus.BAD_FEATURE)
     if sort_by.upper() not in _SORT_TARGETS:
-        raise CommandError(f"bad sort target {sort_by}", Status.BAD_FEATURE)
+        raise CommandError(f"bad sort target {sort_by}", ExitStatus.BAD_FEATURE)
     for name, low, high in (("Create", min_create_rev, max_create_rev), ("Mod", min_mod_rev, max_mod_rev)):
         if low > high > 0:
-            raise CommandError(f"getMin{name}Rev(={low}) > getMax{name}Rev(={high})", Status.BAD_FEATURE)
+            raise CommandError(f"getMin{name}Rev(={low}) > getMax{name}Rev(={high})", ExitStatus.BAD_FEATURE)
     return pb.RangeRequest(
         key=key,
         range_end=range_end,
@@ -300,7 +300,7 @@ def delete_request(
     """The request for the arguments and options of ``del``."""
     if not 1 <= len(arguments) <= 2:
         usage = "del command needs one argument as key and an optional argument as range_end"
-        raise CommandError(usage, Status.BAD_ARGUMENTS)
+        raise CommandError(usage, ExitStatus.BAD_ARGUMENTS)
     key, range_end = _key_range(arguments, prefix, from_key)
     return pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
 
@@ -313,7 +313,7 @@ def _key_range(arguments: Sequence[str], prefix: bool, from_key: bool) -> tuple[
     if len(arguments) > 1:
         if prefix or from_key:
             text = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
-            raise CommandError(text, Status.BAD_ARGUMENTS)
+            raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
         return key, os.fsencode(arguments[1])
     if prefix:
         return prefix_range(key)
@@ -322,7 +322,7 @@ def _key_range(arguments: Sequence[str], prefix: bool, from_key: bool) -> tuple[
 
 def _exclusive(one: str, other: str) -> CommandError:
     text = f"`{one}` and `{other}` cannot be set at the same time, choose one"
-    return CommandError(text, Status.BAD_ARGUMENTS)
+    return CommandError(text, ExitStatus.BAD_ARGUMENTS)
 
 
 async def _get(

@@ -8,7 +8,7 @@ import click
 
 from twistedkv.cli.arguments import exact_arguments, ignored_arguments
 from twistedkv.cli.command import Group, settings
-from twistedkv.cli.failures import Status, as_command_error
+from twistedkv.cli.failures import ExitStatus, as_command_error
 from twistedkv.cli.output import Fields, Line, header_fields, id_value, json_fields, show, show_confirmation
 from twistedkv.cli.session import ask, run_connected
 from twistedkv.client import methods
@@ -19,7 +19,7 @@ from twistedkv.pb import rpc_pb2 as pb
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-_REFUSED: Final = Status.BAD_CONNECTION  # the status that etcdctl's lease commands have for a refusal
+_REFUSED: Final = ExitStatus.BAD_CONNECTION  # the status that etcdctl's lease commands have for a refusal
 
 
 @click.group(cls=Group)
@@ -38,7 +38,7 @@ def lease() -> None:
 @exact_arguments("TTL", "lease grant command needs TTL argument")
 def grant(ttl: str) -> None:
     """Create a lease that expires after TTL seconds unless it is renewed."""
-    with as_command_error(ValueError, text="bad TTL ({})", status=Status.BAD_ARGUMENTS):
+    with as_command_error(ValueError, text="bad TTL ({})", status=ExitStatus.BAD_ARGUMENTS):
         ttl_s = parse_int(ttl)
     with as_command_error(KVError, text="failed to grant lease ({})"):
         response = ask(methods.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_s))
@@ -114,7 +114,9 @@ def keep_alive(text: str, once: bool) -> None:
 
 
 def _parse_lease_id(text: str) -> int:
-    with as_command_error(ValueError, text="bad lease ID arg ({}), expecting ID in Hex", status=Status.BAD_ARGUMENTS):
+    with as_command_error(
+        ValueError, text="bad lease ID arg ({}), expecting ID in Hex", status=ExitStatus.BAD_ARGUMENTS
+    ):
         return parse_int(text, 16)
 
 

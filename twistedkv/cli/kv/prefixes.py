@@ -11,7 +11,7 @@ from twistedkv.cli.output import quoted
 from twistedkv.client import methods
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import KVError
-from twistedkv.keyspace.prefixes import Neighbours, may_lack_slash, sample_ranges, slash_advice
+from twistedkv.keyspace.prefixes import PrefixOverlap, may_lack_slash, sample_ranges, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 
 if TYPE_CHECKING:  # slow to import
@@ -24,7 +24,7 @@ def warn_of_later_keys(prefix: bytes) -> None:
         click.echo(f"Warning: {slash_advice(prefix)}", err=True)
 
 
-def warn_of_neighbours(neighbours: Neighbours) -> None:
+def warn_of_neighbours(neighbours: PrefixOverlap) -> None:
     """Warn if the prefix has selected a key that is probably not meant."""
     if neighbours.unintended is not None:
         click.echo(f"Warning: {slash_advice(neighbours.prefix, neighbours.unintended)}", err=True)
@@ -45,7 +45,7 @@ async def check_prefix(channel: Channel, prefix: bytes, revisions: Iterable[int]
     """
     if not may_lack_slash(prefix):
         return
-    neighbours = Neighbours(prefix)
+    neighbours = PrefixOverlap(prefix)
     try:
         for revision in revisions:
             for start, end in sample_ranges(prefix):

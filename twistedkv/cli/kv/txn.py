@@ -11,7 +11,7 @@ import click
 
 from twistedkv.cli.arguments import exact_arguments
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.kv.keys import ask_deleting, delete, delete_request, get, put, put_request, range_request
 from twistedkv.cli.output import quoted, show_response
 from twistedkv.client import methods
@@ -134,4 +134,4 @@ def _read_list() -> Iterable[str]:
 
 
 def _invalid_input(text: str) -> CommandError:
-    return CommandError(text, Status.INVALID_INPUT)
+    return CommandError(text, ExitStatus.INVALID_INPUT)

@@ -18,8 +18,8 @@ from twistedkv.agent.supervisor import KILL_AFTER_S, Program, reaping_orphans
 from twistedkv.cli.arguments import prefix_option, prev_kv_option
 from twistedkv.cli.command import Command, arguments_after_dashes, settings
 from twistedkv.cli.completion import complete_key
-from twistedkv.cli.failures import CommandError, Status, hint
-from twistedkv.cli.output import Fields, Line, Unquoted, header_fields, pair_fields, pair_lines, quoted, show
+from twistedkv.cli.failures import CommandError, ExitStatus, hint
+from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, pair_fields, pair_lines, quoted, show
 from twistedkv.cli.services.options import signal_group_option
 from twistedkv.cli.session import run_connected
 from twistedkv.client.config.choices import PREFIXES
@@ -78,7 +78,7 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
         return
     request, program, signals_group = parse_watch(arguments, **options)
     reason = _run_reaping(lambda channel: follow(channel, Watcher(channel, request), program, signals_group))
-    raise CommandError("watch is canceled by the server", Status.INTERRUPTED, hint(reason, settings()))
+    raise CommandError("watch is canceled by the server", ExitStatus.INTERRUPTED, hint(reason, settings()))
 
 
 def _run_reaping(work: Callable[[Channel], Awaitable[T]]) -> T:
@@ -133,7 +133,7 @@ def _keys_from_environment() -> list[bytes]:
 
 
 def _usage_error(text: str) -> CommandError:
-    return CommandError(text, Status.BAD_ARGUMENTS)
+    return CommandError(text, ExitStatus.BAD_ARGUMENTS)
 
 
 async def _watch_interactively(channel: Channel) -> None:
@@ -219,7 +219,7 @@ class _StandardInput:
         return None if data else CONNECTION_DONE  # the reactor then calls connectionLost
 
     def connectionLost(self, reason: Failure) -> None:
-        self._lines.put(CommandError("error reading watch request line: EOF", Status.INVALID_INPUT))
+        self._lines.put(CommandError("error reading watch request line: EOF", ExitStatus.INVALID_INPUT))
 
 
 async def follow(
@@ -303,7 +303,7 @@ def _event_lines(events: Sequence[Event]) -> Iterable[Line]:
 def _event_fields(response: pb.WatchResponse) -> Fields:
     yield from header_fields(response.header)
     for event in response.events:
-        yield "Type", Unquoted(Event.EventType.Name(event.type))
+        yield "Type", UnquotedText(Event.EventType.Name(event.type))
         if event.HasField("prev_kv"):
             yield from pair_fields(event.prev_kv, "Prev")
         yield from pair_fields(event.kv)

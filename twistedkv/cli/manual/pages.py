@@ -27,7 +27,7 @@ _MARKUP: Final = re.compile(
 )
 
 
-class Section(NamedTuple):
+class ManualSection(NamedTuple):
     """A heading, and its text with all subsections."""
 
     page: str
@@ -54,18 +54,18 @@ def page_name(typed: str) -> str | None:
     return next((each for each in (name, f"reference/{name}") if each in pages()), None)
 
 
-def sections(name: str) -> list[Section]:
+def sections(name: str) -> list[ManualSection]:
     """All sections of a page. The first one is the whole page."""
     text = pages()[name].read_text(encoding="utf-8")
     headings = [each for each in _HEADING.finditer(text) if each[1]]
     found = []
     for number, heading in enumerate(headings, start=1):
         ends = (later.start() for later in headings[number:] if len(later[1]) <= len(heading[1]))
-        found.append(Section(name, heading[2], text[heading.start() : next(ends, len(text))]))
+        found.append(ManualSection(name, heading[2], text[heading.start() : next(ends, len(text))]))
     return found
 
 
-def find_sections(name: str, words: Sequence[str]) -> list[Section]:
+def find_sections(name: str, words: Sequence[str]) -> list[ManualSection]:
     """The sections whose titles have all ``words`` or their beginnings, shortest title first.
 
     An anchor selects only its own section. Without words, this is the whole page.
@@ -78,7 +78,7 @@ def find_sections(name: str, words: Sequence[str]) -> list[Section]:
     if not wanted:
         return [whole]
 
-    def has_words(section: Section) -> bool:
+    def has_words(section: ManualSection) -> bool:
         title = _words(section.title)
         return all(any(each.startswith(word) for each in title) for word in wanted)
 
@@ -89,7 +89,7 @@ def find_sections(name: str, words: Sequence[str]) -> list[Section]:
     return sorted(matching, key=lambda each: len(each.title))
 
 
-def print_section(section: Section) -> None:
+def print_section(section: ManualSection) -> None:
     """Print it as Markdown; on a terminal, formatted, and in a pager if it is long."""
     text = _MARKUP.sub(partial(_for_terminal, section.page), section.text).rstrip()
     encoding = sys.stdout.encoding or "utf-8"

@@ -19,7 +19,7 @@ import click
 from twistedkv.cli.admin.register import invite_member
 from twistedkv.cli.arguments import consistency_option, exact_arguments, ignored_arguments, parse_hex_id
 from twistedkv.cli.command import Group
-from twistedkv.cli.failures import CommandError, Status, as_command_error
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.membership.joining import JoinOffer, offer_to_join
 from twistedkv.cli.membership.views import (
     added_lines,
@@ -77,11 +77,11 @@ def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool
     a terminal, asks for confirmation.
     """
     if not arguments:
-        raise CommandError("member name not provided", Status.BAD_ARGUMENTS)
+        raise CommandError("member name not provided", ExitStatus.BAD_ARGUMENTS)
     if len(arguments) > 1:
         urls = [each for each in arguments if each.lower().startswith("http")]
         hints = "".join(f", did you mean --peer-urls={url}" for url in urls)
-        raise CommandError(f"too many arguments{hints}", Status.BAD_ARGUMENTS)
+        raise CommandError(f"too many arguments{hints}", ExitStatus.BAD_ARGUMENTS)
     request = pb.MemberAddRequest(peerURLs=_parse_peer_urls(peer_urls), isLearner=learner or replica)
     name = arguments[0]
     response, offer = run_connected(lambda channel: _add_as(channel, name, request, asks=not yes))
@@ -227,14 +227,14 @@ def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> Non
     """
     if len(arguments) not in (1, 2):
         text = "member replace needs the ID or name of the old member, and perhaps the name of the new member"
-        raise CommandError(text, Status.BAD_ARGUMENTS)
+        raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     given_urls = [each.strip() for each in _parse_peer_urls(peer_urls)] if peer_urls else []
     from twistedkv.admin.membership.changes import MembershipError  # slow to import
-    from twistedkv.admin.membership.replacement import Replaced, replace_member, with_defaults
+    from twistedkv.admin.membership.replacement import ReplacementResult, replace_member, with_defaults
 
     report = partial(click.echo, err=True)
 
-    async def carry_out(channel: Channel) -> Replaced:
+    async def carry_out(channel: Channel) -> ReplacementResult:
         members = await _members(channel, linearizable=False)
         old_text, new_name, urls = with_defaults(members, arguments[0], "".join(arguments[1:]), given_urls)
 
@@ -264,7 +264,7 @@ def list_members(consistency: str) -> None:
     A replica is a learner whose name ends with @replica.
     """
     if consistency not in ("l", "s"):
-        raise CommandError(f"unknown consistency flag {quoted(consistency)}", Status.BAD_FEATURE)
+        raise CommandError(f"unknown consistency flag {quoted(consistency)}", ExitStatus.BAD_FEATURE)
     request = pb.MemberListRequest(linearizable=consistency == "l")
     response = ask(methods.MEMBER_LIST, request)
     show_members(response)
@@ -294,13 +294,15 @@ async def _id_of(channel: Channel, name: str) -> int:
 
 
 def _parse_member_id(text: str) -> int:
-    with as_command_error(ValueError, text="bad member ID arg ({}), expecting ID in Hex", status=Status.BAD_ARGUMENTS):
+    with as_command_error(
+        ValueError, text="bad member ID arg ({}), expecting ID in Hex", status=ExitStatus.BAD_ARGUMENTS
+    ):
         return parse_hex_id(text)
 
 
 def _parse_peer_urls(text: str) -> list[str]:
     if not text:
-        raise CommandError("member peer urls not provided", Status.BAD_ARGUMENTS)
+        raise CommandError("member peer urls not provided", ExitStatus.BAD_ARGUMENTS)
     urls = text.split(",")
     with as_command_error(URLsError):
         check_urls(urls)

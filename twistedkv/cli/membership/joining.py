@@ -14,9 +14,9 @@ import click
 
 from twistedkv.cli.admin.register import create_invitation
 from twistedkv.config.addresses import is_local
-from twistedkv.config.invitations import CLIENT_PORT, Token, urls_at
+from twistedkv.config.invitations import CLIENT_PORT, InvitationToken, urls_at
 from twistedkv.config.joining import is_to_vote
-from twistedkv.config.urls import Url, is_address, parse_url
+from twistedkv.config.urls import MemberURL, is_address, parse_url
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
@@ -31,7 +31,7 @@ class JoinOffer:
     """An invitation for a new member. Both ``invitation`` and ``refusal`` are empty in a cluster without its own CA."""
 
     name: str
-    peer_urls: Sequence[Url]
+    peer_urls: Sequence[MemberURL]
     invitation: pb.Invitation | None = None
     refusal: str = ""  # why the cluster has not issued one
 
@@ -50,7 +50,7 @@ class JoinOffer:
         if self.invitation is None:
             return
         self.invitation.is_replica, self.invitation.stays_learner = replica, stays_learner
-        words = ["twistedkv", "--join", Token(self.invitation).text, *(["--replica"] if replica else [])]
+        words = ["twistedkv", "--join", InvitationToken(self.invitation).text, *(["--replica"] if replica else [])]
         words += url_options(self.peer_urls, members)
         click.echo(
             f"\nRun this on the machine of {self.name}, with an empty data directory. It works once, within an hour; "
@@ -85,7 +85,7 @@ async def offer_to_join(
         return JoinOffer(name, urls, refusal=_reason(error))
 
 
-def url_options(peer_urls: Sequence[Url], members: Iterable[Member]) -> list[str]:
+def url_options(peer_urls: Sequence[MemberURL], members: Iterable[Member]) -> list[str]:
     """The options with which a member listens on ``peer_urls``, and on a client port that no other member has."""
     address = _machine(peer_urls[0])
     options = [f"--address={address}"]
@@ -99,7 +99,7 @@ def url_options(peer_urls: Sequence[Url], members: Iterable[Member]) -> list[str
     return options
 
 
-def _client_port(peer_urls: Sequence[Url], members: Iterable[Member]) -> int:
+def _client_port(peer_urls: Sequence[MemberURL], members: Iterable[Member]) -> int:
     """That of the member that is being replaced; beside another member, the port below the peer port."""
     port = CLIENT_PORT
     for member in members:
@@ -111,11 +111,11 @@ def _client_port(peer_urls: Sequence[Url], members: Iterable[Member]) -> int:
     return port
 
 
-def _machine(url: Url) -> str:
+def _machine(url: MemberURL) -> str:
     return _listened(url).host if is_local(url) else url.host
 
 
-def _listened(url: Url) -> Url:
+def _listened(url: MemberURL) -> MemberURL:
     """A member cannot listen on a host name."""
     return url if is_address(url.host) else url._replace(host="127.0.0.1" if is_local(url) else "0.0.0.0")
 

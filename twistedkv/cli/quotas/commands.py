@@ -12,7 +12,7 @@ from click.shell_completion import CompletionItem
 
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.completion import complete_key, quietly
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import show
 from twistedkv.cli.quotas.amounts import NONE, parse_count, parse_rate, parse_size
 from twistedkv.cli.quotas.views import show_notes, show_report, subject_value
@@ -24,7 +24,7 @@ from twistedkv.keyspace.prefixes import may_lack_slash, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, SetQuotaRequest, SetQuotaResponse
-from twistedkv.quotas.admin import Kind, Meter, Subject, merge, quoted_name, read_quotas, set_quota
+from twistedkv.quotas.admin import QuotaKind, QuotaSubject, QuotaUsage, merge, quoted_name, read_quotas, set_quota
 from twistedkv.state.cluster.quotas import LIMITS, PREFIX_LIMITS, USER_LIMITS
 
 if TYPE_CHECKING:  # slow to import
@@ -64,7 +64,7 @@ def _complete_user(context: click.Context, parameter: click.Parameter, incomplet
     return _starting_with(incomplete, quietly(context, names))
 
 
-def _complete_quota(kind: Kind) -> _Completer:
+def _complete_quota(kind: QuotaKind) -> _Completer:
     """Let the shell complete the prefixes or the users that have a quota."""
 
     async def names(channel: Channel) -> list[bytes]:
@@ -144,13 +144,13 @@ def set_(arguments: Sequence[str], users: Sequence[str], every_user: bool, warn:
         raise _usage_error("the prefix is empty", "the members' option --quota-backend-bytes limits all keys together")
     request = _change_of(subject, amounts, warn)
 
-    async def change(channel: Channel) -> tuple[Subject | None, list[str]]:
+    async def change(channel: Channel) -> tuple[QuotaSubject | None, list[str]]:
         response = await set_quota(channel, request)
         changed = _changed(response)
         if changed is None:
             return None, []
         notes = [*response.notes, *_limit_notes(changed)]
-        if changed.kind is Kind.PREFIX:
+        if changed.kind is QuotaKind.PREFIX:
             notes += await _prefix_notes(channel, changed)
         return changed, notes
 
@@ -164,11 +164,11 @@ def set_(arguments: Sequence[str], users: Sequence[str], every_user: bool, warn:
 
 
 @quota.command(example="quota remove tenants/a/")
-@_subject_options(_complete_quota(Kind.PREFIX), _complete_quota(Kind.USER))
+@_subject_options(_complete_quota(QuotaKind.PREFIX), _complete_quota(QuotaKind.USER))
 def remove(arguments: Sequence[str], users: Sequence[str], every_user: bool) -> None:
     """Remove the quota of a prefix, of a user, or of every user. No key is deleted."""
     subject = _subject_of(arguments, users, every_user)
-    kind, name = Kind(subject.WhichOneof("subject")), subject.prefix or subject.user.encode()
+    kind, name = QuotaKind(subject.WhichOneof("subject")), subject.prefix or subject.user.encode()
 
     async def change(channel: Channel) -> list[str]:
         report = await read_quotas(channel)
@@ -177,8 +177,8 @@ def remove(arguments: Sequence[str], users: Sequence[str], every_user: bool) -> 
         if not any(each.has_quota and (each.kind, each.name) == (kind, name) for each in report.subjects):
             hint = _LOGIN if ":" in subject.user else "`tkv quota list` shows all quotas"
             raise CommandError(f"there is no quota for {_text_of(subject, may_be_login=True)}", hint=hint)
-        has_default = any(each.kind is Kind.EVERY_USER for each in report.subjects)
-        return ["The limits for every user still apply."] if has_default and kind is Kind.USER else []
+        has_default = any(each.kind is QuotaKind.EVERY_USER for each in report.subjects)
+        return ["The limits for every user still apply."] if has_default and kind is QuotaKind.USER else []
 
     with _explained(subject):
         _show_removal(subject, run_connected(change))
@@ -231,7 +231,7 @@ def _change_of(subject: Quota, amounts: Mapping[str, str | None], warn: bool | N
         try:
             amount = _LIMITS[name].parse(text)
         except ValueError as error:
-            raise CommandError(f"invalid {option} {text!r}: {error}", Status.BAD_FEATURE) from None
+            raise CommandError(f"invalid {option} {text!r}: {error}", ExitStatus.BAD_FEATURE) from None
         if amount is None:
             request.lifted.append(name)
         else:
@@ -244,7 +244,7 @@ def _change_of(subject: Quota, amounts: Mapping[str, str | None], warn: bool | N
 
 
 def _usage_error(text: str, hint: str = "") -> CommandError:
-    return CommandError(text, Status.BAD_ARGUMENTS, hint)
+    return CommandError(text, ExitStatus.BAD_ARGUMENTS, hint)
 
 
 @contextmanager
@@ -281,7 +281,7 @@ def _text_of(subject: Quota, *, may_be_login: bool = False) -> str:
     return f"the user {quoted_name((f'{name}:***' if colon and may_be_login else subject.user).encode())}"
 
 
-def _changed(response: SetQuotaResponse) -> Subject | None:
+def _changed(response: SetQuotaResponse) -> QuotaSubject | None:
     """None if the subject no longer has a quota."""
     (subject,) = merge({"": ListQuotasResponse(quotas=[response.changed])}).subjects
     return subject if subject.limited else None
@@ -292,13 +292,13 @@ def _show_removal(subject: Quota, notes: Sequence[str]) -> None:
     show_notes(notes)
 
 
-def _sentence(subject: Subject) -> str:
+def _sentence(subject: QuotaSubject) -> str:
     limits = _listed([_amount(each, each.limit or 0) for each in subject.limited], "and")
     text = f"{subject.text[0].upper()}{subject.text[1:]} is limited to {limits}."
     return f"{text} The quota only warns." if subject.warn else text
 
 
-def _amount(meter: Meter, amount: float) -> str:
+def _amount(meter: QuotaUsage, amount: float) -> str:
     limit = _LIMITS[meter.name]
     return f"{meter.amount_text(amount)} {limit.one if amount == 1 else limit.several}".rstrip()
 
@@ -307,7 +307,7 @@ def _listed(words: Sequence[str], conjunction: str) -> str:
     return f" {conjunction} ".join(filter(None, (", ".join(words[:-1]), words[-1])))
 
 
-def _limit_notes(subject: Subject) -> Iterator[str]:
+def _limit_notes(subject: QuotaSubject) -> Iterator[str]:
     for each in subject.limited:
         if each.limit == 0:
             yield f"A limit of 0 allows nothing; {_LIMITS[each.name].option} {NONE} lifts it."
@@ -316,7 +316,7 @@ def _limit_notes(subject: Subject) -> Iterator[str]:
             yield f"The prefix already has {_amount(each, each.used)}, so writes that add to that are {outcome}."
 
 
-async def _prefix_notes(channel: Channel, subject: Subject) -> list[str]:
+async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
     """Say so if the prefix is probably not the one that the user has in mind."""
 
     async def count(prefix: bytes) -> int:

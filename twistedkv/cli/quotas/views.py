@@ -10,7 +10,7 @@ import click
 from twistedkv.cli.output import show
 from twistedkv.cli.terminal import styled, table_lines
 from twistedkv.keyspace.printable import printable
-from twistedkv.quotas.admin import Kind, Meter, QuotaReport, Subject
+from twistedkv.quotas.admin import QuotaKind, QuotaReport, QuotaSubject, QuotaUsage
 
 _BAR_WIDTH: Final = 10
 _TITLES: Final = ("QUOTA", "OF", "USED", "LIMIT", "SHARE", "NOTES")
@@ -45,9 +45,9 @@ def show_notes(notes: Iterable[str]) -> None:
         click.echo(f"Note: {printable(note.encode())}", err=True)
 
 
-def subject_value(subject: Subject) -> dict[str, object]:
+def subject_value(subject: QuotaSubject) -> dict[str, object]:
     """For the format "json". As in ``ls``, a name is text."""
-    is_default = subject.kind is Kind.EVERY_USER
+    is_default = subject.kind is QuotaKind.EVERY_USER
     value: dict[str, object] = {
         subject.kind.value: True if is_default else subject.name.decode("utf-8", "backslashreplace"),
         "warn": subject.warn,
@@ -59,17 +59,17 @@ def subject_value(subject: Subject) -> dict[str, object]:
     return value | ({"exempt": True} if subject.is_exempt else {})
 
 
-def busiest_users(report: QuotaReport) -> list[Subject]:
+def busiest_users(report: QuotaReport) -> list[QuotaSubject]:
     """The users, those with the most requests first."""
 
-    def order(user: Subject) -> tuple[float, float]:
+    def order(user: QuotaSubject) -> tuple[float, float]:
         writes, reads, watches, _ = (each.used for each in user.meters)
         return -writes - reads, -watches
 
-    return sorted((each for each in report.subjects if each.kind is Kind.USER), key=order)
+    return sorted((each for each in report.subjects if each.kind is QuotaKind.USER), key=order)
 
 
-def user_lines(users: Sequence[Subject]) -> Iterator[str]:
+def user_lines(users: Sequence[QuotaSubject]) -> Iterator[str]:
     """A table with a line for each user."""
     rows = [
         (printable(each.name), *map(_used_of_limit, each.meters), f"{each.refused:,}", f"{each.warned:,}")
@@ -81,16 +81,16 @@ def user_lines(users: Sequence[Subject]) -> Iterator[str]:
         yield styled(line, fg="yellow") if any(each.is_high for each in user.meters) else line
 
 
-def _used_of_limit(meter: Meter) -> str:
+def _used_of_limit(meter: QuotaUsage) -> str:
     used = meter.amount_text(meter.used)
     return used if meter.limit is None else f"{used} of {meter.amount_text(meter.limit)}"
 
 
-def _name(subject: Subject) -> str:
-    return "every user" if subject.kind is Kind.EVERY_USER else f"{subject.kind.value} {printable(subject.name)}"
+def _name(subject: QuotaSubject) -> str:
+    return "every user" if subject.kind is QuotaKind.EVERY_USER else f"{subject.kind.value} {printable(subject.name)}"
 
 
-def _row(subject: Subject, meter: Meter, *, is_first: bool) -> tuple[str, ...]:
+def _row(subject: QuotaSubject, meter: QuotaUsage, *, is_first: bool) -> tuple[str, ...]:
     """The first row of a subject also has the counts of requests, which are for all its limits together."""
     limit = meter.amount_text(meter.limit or 0)
     scope = " (all limits)" if len(subject.limited) > 1 else ""
@@ -101,11 +101,11 @@ def _row(subject: Subject, meter: Meter, *, is_first: bool) -> tuple[str, ...]:
         f"{subject.refused:,} refused{scope}" if is_first and subject.refused else "",
         f"{subject.warned:,} warned{scope}" if is_first and subject.warned else "",
     ]
-    used, share = ("", "") if subject.kind is Kind.EVERY_USER else (meter.amount_text(meter.used), _bar(meter))
+    used, share = ("", "") if subject.kind is QuotaKind.EVERY_USER else (meter.amount_text(meter.used), _bar(meter))
     return _name(subject), meter.label, used, limit, share, ", ".join(filter(None, notes))
 
 
-def _bar(meter: Meter) -> str:
+def _bar(meter: QuotaUsage) -> str:
     if meter.limit == 0:
         return "allows none"
     filled = min(int(meter.share * _BAR_WIDTH), _BAR_WIDTH)

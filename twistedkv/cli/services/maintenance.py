@@ -11,8 +11,7 @@ from twisted.internet.task import deferLater
 from twistedkv.agent.http.catalog import described_status
 from twistedkv.agent.messages import say
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, as_command_error
-from twistedkv.cli.failures import Status as ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.output import show
 from twistedkv.cli.services.listing import reading_instances, service_name
 from twistedkv.cli.session import connected
@@ -21,7 +20,7 @@ from twistedkv.client.discovery.statuses import (
     MAX_REASON_LENGTH,
     STATUSES,
     Entry,
-    Report,
+    HealthReport,
     State,
     Status,
     begin_maintenance,
@@ -132,7 +131,9 @@ def _has_yet_to_leave(instance: Instance, entries: Entries) -> bool:
 
 def _has_yet_to_return(instance: Instance, entries: Entries) -> bool:
     report = entries.get(report_key(instance))
-    is_well = isinstance(report, Report) and not report.is_leaving and all(each.is_passing for each in report.checks)
+    is_well = (
+        isinstance(report, HealthReport) and not report.is_leaving and all(each.is_passing for each in report.checks)
+    )
     return is_well and not _keys_listing(instance, entries)
 
 

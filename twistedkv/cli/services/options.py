@@ -11,7 +11,7 @@ from twistedkv.cli.command import arguments_after_dashes
 from twistedkv.cli.options import Duration
 
 
-class Wait(Duration):
+class NonNegativeDuration(Duration):
     """A duration that is not negative."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
@@ -24,7 +24,7 @@ class Wait(Duration):
 settle_option = click.option(
     "--settle",
     "settle_s",
-    type=Wait(),
+    type=NonNegativeDuration(),
     default="250ms",
     show_default=True,
     help="Wait until there have been no changes for this long.",
@@ -32,7 +32,7 @@ settle_option = click.option(
 stop_timeout_option = click.option(
     "--stop-timeout",
     "stop_timeout_s",
-    type=Wait(),
+    type=NonNegativeDuration(),
     default="30s",
     show_default=True,
     help="Time to wait for the program to exit before killing it.",

@@ -13,13 +13,13 @@ from twistedkv.agent.registration import keep_registered
 from twistedkv.agent.servicefile import ServiceFile, instance_with_port
 from twistedkv.agent.supervisor import find_program
 from twistedkv.cli.command import Command, arguments_after_dashes
-from twistedkv.cli.failures import Status, as_command_error
+from twistedkv.cli.failures import ExitStatus, as_command_error
 from twistedkv.cli.options import Duration
 from twistedkv.cli.services.log import log_to_terminal
-from twistedkv.cli.services.options import Wait, signal_group_option, stop_timeout_option
+from twistedkv.cli.services.options import NonNegativeDuration, signal_group_option, stop_timeout_option
 from twistedkv.cli.session import run_connected
 from twistedkv.client.discovery.checks import Check
-from twistedkv.client.discovery.registration import Offer, Registrations
+from twistedkv.client.discovery.registration import RegistrationSet, RegistrationSpec
 from twistedkv.client.transport.channel import Channel
 
 _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all that begin like these
@@ -60,11 +60,15 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
 @click.option("--check-cacert", metavar="FILE", help="CA of an https:// check, instead of the system's.")
 @click.option("--check-insecure", is_flag=True, help="Do not verify the certificate of an https:// check.")
 @click.option(
-    "--ttl", type=Wait(), default="10s", show_default=True, help="Time until a killed instance is deregistered."
+    "--ttl",
+    type=NonNegativeDuration(),
+    default="10s",
+    show_default=True,
+    help="Time until a killed instance is deregistered.",
 )
 @click.option(
     "--drain",
-    type=Wait(),
+    type=NonNegativeDuration(),
     default="2s",
     show_default=True,
     help="Delay between deregistering and signalling the program.",
@@ -101,7 +105,7 @@ def register(words: Sequence[str], file: str | None, signals_group: bool, **opti
     if len(names) > 2 or (names and file is not None):
         raise click.UsageError("give NAME and ADDRESS, or --file; put -- before a program and its arguments")
     source = None
-    with as_command_error(ValueError, status=Status.BAD_ARGUMENTS):
+    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
         if file is not None:
             _refuse_instance_flags()
             source = ServiceFile(Path(file))
@@ -118,7 +122,7 @@ def register(words: Sequence[str], file: str | None, signals_group: bool, **opti
     async def work(channel: Channel) -> int:
         log_to_terminal()
         drain_s, stop_timeout_s = options["drain"], options["stop_timeout_s"]
-        registrations = Registrations(channel, what, offers, max(1, round(options["ttl"])), drain_s)
+        registrations = RegistrationSet(channel, what, offers, max(1, round(options["ttl"])), drain_s)
         return await keep_registered(
             channel.reactor, registrations, source, program, drain_s, stop_timeout_s, signals_group
         )
@@ -134,7 +138,7 @@ def _refuse_instance_flags() -> None:
             raise ValueError(f"{option.opts[0]} cannot be used with --file; write it in the file")
 
 
-def _offer(name: str, address: str, options: dict[str, Any]) -> Offer:
+def _offer(name: str, address: str, options: dict[str, Any]) -> RegistrationSpec:
     meta = _pairs(options["meta"], "=", "--meta takes NAME=VALUE")
     instance = instance_with_port(name, address, tags=options["tags"], meta=meta, weight=options["weight"])
     headers = _pairs(options["check_header"], ":", "--check-header takes 'NAME: VALUE'")
@@ -151,7 +155,7 @@ def _offer(name: str, address: str, options: dict[str, Any]) -> Offer:
         )
         for target in options["checks"]
     ]
-    return Offer.of(instance, checks)
+    return RegistrationSpec.of(instance, checks)
 
 
 def _takes_headers(target: str) -> bool:

@@ -12,12 +12,12 @@ import click
 
 from twistedkv.agent.supervisor import find_program
 from twistedkv.agent.templates import Template
-from twistedkv.agent.templates.output import Output
+from twistedkv.agent.templates.output import OutputFile
 from twistedkv.agent.templates.renderer import follow_until_stopped, render_once
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.services.log import log_to_terminal
-from twistedkv.cli.services.options import Wait, program_argument, settle_option
+from twistedkv.cli.services.options import NonNegativeDuration, program_argument, settle_option
 from twistedkv.cli.session import connected
 from twistedkv.client.transport.channel import Channel
 
@@ -54,7 +54,7 @@ def _octal(_: click.Context, __: click.Parameter, text: str | None) -> int | Non
 @click.option(
     "--timeout",
     "timeout_s",
-    type=Wait(),
+    type=NonNegativeDuration(),
     default="30s",
     show_default=True,
     help="Timeout for the check and the program.",
@@ -96,21 +96,23 @@ async def render_command(
     log_to_terminal()
     if output == "-":
         if watch or check or program or mode is not None:
-            raise CommandError("--watch, --check, --mode and a program require a file as OUTPUT", Status.BAD_ARGUMENTS)
+            raise CommandError(
+                "--watch, --check, --mode and a program require a file as OUTPUT", ExitStatus.BAD_ARGUMENTS
+            )
         sys.stdout.buffer.write(await render_once(channel, Template(template)))
         return
     path = Path(os.path.realpath(output))  # a symbolic link stays one
     if Path(output).suffix in (".j2", ".jinja", ".jinja2"):
-        raise CommandError(f"{output} looks like a template, which is the first argument", Status.BAD_ARGUMENTS)
+        raise CommandError(f"{output} looks like a template, which is the first argument", ExitStatus.BAD_ARGUMENTS)
     if path == template.resolve() or (os.path.lexists(path) and not path.is_file()):
-        raise CommandError(f"{output} cannot be replaced; name another file, or -", Status.BAD_ARGUMENTS)
+        raise CommandError(f"{output} cannot be replaced; name another file, or -", ExitStatus.BAD_ARGUMENTS)
     if not os.path.isdir(path.parent):
-        raise CommandError(f"cannot find the directory {path.parent}; create it first", Status.IO)
+        raise CommandError(f"cannot find the directory {path.parent}; create it first", ExitStatus.IO)
     if not (os.access(path.parent, os.W_OK) or os.access(path, os.W_OK)):
-        raise CommandError(f"cannot write in the directory {path.parent}", Status.IO)
+        raise CommandError(f"cannot write in the directory {path.parent}", ExitStatus.IO)
     if program:
         find_program(program[0])
-    file = Output(
+    file = OutputFile(
         path=path, reactor=channel.reactor, check=check, reload=program, timeout_s=times["timeout_s"], mode=mode
     )
     if watch:

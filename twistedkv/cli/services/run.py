@@ -9,14 +9,14 @@ from functools import partial
 
 import click
 
-from twistedkv.agent.environment import Variables, exec_program, supervise
+from twistedkv.agent.environment import ProgramEnvironment, exec_program, supervise
 from twistedkv.agent.supervisor import find_program, run_program
-from twistedkv.agent.supervisor.restarts import SPREAD_PAUSES, Timing, Turn, group_of
+from twistedkv.agent.supervisor.restarts import SPREAD_PAUSES, RestartLock, RestartTiming, group_of
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.services.options import (
-    Wait,
+    NonNegativeDuration,
     program_argument,
     settle_option,
     signal_group_option,
@@ -57,7 +57,7 @@ def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | si
 @click.option(
     "--restart-pause",
     "pause_s",
-    type=Wait(),
+    type=NonNegativeDuration(),
     default="5s",
     show_default=True,
     help="How long a restarted program has to run before the next instance restarts.",
@@ -65,7 +65,7 @@ def _action(_: click.Context, __: click.Parameter, text: str | None) -> str | si
 @click.option(
     "--ready-timeout",
     "ready_timeout_s",
-    type=Wait(),
+    type=NonNegativeDuration(),
     default="5m",
     show_default=True,
     help="How long a restarted program may take to send READY=1, if it has sent that before.",
@@ -101,17 +101,17 @@ def run(
     --restart-pause, so restarts can overlap.
     """
     if not program or "" in prefixes:
-        raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", Status.BAD_ARGUMENTS)
+        raise CommandError("specify a prefix and a program: run --env PREFIX -- PROGRAM", ExitStatus.BAD_ARGUMENTS)
     path, allowed = find_program(program[0]), [name.upper() for names in allow for name in names.split(",")]
 
-    source = partial(Variables, prefixes=prefixes, allowed=allowed)
+    source = partial(ProgramEnvironment, prefixes=prefixes, allowed=allowed)
     if on_change is not None:
         # Later prefixes often differ between the instances of a service, for example by the machine's name.
-        group, timing = group_of(restart_group or prefixes[0]), Timing(**times)
+        group, timing = group_of(restart_group or prefixes[0]), RestartTiming(**times)
 
         async def work(channel: Channel) -> int:
             log_to_terminal()
-            turn = Turn(channel, group, SPREAD_PAUSES * timing.pause_s)
+            turn = RestartLock(channel, group, SPREAD_PAUSES * timing.pause_s)
             action = on_change if isinstance(on_change, signal.Signals) else turn
             return await supervise(source(channel), program, action, settle_s, timing, signals_group)
 

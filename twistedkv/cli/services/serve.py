@@ -14,10 +14,10 @@ from twistedkv.agent.http.consul.resource import DEFAULT_DATACENTER
 from twistedkv.agent.http.service import HTTPService
 from twistedkv.agent.listening import ListeningService, reserve_descriptors
 from twistedkv.agent.messages import say
-from twistedkv.agent.supervisor import SignalInbox, run_until
+from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.services.listing import reading_instances
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.session import connected
@@ -79,9 +79,9 @@ async def serve(
 
     domain = domain.lower().strip(".")
     if not (dns or http):
-        raise CommandError("specify --dns, --http or both, such as --dns=127.0.0.1:8600", Status.BAD_ARGUMENTS)
+        raise CommandError("specify --dns, --http or both, such as --dns=127.0.0.1:8600", ExitStatus.BAD_ARGUMENTS)
     if len(domain) > 150 or not re.fullmatch(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*", domain):
-        raise CommandError(f"{domain!r} cannot be a domain in DNS", Status.BAD_ARGUMENTS)
+        raise CommandError(f"{domain!r} cannot be a domain in DNS", ExitStatus.BAD_ARGUMENTS)
     log_to_terminal()
     reactor, catalog, limits = channel.reactor, Catalog(channel), reserve_descriptors()
     servers: list[ListeningService] = []
@@ -96,7 +96,7 @@ async def serve(
             notify_ready()
             await Deferred()
 
-    with ExitStack() as started, SignalInbox(reactor) as signals, reading_instances():
+    with ExitStack() as started, SignalForwarder(reactor) as signals, reading_instances():
         try:
             for server in servers:
                 started.callback(server.stopService)
@@ -104,7 +104,7 @@ async def serve(
         except CannotListenError as error:
             address = _shown(error.interface, error.port)
             reason = getattr(error.socketError, "strerror", error.socketError)
-            raise CommandError(f"cannot listen on {address}: {reason}", Status.IO) from None
+            raise CommandError(f"cannot listen on {address}: {reason}", ExitStatus.IO) from None
         await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
 
 

@@ -15,7 +15,7 @@ from urllib.parse import quote, urlencode
 
 from twistedkv.cli.admin.servers import newest_server
 from twistedkv.cli.command import settings
-from twistedkv.cli.connections.target import Target
+from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
@@ -84,7 +84,7 @@ class V2Client:
         target: has the user and password.
     """
 
-    def __init__(self, channel: Channel, endpoint: Endpoint, target: Target) -> None:
+    def __init__(self, channel: Channel, endpoint: Endpoint, target: CommandTarget) -> None:
         self._endpoint = endpoint
         self._http = HTTPClient(channel, endpoint, TIMEOUT_S, is_bulk=True)
         self._fields = {}
@@ -205,7 +205,7 @@ async def current_endpoint(channel: Channel) -> Endpoint:
 
 def v2_client(channel: Channel, endpoint: Endpoint) -> V2Client:
     """A client with the user of the global options."""
-    return V2Client(channel, endpoint, Target.of(settings()))
+    return V2Client(channel, endpoint, CommandTarget.of(settings()))
 
 
 async def has_v2_keys(channel: Channel, endpoint: Endpoint) -> bool:

@@ -14,13 +14,13 @@ import click
 
 from twistedkv.admin.servers import get_cluster_status
 from twistedkv.cli.command import Group, settings
-from twistedkv.cli.connections.target import Target
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.connections.target import CommandTarget
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.review import (
     AGAIN,
-    Flags,
-    Review,
-    Wording,
+    PlanReview,
+    ReviewFlags,
+    ReviewMessages,
     live_leases_option,
     show_all_option,
     show_secrets_option,
@@ -28,7 +28,7 @@ from twistedkv.cli.keyspace.review import (
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import key_count, prompting
 from twistedkv.cli.v2.client import V2Client, current_endpoint, is_text, v2_client
-from twistedkv.cli.v2.copying import Importer, SkippedKeys, plan_export
+from twistedkv.cli.v2.copying import SkippedKeys, V2Importer, plan_export
 from twistedkv.client.transport.channel import Channel
 from twistedkv.state.cluster.versions import major_minor
 
@@ -55,8 +55,10 @@ def _copy_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-def _review(verb: str, skipped: SkippedKeys, without_leases: bool, **chosen: Any) -> Review:
-    return Review(Wording(verb=verb), Flags(with_leases=False if without_leases else None, **chosen), skipped.report)
+def _review(verb: str, skipped: SkippedKeys, without_leases: bool, **chosen: Any) -> PlanReview:
+    return PlanReview(
+        ReviewMessages(verb=verb), ReviewFlags(with_leases=False if without_leases else None, **chosen), skipped.report
+    )
 
 
 @click.group(cls=Group)
@@ -72,7 +74,7 @@ def v2() -> None:
 @click.argument("key", default="/")
 @_copy_options
 @connected
-async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> Status:
+async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> ExitStatus:
     """Copy v2 keys to v3 keys.
 
     Copies KEY, or all keys below the directory KEY. The v2 key /a/b becomes the v3 key /a/b with the same value, as
@@ -100,7 +102,7 @@ async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> S
 @v2.command("import")
 @_copy_options
 @connected
-async def import_(channel: Channel, /, prefix: str, **chosen: Any) -> Status:
+async def import_(channel: Channel, /, prefix: str, **chosen: Any) -> ExitStatus:
     """Copy v3 keys to v2 keys.
 
     Copies all v3 keys whose name is a path such as /a/b after PREFIX. The path becomes the v2 key. A key with a lease
@@ -114,10 +116,10 @@ async def import_(channel: Channel, /, prefix: str, **chosen: Any) -> Status:
       tkv v2 import --prefix=/old
     """
     endpoint = await current_endpoint(channel)
-    connect = partial(V2Client, channel, endpoint, Target.of(settings()))
+    connect = partial(V2Client, channel, endpoint, CommandTarget.of(settings()))
     skipped = SkippedKeys()
     review = _review("import", skipped, **chosen)
-    async with aclosing(Importer(channel, connect, _without_slash(prefix), review, skipped)) as importer:
+    async with aclosing(V2Importer(channel, connect, _without_slash(prefix), review, skipped)) as importer:
         await _check_versions(channel, importer.clients[0])
         return await importer.run()
 
@@ -182,7 +184,7 @@ async def _confirm_deletion(client: V2Client, top: str, seen: list[int], what: s
         return
     if not sys.stdin.isatty():
         click.echo(f"Nothing was changed. Add --yes to delete {what}.")
-        raise click.exceptions.Exit(Status.ERROR)
+        raise click.exceptions.Exit(ExitStatus.ERROR)
     with prompting():
         click.confirm(f"Delete {what}?", abort=True)
     now = {hash((each.path, each.value)) async for each in client.keys(top) if each.value is not None}

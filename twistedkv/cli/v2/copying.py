@@ -11,9 +11,9 @@ from typing import Final, TypeVar
 import click
 from twisted.internet.defer import Deferred, FirstError, gatherResults
 
-from twistedkv.cli.failures import Status
-from twistedkv.cli.keyspace.review import Review
-from twistedkv.cli.keyspace.scan import Scan
+from twistedkv.cli.failures import ExitStatus
+from twistedkv.cli.keyspace.review import PlanReview
+from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.terminal import key_count, progress
 from twistedkv.cli.v2.client import (
     COMPARE_FAILED,
@@ -28,9 +28,9 @@ from twistedkv.cli.v2.client import (
 )
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.plans.applying import StoppedError
+from twistedkv.keyspace.plans.applying import PlanStoppedError
 from twistedkv.keyspace.plans.kinds import plan_import
-from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason
+from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.validity import broken_format
@@ -70,7 +70,7 @@ class SkippedKeys:
 async def plan_export(keys: AsyncIterator[V2Key], prefix: bytes, skipped: SkippedKeys, planner: Planner) -> Plan:
     """Write v2 keys to the v3 API. Their names there are ``prefix`` and the path."""
 
-    async def batches() -> AsyncIterator[Sequence[Expiring]]:
+    async def batches() -> AsyncIterator[Sequence[ExpiringKey]]:
         read = 0
         async for found in keys:
             if not is_text(found.path + (found.value or "")):
@@ -79,14 +79,14 @@ async def plan_export(keys: AsyncIterator[V2Key], prefix: bytes, skipped: Skippe
             elif found.value is None:
                 skipped.add(_EMPTY, found.shown_path)
             else:
-                yield [Expiring(prefix + found.path.encode(), found.value.encode(), found.end_s)]
+                yield [ExpiringKey(prefix + found.path.encode(), found.value.encode(), found.end_s)]
             read += 1
             planner.report(read, 0)
 
     return await plan_import(planner, batches())
 
 
-class Importer:
+class V2Importer:
     """Writes v3 keys to the v2 API, by the rules of a plan. A TTL counts as a live lease.
 
     Args:
@@ -95,7 +95,7 @@ class Importer:
     """
 
     def __init__(
-        self, channel: Channel, connect: Callable[[], V2Client], prefix: bytes, review: Review, skipped: SkippedKeys
+        self, channel: Channel, connect: Callable[[], V2Client], prefix: bytes, review: PlanReview, skipped: SkippedKeys
     ) -> None:
         self.clients = [connect() for _ in range(_CONNECTIONS)]
         self._channel = channel
@@ -113,9 +113,9 @@ class Importer:
         for client in self.clients:
             await client.aclose()
 
-    async def run(self) -> Status:
+    async def run(self) -> ExitStatus:
         """Compare all keys, and write those that differ if the user agrees."""
-        scan = Scan(self._channel, self._prefix and self._prefix + b"/")
+        scan = RangeScan(self._channel, self._prefix and self._prefix + b"/")
         read = 0
         with progress("Comparing", "keys") as report:
             async for page in scan.pages():
@@ -161,13 +161,13 @@ class Importer:
         elif existing.value == key.value and (existing.end_s or not key.end_s):
             self._plan.same += 1
         elif existing.end_s and not self._review.flags.live_leases:
-            self._plan.omit(key.path.encode(), Reason.LIVE_LEASE)
+            self._plan.omit(key.path.encode(), OmissionReason.LIVE_LEASE)
         else:
             end_s = existing.end_s or key.end_s
             self._add(key._replace(end_s=end_s, modified_index=existing.modified_index), existing)
 
     def _add(self, key: V2Key, existing: V2Key | None) -> None:
-        change = Change(key.path.encode(), None if existing is None else _pair_of(existing), _pair_of(key))
+        change = PlannedChange(key.path.encode(), None if existing is None else _pair_of(existing), _pair_of(key))
         self._plan.note(change)
         warning = broken_format(change.key, None if change.before is None else change.before.value, _pair_of(key).value)
         if warning:
@@ -187,7 +187,9 @@ class Importer:
             except V2RequestError as error:
                 if error.number not in (KEY_NOT_FOUND, COMPARE_FAILED, NOT_FILE, NOT_DIRECTORY, KEY_EXISTS):
                     raise
-                raise StoppedError(self._done, self._plan.count, "somebody else has changed one of the keys") from None
+                raise PlanStoppedError(
+                    self._done, self._plan.count, "somebody else has changed one of the keys"
+                ) from None
         click.echo(self._review.wording.applied(self._plan, 0))
 
     async def _for_each(self, keys: Sequence[V2Key], call: Callable[[V2Client, V2Key], Awaitable[T]]) -> dict[str, T]:

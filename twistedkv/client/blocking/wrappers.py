@@ -17,7 +17,7 @@ from threading import local
 from typing import Any, Final, Generic, Self, TypeVar
 
 from twistedkv.client.client import Client
-from twistedkv.client.concurrency.decoded import Decoding
+from twistedkv.client.concurrency.decoded import DecodingView
 from twistedkv.client.concurrency.election import Election, NotElectedError
 from twistedkv.client.concurrency.leading import RESTART_S, Leading, log_restart
 from twistedkv.client.concurrency.lease import Lease
@@ -432,7 +432,7 @@ class BlockingMirror(Mapping[Any, bytes]):  # Any: see Mirror
         return mirror
 
 
-class BlockingDecodedMirror(Decoding[BlockingMirror, T]):
+class BlockingDecodedMirror(DecodingView[BlockingMirror, T]):
     """A :class:`BlockingMirror` of text or JSON, whose keys are strings without the prefix."""
 
     def __enter__(self) -> Self:

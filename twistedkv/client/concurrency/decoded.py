@@ -29,7 +29,7 @@ Raw = TypeVar("Raw", bound=_Raw)
 _log = Logger()
 
 
-class Decoding(Mapping[str, V], Generic[Raw, V]):
+class DecodingView(Mapping[str, V], Generic[Raw, V]):
     """Decodes a value whenever it is read, so that the reader may change what it gets.
 
     A malformed value counts as missing, and is logged once: a typing error must not break each request of a program.
@@ -102,7 +102,7 @@ class Decoding(Mapping[str, V], Generic[Raw, V]):
             return {}
 
 
-class DecodedMirror(Decoding[Mirror, V]):
+class DecodedMirror(DecodingView[Mirror, V]):
     """A :class:`Mirror` of text or JSON, whose keys are strings without the prefix.
 
     A malformed value is logged, and counts as missing. Each read decodes the value again, so you may change the result.

@@ -24,7 +24,7 @@ class SetupError(ValueError):
 
 
 @dataclass(slots=True)
-class Choices:
+class ConnectionOptions:
     """What the user has said about the connection, under the names of the options of ``tkv``."""
 
     endpoints: tuple[str, ...] = ()  # empty: the default
@@ -43,10 +43,10 @@ class Choices:
     given: set[str] = field(default_factory=set)  # names of the options that the user has set
 
 
-def from_environment(**options: str) -> Choices:
+def from_environment(**options: str) -> ConnectionOptions:
     """The choices in the variables of ``tkv``, which options override unless they are empty."""
-    chosen = Choices()
-    for name in {each.name for each in fields(Choices)} - {"is_complete", "given"}:
+    chosen = ConnectionOptions()
+    for name in {each.name for each in fields(ConnectionOptions)} - {"is_complete", "given"}:
         variables = (os.environ.get(prefix + name.upper()) for prefix in PREFIXES)
         if not (text := options.get(name) or next(filter(None, variables), "")):
             continue

@@ -33,7 +33,7 @@ class Profile:
 
 
 @dataclass(slots=True)
-class Profiles:
+class ProfileStore:
     """The saved profiles by name, and the selected one."""
 
     saved: dict[str, Profile] = field(default_factory=dict)
@@ -80,7 +80,7 @@ def members_file(endpoints: Iterable[str], cacert: str) -> Path | None:
         return None
 
 
-def load_profiles() -> Profiles:
+def load_profiles() -> ProfileStore:
     """Read the saved profiles, if there are any."""
     path = profiles_file()
     try:
@@ -96,9 +96,9 @@ def load_profiles() -> Profiles:
         for name, values in read["profiles"].items():
             chosen = {key: value for key, value in values.items() if key in known}
             saved[name] = Profile(**chosen | {"endpoints": tuple(values.get("endpoints", ()))})
-        return Profiles(saved, str(read["current"]))
+        return ProfileStore(saved, str(read["current"]))
     except FileNotFoundError:
-        return Profiles()
+        return ProfileStore()
     except OSError as error:
         raise SetupError(f"cannot read {path}: {error.strerror}", "file") from None
     except (ValueError, LookupError, TypeError, AttributeError) as error:

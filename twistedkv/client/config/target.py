@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Final, Self
 
 from twistedkv.client.config.certificates import certificates_for
-from twistedkv.client.config.choices import PREFIXES, Choices, SetupError
+from twistedkv.client.config.choices import PREFIXES, ConnectionOptions, SetupError
 from twistedkv.client.config.profiles import LOCAL, Profile, ask_password_command, load_profiles, members_file
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.autosync import KnownMembers
@@ -22,7 +22,7 @@ _SERVER_OPTIONS: Final = frozenset({"cacert", "cert", "key", "endpoints", "disco
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class ConnectionTarget:
     """The servers and credentials of a connection."""
 
     endpoints: tuple[Endpoint, ...]
@@ -44,7 +44,7 @@ class Target:
         return (API_VERSION, ("token", self.token)) if self.token else (API_VERSION,)
 
     @classmethod
-    def find(cls, chosen: Choices, ask_password: Callable[[], str]) -> Self:
+    def find(cls, chosen: ConnectionOptions, ask_password: Callable[[], str]) -> Self:
         """The target that the choices specify, or else the profile, or else the member on this machine."""
         if "endpoints" in chosen.given and not (chosen.endpoints or chosen.discovery_srv):
             # A variable in the user's script is not set. Do not fall back to the member on this machine.
@@ -67,7 +67,7 @@ class Target:
         return cls(tuple(endpoints), tls, verify, user, password, chosen.auth_jwt_token, _known_members(chosen))
 
 
-def _known_members(chosen: Choices) -> KnownMembers | None:
+def _known_members(chosen: ConnectionOptions) -> KnownMembers | None:
     """None without auto-sync. Those of the member on this machine are not saved: another cluster may get its port."""
     is_given = "endpoints" in chosen.given
     if chosen.auto_sync is False or (chosen.auto_sync is None and is_given):
@@ -76,7 +76,7 @@ def _known_members(chosen: Choices) -> KnownMembers | None:
     return KnownMembers(members_file(chosen.endpoints, chosen.cacert) if is_saved else None)
 
 
-def _check_certificate_options(chosen: Choices) -> None:
+def _check_certificate_options(chosen: ConnectionOptions) -> None:
     """Reject certificate options that cannot work for any server."""
     if bool(chosen.cert) != bool(chosen.key):
         text = f"KeyFile and CertFile must both be present[key: {chosen.key}, cert: {chosen.cert}]"
@@ -88,13 +88,13 @@ def _check_certificate_options(chosen: Choices) -> None:
             raise SetupError(f"open {name}: {str(error.strerror).lower()}") from None
 
 
-def profile_name(settings: Choices) -> str:
+def profile_name(settings: ConnectionOptions) -> str:
     """The name of the profile that :func:`fill_in` uses; empty if there is none but the one for this machine."""
     name = settings.profile or (load_profiles().current if settings.given.isdisjoint(_SERVER_OPTIONS) else "")
     return "" if name == LOCAL else name
 
 
-def fill_in(settings: Choices) -> None:
+def fill_in(settings: ConnectionOptions) -> None:
     """Complete the connection settings that the user has left open.
 
     Options override the profile that --profile names, or else the one selected by ``login`` or ``profile use``. The
@@ -119,12 +119,12 @@ def overriding_variables() -> list[str]:
     return [name for name in names if os.environ.get(name)]
 
 
-def lacks_certificates(settings: Choices) -> bool:
+def lacks_certificates(settings: ConnectionOptions) -> bool:
     """Whether the certificates of a member on this machine may be used."""
     return not (settings.cacert or settings.cert or settings.key or settings.discovery_srv)
 
 
-def _apply(profile: Profile, settings: Choices) -> None:
+def _apply(profile: Profile, settings: ConnectionOptions) -> None:
     given = settings.given
     for name, value in asdict(profile).items():
         if value and name not in given and name not in ("password", "password_command", "auto_sync"):
@@ -135,7 +135,7 @@ def _apply(profile: Profile, settings: Choices) -> None:
         settings.password = profile.password or ask_password_command(profile.password_command)
 
 
-def use_own_certificates(settings: Choices) -> None:
+def use_own_certificates(settings: ConnectionOptions) -> None:
     """Use the certificates of a member on this machine, if all endpoints are local and none is an ``http://`` URL."""
     texts = settings.endpoints or (DEFAULT_ENDPOINT,)
     try:
@@ -150,7 +150,7 @@ def use_own_certificates(settings: Choices) -> None:
 
 
 def own_certificates_now(
-    settings: Choices, endpoints: Sequence[Endpoint]
+    settings: ConnectionOptions, endpoints: Sequence[Endpoint]
 ) -> tuple[Sequence[Endpoint], TLSConfig] | None:
     """The certificates of a member on this machine that was still starting when the command began, if any.
 

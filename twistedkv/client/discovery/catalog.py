@@ -14,8 +14,8 @@ from twisted.logger import Logger
 
 from twistedkv.client.awaitable import returns_deferred
 from twistedkv.client.concurrency.task import PersistentTask
-from twistedkv.client.discovery.contact import GRACE_S, Answer, Contact, Probe
-from twistedkv.client.discovery.entries import Entries
+from twistedkv.client.discovery.contact import GRACE_S, OutageDetector, ProbeReply, ServerProbe
+from twistedkv.client.discovery.entries import CatalogEntries
 from twistedkv.client.discovery.instances import SERVICES, Instance, is_service_name
 from twistedkv.client.discovery.merged import MergedWatch
 from twistedkv.client.discovery.statuses import STATUSES, Status, passing
@@ -83,16 +83,16 @@ class Catalog(PersistentTask):
         ValueError: the name is not a valid service name.
     """
 
-    def __init__(self, channel: Channel, name: str = "", *, probe: Probe | None = None) -> None:
+    def __init__(self, channel: Channel, name: str = "", *, probe: ServerProbe | None = None) -> None:
         if name and not is_service_name(name):
             raise ValueError(f"{name!r} cannot be the name of a service; use lower-case letters, digits, _ and -")
         super().__init__(channel, f"follow the service {name}" if name else "follow the services")
         self.is_loaded = False
         folder = name.encode() + b"/" if name else b""
         self._listed, self._reported = SERVICES + folder, STATUSES + folder
-        self._probe = probe or Probe(channel)
-        self._contact = Contact(channel)
-        self._entries = Entries(self._contact)
+        self._probe = probe or ServerProbe(channel)
+        self._contact = OutageDetector(channel)
+        self._entries = CatalogEntries(self._contact)
         self._watch: MergedWatch | None = None
         self._has_statuses = True
         self._is_keeping = False  # instances whose leases have expired
@@ -199,7 +199,7 @@ class Catalog(PersistentTask):
     async def _follow(self, watch: MergedWatch) -> None:
         await watch.create()
         self._watch = watch
-        self._contact.confirm(Answer(self._channel.reactor.seconds(), self._revision))
+        self._contact.confirm(ProbeReply(self._channel.reactor.seconds(), self._revision))
         self.is_loaded = True
         self._publish()
         self._succeeded()

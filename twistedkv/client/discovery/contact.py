@@ -34,14 +34,14 @@ _GRACE_PER_OUTAGE: Final = 3  # after a short outage they return sooner, because
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ProbeReply:
     """A server has answered a request that was sent at ``asked_s``."""
 
     asked_s: float
     revision: int
 
 
-class Probe:
+class ServerProbe:
     """Asks a server once a second while anybody waits for an answer. Several readers can share one.
 
     It reads a key. Servers refuse such frequent pings, and etcd does not answer all requests for a watch's progress.
@@ -49,10 +49,10 @@ class Probe:
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
-        self._waiting = DeferredGroup[Answer]()
+        self._waiting = DeferredGroup[ProbeReply]()
         self._asking: Deferred[None] | None = None
 
-    async def next_answer(self, key: bytes) -> Answer:
+    async def next_answer(self, key: bytes) -> ProbeReply:
         """Wait for the next answer, through any outage. The caller must be allowed to read ``key``.
 
         Raises:
@@ -67,7 +67,7 @@ class Probe:
             if self._asking is not None and not self._waiting:
                 self._asking.cancel()
 
-    async def _ask(self, key: bytes) -> Answer:
+    async def _ask(self, key: bytes) -> ProbeReply:
         clock = self._channel.reactor
         request = RangeRequest(key=key, count_only=True, serializable=True)  # a watch ends if there is no leader
         pause_s = PROBE_INTERVAL_S
@@ -81,9 +81,9 @@ class Probe:
                     raise
                 pause_s = max(0.0, asked_s + PROBE_INTERVAL_S - clock.seconds())
             else:
-                return Answer(asked_s, response.header.revision)
+                return ProbeReply(asked_s, response.header.revision)
 
-    def _ended(self, result: Answer | Failure) -> None:
+    def _ended(self, result: ProbeReply | Failure) -> None:
         self._asking = None
         self._waiting.fire(result)
 
@@ -93,7 +93,7 @@ class Outage:
     """One outage. Its fields are set when it ends.
 
     Attributes:
-        grace_ends_s: on the scale of :attr:`Contact.connected_s`.
+        grace_ends_s: on the scale of :attr:`OutageDetector.connected_s`.
         last_revision: of the cluster at the end.
     """
 
@@ -101,7 +101,7 @@ class Outage:
     last_revision: int | None = None
 
 
-class Contact:
+class OutageDetector:
     """The outages of one reader.
 
     Attributes:
@@ -130,7 +130,7 @@ class Contact:
             return self._next
         return self._ended if self.connected_s < self._ended.grace_ends_s else None
 
-    def confirm(self, answer: Answer) -> None:
+    def confirm(self, answer: ProbeReply) -> None:
         """A server has answered, and the reader's watches work."""
         if self.is_lost:
             self.connected_s += PROBE_INTERVAL_S  # a network that only ever passes single requests counts, too

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from twistedkv.client.discovery.contact import Contact, Outage
+from twistedkv.client.discovery.contact import Outage, OutageDetector
 from twistedkv.client.discovery.instances import Instance, log_malformed
-from twistedkv.client.discovery.statuses import Entry, Maintenance, Report, Status, parse_entry, statuses_of
+from twistedkv.client.discovery.statuses import Entry, HealthReport, Maintenance, Status, parse_entry, statuses_of
 from twistedkv.pb.kv_pb2 import KeyValue
 
 
-class Identity(NamedTuple):
+class InstanceIdentity(NamedTuple):
     """What the keys of one instance have in common."""
 
     service: str
@@ -28,12 +28,12 @@ class _Known:
     unaffected_by: Outage | None  # an outage that is no reason to keep this key
 
     @property
-    def identity(self) -> Identity:
-        named = self.entry.instance if isinstance(self.entry, Report) else self.entry
-        return Identity(named.service, named.address)
+    def identity(self) -> InstanceIdentity:
+        named = self.entry.instance if isinstance(self.entry, HealthReport) else self.entry
+        return InstanceIdentity(named.service, named.address)
 
 
-class Entries:
+class CatalogEntries:
     """Applies the changes of keys. The cost of a change does not depend on the number of instances.
 
     A key that is deleted during an outage or its grace period is kept until it is put again or that period ends, unless
@@ -43,12 +43,12 @@ class Entries:
     - it is new since the outage began, or has got a new lease since the outage ended.
     """
 
-    def __init__(self, contact: Contact) -> None:
+    def __init__(self, contact: OutageDetector) -> None:
         self._contact = contact
         self._known: dict[bytes, _Known] = {}
-        self._by_identity: dict[Identity, dict[bytes, Entry]] = {}
+        self._by_identity: dict[InstanceIdentity, dict[bytes, Entry]] = {}
         self._kept: dict[bytes, Outage] = {}  # the deleted ones among the known keys
-        self._changed: set[Identity] = set()
+        self._changed: set[InstanceIdentity] = set()
 
     @property
     def kept_instances(self) -> int:
@@ -112,7 +112,7 @@ class Entries:
             )
         }
 
-    def take_changes(self) -> dict[Identity, Status | None]:
+    def take_changes(self) -> dict[InstanceIdentity, Status | None]:
         """The status of each instance whose keys have changed since the last call; None if it is gone."""
         changed, self._changed = self._changed, set()
         return {each: next(iter(statuses_of(self._by_identity.get(each, {}))), None) for each in changed}
@@ -128,10 +128,10 @@ class Entries:
 
     @staticmethod
     def _deserves_grace(known: _Known, outage: Outage) -> bool:
-        is_leaving = isinstance(known.entry, Report) and known.entry.is_leaving
+        is_leaving = isinstance(known.entry, HealthReport) and known.entry.is_leaving
         return bool(known.lease) and known.unaffected_by is not outage and not is_leaving
 
-    def _drop_if_withdrawn(self, identity: Identity) -> None:
+    def _drop_if_withdrawn(self, identity: InstanceIdentity) -> None:
         entries = self._by_identity[identity]
         kept = [key for key, entry in entries.items() if key in self._kept and isinstance(entry, Instance)]
         if kept and any(map(_withdraws, entries.values())):
@@ -151,6 +151,6 @@ class Entries:
 
 def _withdraws(entry: Entry) -> bool:
     """Whether it says that its instance must get no requests."""
-    if isinstance(entry, Report):
+    if isinstance(entry, HealthReport):
         return entry.is_leaving or not all(check.is_passing for check in entry.checks)
     return isinstance(entry, Maintenance)

@@ -3,8 +3,10 @@
 Readers such as Go's resolver take every key below ``services/NAME/`` for an instance that can be used. So all else is
 under a prefix of its own, and is optional: a program may lack the permission for it, or not know it.
 
-- ``service-status/NAME/ADDRESS`` is a :class:`Report`. It has the lease of its instance, whether that is well or not.
-- ``service-status/NAME/ADDRESS/maintenance`` is a :class:`Maintenance`. It has no lease, so it outlasts a restart.
+- ``service-status/NAME/ADDRESS`` is a :class:`HealthReport`. It has the lease of its instance, whether that is well or
+  not.
+- ``service-status/NAME/ADDRESS/maintenance`` is a :class:`Maintenance`. It has no lease, so it outlasts a
+  restart.
 """
 
 from __future__ import annotations
@@ -74,7 +76,7 @@ class CheckResult:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class HealthReport:
     """What the program that has registered an instance says about it."""
 
     instance: Instance
@@ -110,7 +112,7 @@ class Maintenance:
         return json.dumps({"Reason": self.reason, "Since": time_text(self.since)}).encode()
 
 
-Entry = Instance | Report | Maintenance  # what a key below one of the two prefixes holds
+Entry = Instance | HealthReport | Maintenance  # what a key below one of the two prefixes holds
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +153,7 @@ class Status:
 
 
 def report_key(instance: Instance) -> bytes:
-    """Where its :class:`Report` is."""
+    """Where its :class:`HealthReport` is."""
     return STATUSES + f"{instance.service}/{instance.address}".encode()
 
 
@@ -180,9 +182,9 @@ def parse_entry(key: bytes, value: bytes) -> Entry:
     raise ValueError("its name is not service-status/NAME/ADDRESS, with a NAME in lower case")
 
 
-def _report(service: str, fields: Mapping[str, Any]) -> Report:
+def _report(service: str, fields: Mapping[str, Any]) -> HealthReport:
     checks = tuple(map(_check_result, fields.get("checks") or ()))
-    return Report(Instance.from_fields(service, fields), checks, fields.get("leaving") is True)
+    return HealthReport(Instance.from_fields(service, fields), checks, fields.get("leaving") is True)
 
 
 def _check_result(fields: Mapping[str, Any]) -> CheckResult:
@@ -223,7 +225,7 @@ def statuses_of(entries: Mapping[bytes, Entry]) -> list[Status]:
     """
     instances = {key: each for key, each in entries.items() if isinstance(each, Instance)}
     listed = {_identity(instances[key]): instances[key] for key in counted_keys(instances)}
-    reports = {_identity(each.instance): each for each in entries.values() if isinstance(each, Report)}
+    reports = {_identity(each.instance): each for each in entries.values() if isinstance(each, HealthReport)}
     disabled = {_identity(each): each for each in entries.values() if isinstance(each, Maintenance)}
     return [
         _status(identity, listed.get(identity), reports.get(identity), disabled.get(identity))
@@ -236,7 +238,10 @@ def _identity(entry: Instance | Maintenance) -> tuple[str, str]:
 
 
 def _status(
-    identity: tuple[str, str], listed: Instance | None, report: Report | None, maintenance: Maintenance | None
+    identity: tuple[str, str],
+    listed: Instance | None,
+    report: HealthReport | None,
+    maintenance: Maintenance | None,
 ) -> Status:
     registered = listed or (report.instance if report else None)
     if maintenance is not None:

@@ -19,9 +19,9 @@ from twistedkv.client.transport.autosync import AutoSync, KnownMembers
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
-from twistedkv.client.transport.pacing import Pacer
-from twistedkv.client.transport.refusals import Refusals
-from twistedkv.client.transport.renewal import Renewal
+from twistedkv.client.transport.pacing import RetryPacer
+from twistedkv.client.transport.refusals import RefusalCache
+from twistedkv.client.transport.renewal import CertificateRenewer
 from twistedkv.client.transport.retry import SERVER_FAILED, WRONG_SERVER, has_done_nothing
 from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import (
@@ -129,8 +129,8 @@ class Channel:
         self._verify = verify
         self._find_certificates = find_certificates
         self.write_batch = WriteBatch(reactor)
-        self.refusals = Refusals(reactor)
-        self._pacer = Pacer(reactor)
+        self.refusals = RefusalCache(reactor)
+        self._pacer = RetryPacer(reactor)
         self._login = (user, password) if user else None
         self._token = token or None  # None: to be asked for; "": authentication is disabled
         self._members = members
@@ -139,7 +139,7 @@ class Channel:
         self._current = 0  # index of the link in use
         self._closed = False
         self._files = tls or TLSConfig()
-        self.renewal = Renewal(self, self._files, reactor)
+        self.renewal = CertificateRenewer(self, self._files, reactor)
         self.auto_sync = AutoSync(None if members is None else self._sync_endpoints, reactor)
 
     @property
@@ -160,8 +160,8 @@ class Channel:
         single._links = [_ServerLink(single, endpoint)]
         single._current = 0
         single._members, single.auto_sync = None, AutoSync(None, self.reactor)
-        single._pacer = Pacer(self.reactor)
-        single.renewal = Renewal(single, self._files, self.reactor)  # a nightly backup uses no other channel
+        single._pacer = RetryPacer(self.reactor)
+        single.renewal = CertificateRenewer(single, self._files, self.reactor)  # a nightly backup uses no other channel
         return single
 
     async def unary(

@@ -21,7 +21,7 @@ from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, 
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
 from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL
-from twistedkv.scheduling.fairness import MEMBER, Sender
+from twistedkv.scheduling.fairness import MEMBER, ConnectionClient
 
 if TYPE_CHECKING:
     from twistedkv.scheduling.reactor import Reactor
@@ -43,7 +43,7 @@ class GrpcClient(protocol.Protocol):
     """
 
     transport: Any  # a DirectTransport
-    sender = Sender(MEMBER)  # all connections of a client are in one line of the write batch
+    sender = ConnectionClient(MEMBER)  # all connections of a client are in one line of the write batch
 
     def __init__(self, reactor: Reactor, endpoint: Endpoint, write_batch: WriteBatch | None = None) -> None:
         self._reactor = reactor

@@ -33,7 +33,7 @@ class _Queue:
     turns: dict[Deferred[bool], None] = field(default_factory=dict)
 
 
-class Pacer:
+class RetryPacer:
     """The calls of a channel that wait to be repeated."""
 
     def __init__(self, clock: IReactorTime) -> None:

@@ -10,7 +10,7 @@ REMEMBERED_S: Final = 30.0  # a permission may be granted at any time
 MAX_REMEMBERED: Final = 1000
 
 
-class Refusals:
+class RefusalCache:
     """What was refused recently: ``if what not in refusals``. The caller chooses how to name a request."""
 
     def __init__(self, clock: IReactorTime) -> None:

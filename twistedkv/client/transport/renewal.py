@@ -37,8 +37,8 @@ _CLOSE_S: Final = 2.0  # how long the end of a short program waits for a renewal
 _IRREPLACEABLE: Final = (errno.EBUSY, errno.EROFS, errno.EACCES)  # a mount point, or a file in a read-only directory
 
 
-class Renewable(Protocol):
-    """What a :class:`Renewal` needs of its channel."""
+class RenewableChannel(Protocol):
+    """What a :class:`CertificateRenewer` needs of its channel."""
 
     async def unary(self, method: Method[Q, R], request: Q) -> R:
         """Make a call."""
@@ -83,10 +83,10 @@ def _seconds_left(file: str) -> float:
         return inf
 
 
-class Renewal:
+class CertificateRenewer:
     """Renews the certificate of one channel."""
 
-    def __init__(self, channel: Renewable, files: TLSConfig, clock: IReactorTime) -> None:
+    def __init__(self, channel: RenewableChannel, files: TLSConfig, clock: IReactorTime) -> None:
         self._channel = channel
         self._files = files
         self._clock = clock
@@ -225,14 +225,14 @@ def _replace(name: str, content: bytes, like: str = "") -> None:
     Args:
         like: the file that has the access rules, if this one may be missing.
     """
-    from twistedkv.files.access import Access
+    from twistedkv.files.access import FilePermissions
     from twistedkv.files.private import overwrite_file, replace_file
 
     path = Path(name).resolve()
     if path.exists() and path.read_bytes() == content:
         return
     try:
-        replace_file(path, content, access=Access.of(Path(like or path)))
+        replace_file(path, content, access=FilePermissions.of(Path(like or path)))
     except OSError as error:
         if error.errno not in _IRREPLACEABLE or not os.access(path, os.W_OK):
             raise

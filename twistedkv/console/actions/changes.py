@@ -18,7 +18,7 @@ from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.console.encoding import base64_of, number_of, preview_of
 from twistedkv.console.outages import describe_failure
 from twistedkv.console.permissions import readable_ranges
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import CompactedError, FutureRevisionError, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
@@ -31,7 +31,7 @@ _PROGRESS_PAUSE_S: Final = 0.05  # between requests for progress; etcd ignores t
 _PROGRESS_REQUESTS: Final = 20  # for one batch; then it is sent anyway
 
 
-async def watch_changes(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the changes of all keys that the user may read, in order and in batches.
 
     A batch has its ``revision``, the latest ``changes``, the number of earlier changes that were ``skipped``, and the

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from twistedkv.admin.backupverification import PATIENCE_S, rehearse_restores
 from twistedkv.admin.checks import examine
-from twistedkv.admin.facts import Finding, Level, ask_members, collect_facts
+from twistedkv.admin.facts import Finding, Severity, ask_members, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.membership.changes import add, promote, remove, transfer_leadership
 from twistedkv.admin.servers import get_cluster_status, get_status
@@ -19,25 +19,25 @@ from twistedkv.console.actions.v2 import has_v2_keys
 from twistedkv.console.encoding import parameter_of, strings_of
 from twistedkv.console.monitor import TIMEOUT_S
 from twistedkv.console.permissions import has_root_role
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, MemberNotFoundError, RPCError
 from twistedkv.pb import rpc_pb2 as pb
 
 _NO_LIMIT: Final = float("inf")
-_PATIENCE_S: Final = 10.0  # for a change of members, while the user waits in a dialog
+_TIMEOUT_S: Final = 10.0  # for a change of members, while the user waits in a dialog
 
 
-def follow_cluster(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+def follow_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the state of all members; see :class:`~twistedkv.console.monitor.ClusterMonitor`."""
     return session.monitor.follow()
 
 
-async def read_health(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_health(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The health of the cluster. Pages ask again and again, because a stream would take one of their connections."""
     return await session.monitor.health()
 
 
-async def describe_rights(session: Session, parameters: Mapping[str, Any]) -> object:
+async def describe_rights(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Whether the user may change the cluster, and the ID of the only member that knows the user, if there is one."""
     if not await has_root_role(session):
         return {"isAdmin": False}
@@ -46,56 +46,56 @@ async def describe_rights(session: Session, parameters: Mapping[str, Any]) -> ob
     return {"isAdmin": True, "onlyMember": f"{(await get_status(session.channel)).header.member_id:x}"}
 
 
-async def check_cluster(session: Session, parameters: Mapping[str, Any]) -> object:
+async def check_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """What ``doctor`` finds, except by :func:`compare_members` and :func:`rehearse_restore`."""
     facts = await collect_facts(session.channel, TIMEOUT_S)
     found = await has_v2_keys(session, {})
     return [each.fields for each in examine(replace(facts, has_v2_keys=bool(found)))]
 
 
-async def compare_members(session: Session, parameters: Mapping[str, Any]) -> object:
+async def compare_members(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Whether all members have the same data. Each has to read all of it."""
     members = await ask_members(session.channel, TIMEOUT_S)
     return [each.fields for each in await compare_data(session.channel, members)]
 
 
-async def rehearse_restore(session: Session, parameters: Mapping[str, Any]) -> object:
+async def rehearse_restore(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Whether the newest backup can be restored. A member has to restore it."""
     members = await ask_members(session.channel, TIMEOUT_S)
     findings = await rehearse_restores(session.channel, members, PATIENCE_S)
-    return [each.fields for each in findings or [Finding(Level.WARNING, "no member reports automatic backups")]]
+    return [each.fields for each in findings or [Finding(Severity.WARNING, "no member reports automatic backups")]]
 
 
-async def add_member(session: Session, parameters: Mapping[str, Any]) -> object:
+async def add_member(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Add a member with ``name`` and ``peerURLs``, and return the settings to start it with."""
     session.check_may_change()
     name, urls = parameter_of(parameters, "name", str), strings_of(parameters, "peerURLs")
     is_replica = parameter_of(parameters, "isReplica", bool, default=False)
     is_learner = parameter_of(parameters, "isLearner", bool, default=False) or is_replica
-    response = await add(session.channel, urls, is_learner, _PATIENCE_S)
+    response = await add(session.channel, urls, is_learner, _TIMEOUT_S)
     return start_settings(response.members, response.member, name, ",".join(urls), is_replica)
 
 
-async def promote_member(session: Session, parameters: Mapping[str, Any]) -> None:
+async def promote_member(session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
     """Promote the learner ``id`` to a voter."""
     session.check_may_change()
-    await promote(session.channel, _member_id(parameter_of(parameters, "id", str)), _PATIENCE_S, _only_server(session))
+    await promote(session.channel, _member_id(parameter_of(parameters, "id", str)), _TIMEOUT_S, _only_server(session))
 
 
-async def remove_member(session: Session, parameters: Mapping[str, Any]) -> None:
+async def remove_member(session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
     """Remove the member ``id``; see :func:`~twistedkv.admin.membership.changes.remove`."""
     session.check_may_change()
-    await remove(session.channel, _member_id(parameter_of(parameters, "id", str)), _PATIENCE_S, _only_server(session))
+    await remove(session.channel, _member_id(parameter_of(parameters, "id", str)), _TIMEOUT_S, _only_server(session))
 
 
-async def move_leader(session: Session, parameters: Mapping[str, Any]) -> None:
+async def move_leader(session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
     """Make the member ``id`` the leader."""
     session.check_may_change()
     successor = _member_id(parameter_of(parameters, "id", str))
     await transfer_leadership(session.channel, await get_cluster_status(session.channel), successor)
 
 
-async def defragment(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def defragment(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Defragment the members ``ids`` one after the other. Yields each before and after, with its size."""
     session.check_may_change()
     for text in strings_of(parameters, "ids"):
@@ -113,12 +113,12 @@ async def defragment(session: Session, parameters: Mapping[str, Any]) -> AsyncGe
         yield {"id": text, "size": before.dbSize, "newSize": after.dbSize}
 
 
-def save_snapshot(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+def save_snapshot(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Let the browser download a snapshot; see :class:`~twistedkv.console.snapshots.SnapshotDownloads`."""
     return session.snapshots.save()
 
 
-def _only_server(session: Session) -> Endpoint | None:
+def _only_server(session: ConsoleSession) -> Endpoint | None:
     """The only server that knows the user of the session; None if all do."""
     return session.channel.endpoints[0] if session.is_certified else None
 

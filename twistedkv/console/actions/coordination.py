@@ -16,7 +16,7 @@ from twistedkv.client import methods
 from twistedkv.client.kv.times import NoTimesError, ask_times, times_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_list_of, bytes_of, number_of, numbers_of, preview_of
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import CompactedError, LeaseNotFoundError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.history_pb2 import TimesRequest
@@ -30,7 +30,7 @@ _MAX_QUEUE: Final = 5_000  # keys; to find the oldest keys, etcd reads all keys 
 T = TypeVar("T")
 
 
-async def read_leases(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_leases(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Read the leases with these ``ids``. Those that have ended are left out.
 
     ``keys`` has the first keys of a lease, ``count`` their number, and ``queues`` the names of its locks and elections.
@@ -40,7 +40,7 @@ async def read_leases(session: Session, parameters: Mapping[str, Any]) -> object
     return [each for each in found if each is not None]
 
 
-async def read_times_left(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_times_left(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Read the seconds that each lease of ``ids`` has left; None if it has ended."""
 
     async def read(lease_id: int) -> int | None:
@@ -52,7 +52,7 @@ async def read_times_left(session: Session, parameters: Mapping[str, Any]) -> ob
     return dict(zip(map(str, ids), await _for_each(ids, read), strict=True))
 
 
-async def read_queues(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_queues(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Read who holds or leads, and who waits, in the locks and elections with these ``names``.
 
     ``count`` is the number of keys, and ``contenders`` has the oldest keys in order. It is empty if there are far too
@@ -61,7 +61,7 @@ async def read_queues(session: Session, parameters: Mapping[str, Any]) -> object
     return await _for_each(bytes_list_of(parameters, "names"), lambda name: _read_queue(session.channel, name))
 
 
-async def find_start(session: Session, parameters: Mapping[str, Any]) -> object:
+async def find_start(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Find out since when the first contender in the queue ``name`` has held the lock or been the leader.
 
     Args:

@@ -8,13 +8,13 @@ from typing import Any
 
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.keyspace.records import json_format, yaml_format
 from twistedkv.keyspace.secrecy import looks_secret
 from twistedkv.keyspace.transfer import export_keys
 
 
-async def export_file(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def export_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the ``text`` of an export of ``prefix`` at ``revision`` in pieces, as JSON or, with ``isYaml``, as YAML.
 
     A preview ends after the first keys, and has their ``names``, and that of the first one that looks ``secret``.

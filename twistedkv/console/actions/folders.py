@@ -17,9 +17,9 @@ from twistedkv.client.kv.times import TooEarlyError, known_times, revision_at
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.words import matches, words_of
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, CompactedError, RPCError
-from twistedkv.keyspace.comparing import Difference, side_by_side
+from twistedkv.keyspace.comparing import KeyDifference, side_by_side
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -36,7 +36,7 @@ _ORDERS: Final[Mapping[str, Callable[[KeyValue], object]]] = {
 }
 
 
-async def read_table(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def read_table(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield how many keys are ``done`` of how many, and then the first ``rows``, and the ``count`` of all that match.
 
     Args:
@@ -61,7 +61,7 @@ async def read_table(session: Session, parameters: Mapping[str, Any]) -> AsyncGe
 
     async with aclosing(matching_keys(channel, left, right, words)) as keys:
         async for each in keys:
-            if not isinstance(each, Difference):
+            if not isinstance(each, KeyDifference):
                 keep_first()
                 yield each
                 continue
@@ -81,7 +81,7 @@ async def read_table(session: Session, parameters: Mapping[str, Any]) -> AsyncGe
 
 async def matching_keys(
     channel: Channel, left: RangeReader, right: RangeReader | None, text: bytes
-) -> AsyncGenerator[Difference | dict[str, int], None]:
+) -> AsyncGenerator[KeyDifference | dict[str, int], None]:
     """The keys whose name or values contain all words of a text, and between them the progress for the page."""
     words, done = words_of(text), 0
     async with aclosing(side_by_side(left, right)) as keys:
@@ -94,12 +94,12 @@ async def matching_keys(
                 await deferLater(channel.reactor, _PAUSE_S)
 
 
-def is_shown(words: list[str], each: Difference) -> bool:
+def is_shown(words: list[str], each: KeyDifference) -> bool:
     """Whether a key passes the table's filter."""
     return matches(words, each.key, *(pair.value for pair in (each.left, each.right) if pair))
 
 
-def row_of(each: Difference) -> dict[str, Any]:
+def row_of(each: KeyDifference) -> dict[str, Any]:
     """A key for the page, with the beginning of its value on each side."""
     return {"name": base64_of(each.key), "left": _cell_of(each.left), "right": _cell_of(each.right)}
 
@@ -112,7 +112,7 @@ def _cell_of(pair: KeyValue | None) -> object:
     return {"start": start, "bytes": len(value), "revision": str(pair.mod_revision), "lease": lease}
 
 
-async def read_timeline(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_timeline(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The ``oldest`` and the ``newest`` revision at which ``prefix`` can be read, and whether the server has times."""
     key, end = prefix_range(bytes_of(parameters, "prefix"))
     request, oldest = pb.RangeRequest(key=key, count_only=True), 1
@@ -125,7 +125,7 @@ async def read_timeline(session: Session, parameters: Mapping[str, Any]) -> obje
     return {"oldest": oldest, "newest": newest, "hasTimes": bool(await known_times(session.channel, [newest]))}
 
 
-async def find_revision(session: Session, parameters: Mapping[str, Any]) -> object:
+async def find_revision(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The revision at ``time``, in seconds since 1970; the oldest one if the history begins later."""
     moment = datetime.fromtimestamp(min(max(number_of(parameters, "time"), 1), _LAST_SECOND), UTC)
     try:

@@ -10,10 +10,10 @@ from twistedkv.admin.authors import known_authors
 from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.console.encoding import bytes_of, numbers_of, preview_of
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 
 
-async def read_history(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def read_history(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the revisions of ``key`` that are left, oldest first, with the beginnings of their values.
 
     The last line has the revision ``compacted``, before which the history is lost. It is "0" if nothing is lost.
@@ -27,13 +27,13 @@ async def read_history(session: Session, parameters: Mapping[str, Any]) -> Async
     yield {"compacted": str(past.compacted), "time": when.timestamp() if when else 0}
 
 
-async def read_times(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_times(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """When ``revisions`` were reached, as seconds since 1970. Those that the server does not know are left out."""
     times = await known_times(session.channel, numbers_of(parameters, "revisions"))
     return {str(revision): time.timestamp() for revision, time in times.items()}
 
 
-async def read_authors(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_authors(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Who changed ``key`` in ``revisions``. Those that no audit log knows are left out."""
     key, revisions = bytes_of(parameters, "key"), numbers_of(parameters, "revisions")
     authors = await known_authors(session.channel, key, revisions, ask_others=not session.is_certified)

@@ -1,8 +1,8 @@
 """What has changed lately, and what was deleted, at a cost that does not grow with the size of the cluster.
 
 Each answer has the ``changes``, newest first, the current ``revision``, and in ``searched`` how far back it has looked
-and why it has stopped there; see :meth:`Lookback.answer`. An action returns one such answer. A stream yields better
-and better ones, and looks at the revisions ``before`` the parameter of that name.
+and why it has stopped there; see :meth:`HistorySearch.answer`. An action returns one such answer. A stream yields
+better and better ones, and looks at the revisions ``before`` the parameter of that name.
 """
 
 from __future__ import annotations
@@ -19,10 +19,27 @@ from twistedkv.client.kv.history import KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, preview_of
-from twistedkv.console.past.deletions import Deletion, Grouping, Step, common_prefix, folder_of, lost_keys
-from twistedkv.console.past.lookback import GLANCE, SEARCH, Effort, End, KeyRange, Lookback, Topic, slices_of, within
+from twistedkv.console.past.deletions import (
+    Deletion,
+    DeletionGrouper,
+    DeletionStep,
+    common_prefix,
+    folder_of,
+    lost_keys,
+)
+from twistedkv.console.past.lookback import (
+    GLANCE,
+    SEARCH,
+    HistorySearch,
+    KeyRange,
+    SearchLimits,
+    SearchTopic,
+    StopReason,
+    slices_of,
+    within,
+)
 from twistedkv.console.permissions import readable_ranges
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
@@ -76,7 +93,7 @@ class _Mark:
         """Only the revision matters."""
 
 
-async def read_latest(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_latest(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The latest changes ``after`` a revision that the user may read.
 
     A change with a ``count`` above 1 stands for that many keys, and is named after the folder that contains them.
@@ -89,13 +106,17 @@ async def read_latest(session: Session, parameters: Mapping[str, Any]) -> object
     return await last_of(_latest(session, parameters, glance_for(parameters)))
 
 
-def find_earlier_changes(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
+def find_earlier_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
     """Like :func:`read_latest`, but looks much further."""
     return _latest(session, parameters, SEARCH)
 
 
-async def _latest(session: Session, parameters: Mapping[str, Any], effort: Effort) -> AsyncGenerator[Answer, None]:
-    search = Lookback(session.channel, await readable_ranges(session), Topic(summary=_Changes, kept=SHOWN), effort)
+async def _latest(
+    session: ConsoleSession, parameters: Mapping[str, Any], effort: SearchLimits
+) -> AsyncGenerator[Answer, None]:
+    search = HistorySearch(
+        session.channel, await readable_ranges(session), SearchTopic(summary=_Changes, kept=SHOWN), effort
+    )
     await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
     async for _ in search.windows():
         times = await known_times(session.channel, {each.revision for each in search.found})
@@ -108,7 +129,7 @@ async def _latest(session: Session, parameters: Mapping[str, Any], effort: Effor
         yield search.answer(changes[:SHOWN])
 
 
-async def find_deletions(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
+async def find_deletions(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
     """The latest and the largest deletions of keys without a lease below ``prefix``, and how many are ``unlisted``.
 
     A deletion lasts from its ``revision`` to its ``lastRevision``, and ``isCut`` if it may have begun before the
@@ -119,13 +140,13 @@ async def find_deletions(session: Session, parameters: Mapping[str, Any]) -> Asy
         parameters: with ``after``, only later revisions are read.
     """
     channel = session.channel
-    search = Lookback(channel, await _ranges_below(session, bytes_of(parameters, "prefix")), lost_keys(), SEARCH)
+    search = HistorySearch(channel, await _ranges_below(session, bytes_of(parameters, "prefix")), lost_keys(), SEARCH)
     await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
     steps = unlisted = 0
     lines: dict[Deletion, dict[str, object]] = {}
 
     def is_cut(deletion: Deletion) -> bool:
-        if search.end is End.COMPLETE or (search.end is End.COMPACTED and len(deletion.steps) == 1):
+        if search.end is StopReason.COMPLETE or (search.end is StopReason.COMPACTED and len(deletion.steps) == 1):
             return False
         return deletion.may_begin_before(search.oldest, search.oldest_s)
 
@@ -136,22 +157,22 @@ async def find_deletions(session: Session, parameters: Mapping[str, Any]) -> Asy
         if len(search.found) > steps:
             await _add_times(channel, search.found[steps:])
             steps = len(search.found)
-            deletions = await Grouping(channel).deletions(search.found)
+            deletions = await DeletionGrouper(channel).deletions(search.found)
             lines = {each: await _describe_deletion(channel, each) for each in _listed(deletions)}
             unlisted = len(deletions) - len(lines)
         changes = [line | {"isCut": is_cut(each)} for each, line in lines.items()]
         yield search.answer(changes) | {"unlisted": unlisted}
 
 
-async def read_marks(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_marks(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """``revisions`` that have changed keys below ``prefix``, oldest first, and whether that list ``isComplete``."""
     ranges = await _ranges_below(session, bytes_of(parameters, "prefix"))
-    search = Lookback(session.channel, ranges, Topic(summary=_Mark, kept=MAX_MARKS), GLANCE)
+    search = HistorySearch(session.channel, ranges, SearchTopic(summary=_Mark, kept=MAX_MARKS), GLANCE)
     await search.begin()
     async for _ in search.windows():
         pass
     revisions = {each.revision for each in search.found}
-    is_complete = search.end in (End.COMPLETE, End.COMPACTED)
+    is_complete = search.end in (StopReason.COMPLETE, StopReason.COMPACTED)
     if not is_complete:  # the keys tell when they were last written, however long ago that is
         key, range_end = ranges[0]
         request = pb.RangeRequest(key=key, range_end=range_end, keys_only=True, limit=MAX_MARKS)
@@ -159,7 +180,7 @@ async def read_marks(session: Session, parameters: Mapping[str, Any]) -> object:
     return {"revisions": [str(each) for each in sorted(revisions)], "isComplete": is_complete}
 
 
-def glance_for(parameters: Mapping[str, Any]) -> Effort:
+def glance_for(parameters: Mapping[str, Any]) -> SearchLimits:
     """The effort for an action. One that continues ``after`` a revision goes further, so that it leaves no gap."""
     return GLANCE._replace(revisions=SEARCH.revisions) if number_of(parameters, "after", 0) else GLANCE
 
@@ -170,13 +191,13 @@ async def last_of(answers: AsyncGenerator[Answer, None]) -> Answer:
         return [each async for each in answers][-1]
 
 
-async def _ranges_below(session: Session, prefix: bytes) -> list[KeyRange]:
+async def _ranges_below(session: ConsoleSession, prefix: bytes) -> list[KeyRange]:
     """What the user may read of a prefix. If that is nothing or unknown, the server decides about all of it."""
     readable = within(await readable_ranges(session), prefix) if session.user else []
     return readable or [prefix_range(prefix)]
 
 
-async def _add_times(channel: Channel, steps: Sequence[Step]) -> None:
+async def _add_times(channel: Channel, steps: Sequence[DeletionStep]) -> None:
     async for some in slices_of(steps, channel.reactor):
         times = await known_times(channel, [each.revision for each in some])
         for step in some:

@@ -9,7 +9,7 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_list_of, bytes_of, parameter_of
 from twistedkv.console.permissions import ALL_KEYS, readable_ranges, split_into_prefixes
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_end, prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -27,7 +27,7 @@ _SAMPLE_BYTES: Final = 16384
 _MAX_SAMPLE: Final = 1000
 
 
-async def open_level(session: Session, parameters: Mapping[str, Any]) -> object:
+async def open_level(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """List the keys and levels directly below a prefix, at ``revision``.
 
     A user who may not read all keys gets the prefixes and keys with permissions at the top, and ``isRestricted``.
@@ -122,7 +122,7 @@ def _range_ends(entry: bytes, prefix_bytes: int) -> Iterator[bytes]:
                 yield name[:at] + bytes((name[at] + step,))
 
 
-async def measure_levels(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def measure_levels(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the number of keys below each of ``prefixes``, and their size in bytes, estimated if there are many."""
     samples = [_Sample(each) for each in bytes_list_of(parameters, "prefixes")]
     for first in range(0, len(samples), _MEASURED_AT_ONCE):

@@ -7,11 +7,11 @@ from typing import Any
 
 from twistedkv.console.encoding import base64_of
 from twistedkv.console.monitor import TIMEOUT_S
-from twistedkv.console.sessions import Session
-from twistedkv.quotas.admin import Subject, read_quotas
+from twistedkv.console.sessions import ConsoleSession
+from twistedkv.quotas.admin import QuotaSubject, read_quotas
 
 
-async def list_quotas(session: Session, parameters: Mapping[str, Any]) -> object:
+async def list_quotas(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The ``subjects`` that the user may see, and ``notes``; see :func:`~twistedkv.quotas.admin.read_quotas`.
 
     ``isOneMember`` says that the other members were not asked, because only this one knows the user.
@@ -24,7 +24,7 @@ async def list_quotas(session: Session, parameters: Mapping[str, Any]) -> object
     }
 
 
-def _describe(subject: Subject) -> object:
+def _describe(subject: QuotaSubject) -> object:
     return {
         "kind": subject.kind.value,
         "name": base64_of(subject.name),

@@ -18,7 +18,7 @@ from twistedkv.console.actions.levels import PAGE_ENTRIES, SEPARATOR, key_entrie
 from twistedkv.console.actions.words import matches, piece_of, words_of
 from twistedkv.console.encoding import base64_of, bytes_of
 from twistedkv.console.permissions import readable_ranges
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.keyspace.secrecy import looks_secret
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end
@@ -34,7 +34,7 @@ PAGE_BYTES: Final = 512 << 10
 Page = tuple[Sequence[KeyValue], int]  # some keys, and how many follow in their range
 
 
-async def search_keys(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
+async def search_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the keys that have each of ``words`` in their name or value, in upper or lower case, while all are read.
 
     A line has the new ``entries``, the ``last`` key that was read, and how many keys are ``left``. An entry has the

@@ -26,9 +26,9 @@ from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.latest import Answer, glance_for, last_of
 from twistedkv.console.encoding import base64_of, number_of, parameter_of
-from twistedkv.console.past.lookback import SEARCH, Effort, KeyRange, Lookback, Topic, within
+from twistedkv.console.past.lookback import SEARCH, HistorySearch, KeyRange, SearchLimits, SearchTopic, within
 from twistedkv.console.permissions import readable_ranges, split_into_prefixes
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 
@@ -70,7 +70,7 @@ class _Moves:
             self.changes.append(_describe(instance, event.kv.key, self.revision, None) | {"change": change})
 
 
-async def read_services(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_services(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The ``instances`` that the user may read, the keys that are ``malformed``, and whether there are ``more``."""
     channel = session.channel
     ranges = await _readable(session, SERVICES)
@@ -106,7 +106,7 @@ async def read_services(session: Session, parameters: Mapping[str, Any]) -> obje
     return {"instances": instances, "malformed": malformed, "more": is_cut, "mayRead": bool(ranges)}
 
 
-async def disable_instance(session: Session, parameters: Mapping[str, Any]) -> None:
+async def disable_instance(session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
     """Begin the maintenance of the instance of a ``service`` at an ``address``, with an optional ``reason``."""
     session.check_may_change()
     reason = parameter_of(parameters, "reason", str, "")
@@ -115,13 +115,13 @@ async def disable_instance(session: Session, parameters: Mapping[str, Any]) -> N
     await begin_maintenance(session.channel, await _chosen(session, parameters), reason)
 
 
-async def enable_instance(session: Session, parameters: Mapping[str, Any]) -> None:
+async def enable_instance(session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
     """End the maintenance of the instance of a ``service`` at an ``address``."""
     session.check_may_change()
     await end_maintenance(session.channel, (await _chosen(session, parameters)).instance)
 
 
-async def _chosen(session: Session, parameters: Mapping[str, Any]) -> Status:
+async def _chosen(session: ConsoleSession, parameters: Mapping[str, Any]) -> Status:
     service, address = (parameter_of(parameters, name, str) for name in ("service", "address"))
     for status in await read_statuses(session.channel, service) if is_service_name(service) else ():
         if status.instance.address == address:
@@ -129,20 +129,26 @@ async def _chosen(session: Session, parameters: Mapping[str, Any]) -> Status:
     raise RPCError(Code.NOT_FOUND, "this instance is no longer registered")
 
 
-async def read_service_changes(session: Session, parameters: Mapping[str, Any]) -> object:
+async def read_service_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The instances that came, changed and went ``after`` a revision, as an answer of :mod:`.latest`."""
     return await last_of(_changes(session, parameters, glance_for(parameters)))
 
 
-def find_earlier_service_changes(session: Session, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
+def find_earlier_service_changes(
+    session: ConsoleSession, parameters: Mapping[str, Any]
+) -> AsyncGenerator[Answer, None]:
     """Like :func:`read_service_changes`, but looks much further."""
     return _changes(session, parameters, SEARCH)
 
 
-async def _changes(session: Session, parameters: Mapping[str, Any], effort: Effort) -> AsyncGenerator[Answer, None]:
+async def _changes(
+    session: ConsoleSession, parameters: Mapping[str, Any], effort: SearchLimits
+) -> AsyncGenerator[Answer, None]:
     ranges = await _readable(session, SERVICES)
-    topic = Topic(summary=_Moves, kept=_CHANGES, selects=lambda event: _instance_in(event) is not None, prev_kv=True)
-    search = Lookback(session.channel, ranges, topic, effort)
+    topic = SearchTopic(
+        summary=_Moves, kept=_CHANGES, selects=lambda event: _instance_in(event) is not None, prev_kv=True
+    )
+    search = HistorySearch(session.channel, ranges, topic, effort)
     if ranges:
         await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
     async for _ in search.windows():
@@ -161,7 +167,7 @@ def _instance_in(event: Event) -> Instance | None:
         return None
 
 
-async def _readable(session: Session, prefix: bytes) -> list[KeyRange]:
+async def _readable(session: ConsoleSession, prefix: bytes) -> list[KeyRange]:
     """The ranges below a prefix that the user may read. A trial would appear in the audit log."""
     try:
         return within(await readable_ranges(session), prefix)

@@ -27,10 +27,10 @@ from twistedkv.console.actions import (
     v2,
 )
 from twistedkv.console.actions.plans import following, requests
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 
 
-async def describe_session(session: Session, parameters: Mapping[str, Any]) -> object:
+async def describe_session(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """What the page has to know about its session."""
     return {
         "name": session.name,
@@ -43,8 +43,8 @@ async def describe_session(session: Session, parameters: Mapping[str, Any]) -> o
 
 
 Parameters = Mapping[str, Any]
-Action = Callable[[Session, Parameters], Awaitable[object]]
-Stream = Callable[[Session, Parameters], AsyncGenerator[object, None]]
+Action = Callable[[ConsoleSession, Parameters], Awaitable[object]]
+Stream = Callable[[ConsoleSession, Parameters], AsyncGenerator[object, None]]
 
 
 ACTIONS: Final[Mapping[str, Action]] = {

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from twistedkv.client import methods
 from twistedkv.console.encoding import base64_of, bytes_of, parameter_of
 from twistedkv.console.permissions import roles_of
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
@@ -18,7 +18,7 @@ from twistedkv.state.keyset import KeySet
 _REFUSALS: Final = (PermissionDeniedError, UserEmptyError)
 
 
-async def list_users(session: Session, parameters: Mapping[str, Any]) -> object:
+async def list_users(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """List the users and roles that the session's user may see, and say whether authentication is enabled.
 
     ``isComplete`` is false if the user lacks the root role. Then there are only the user and the user's roles.
@@ -43,7 +43,7 @@ async def list_users(session: Session, parameters: Mapping[str, Any]) -> object:
     return {**answer, "users": list(users.users), "roles": list(roles.roles)}
 
 
-async def check_access(session: Session, parameters: Mapping[str, Any]) -> object:
+async def check_access(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Say whether ``user`` may read and write all keys from ``key`` to ``rangeEnd``, and what permits it.
 
     Authentication need not be enabled. The rules are those of the server: permissions of all roles count together.

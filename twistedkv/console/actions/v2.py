@@ -15,11 +15,11 @@ from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.http import FORM, HTTPClient, HTTPResponse
 from twistedkv.console.encoding import parameter_of
 from twistedkv.console.permissions import has_root_role
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, KVError, PermissionDeniedError, RPCError
 
 
-async def has_v2_keys(session: Session, parameters: Mapping[str, Any]) -> object:
+async def has_v2_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Whether the cluster has v2 keys."""
     try:
         response = await _ask(session, "GET", "/v2/keys/")
@@ -28,7 +28,7 @@ async def has_v2_keys(session: Session, parameters: Mapping[str, Any]) -> object
         return False
 
 
-async def call_v2(session: Session, parameters: Mapping[str, Any]) -> object:
+async def call_v2(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Send a request to the v2 API, and return its answer.
 
     Args:
@@ -54,7 +54,7 @@ async def call_v2(session: Session, parameters: Mapping[str, Any]) -> object:
     return answer
 
 
-async def _ask(session: Session, method: str, path: str, body: bytes = b"") -> HTTPResponse:
+async def _ask(session: ConsoleSession, method: str, path: str, body: bytes = b"") -> HTTPResponse:
     """Ask the first server that responds."""
     if session.user and not await has_root_role(session):
         raise PermissionDeniedError

@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.outages import describe_failure
 from twistedkv.errors import KVError
-from twistedkv.keyspace.plans.applying import Application, Receipt, UncertainError
+from twistedkv.keyspace.plans.applying import PlanExecutor, PlanReceipt, UncertainError
 from twistedkv.keyspace.plans.plan import Plan, name_of
 from twistedkv.protocols.status import for_client
 from twistedkv.scheduling.deferreds import DeferredGroup
@@ -25,7 +25,7 @@ _ABORTED: Final = f"{CONSOLE_STOPPED} before the cluster responded, so one more 
 _log = Logger()
 
 
-class Kind(StrEnum):
+class JobKind(StrEnum):
     """What the user has asked for."""
 
     REVERT = "revert"
@@ -38,7 +38,7 @@ class Kind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Subject:
+class JobSubject:
     """What a plan or a job is called.
 
     Attributes:
@@ -47,14 +47,14 @@ class Subject:
         source, target: the old and the new name, if a key or a folder is renamed, or copied to a new name.
     """
 
-    kind: Kind
+    kind: JobKind
     undone: int = 0
     undoes: str = ""
     source: bytes = b""
     target: bytes = b""
 
 
-class State(StrEnum):
+class JobState(StrEnum):
     """A job begins as running, and then moves once."""
 
     RUNNING = "running"
@@ -62,7 +62,7 @@ class State(StrEnum):
     STOPPED = "stopped"
 
 
-class Job:
+class PlanJob:
     """A plan that is being applied, or has been. It does not keep the plan after it has ended.
 
     Attributes:
@@ -77,7 +77,7 @@ class Job:
         progress: fires after each transaction, and at the end.
     """
 
-    def __init__(self, channel: Channel, plan_id: str, subject: Subject, plan: Plan) -> None:
+    def __init__(self, channel: Channel, plan_id: str, subject: JobSubject, plan: Plan) -> None:
         self._channel = channel
         self.id = plan_id
         self.subject = subject
@@ -85,21 +85,21 @@ class Job:
         self.omitted = plan.omitted
         self.count = plan.count
         self.revision_before = plan.revision
-        self.state = State.RUNNING
+        self.state = JobState.RUNNING
         self.problem = ""
         self.done = 0
         self.is_uncertain = False
         self.last_revision = 0
-        self.receipt: Receipt | None = None
+        self.receipt: PlanReceipt | None = None
         self.changed_s = channel.reactor.seconds()
         self.progress = DeferredGroup[None]()
         self._transactions_left = len(plan.parts)
         self._stop_reason: str | None = None  # once it has been told to stop
         self._running: Deferred[None] | None = None
 
-    def start(self, plan: Plan, on_ended: Callable[[Job], None]) -> None:
+    def start(self, plan: Plan, on_ended: Callable[[PlanJob], None]) -> None:
         """Apply the plan. Each call to the cluster has a time limit, so the job ends even if the cluster is down."""
-        self._running = Deferred.fromCoroutine(self._run(Application(self._channel, plan), on_ended))
+        self._running = Deferred.fromCoroutine(self._run(PlanExecutor(self._channel, plan), on_ended))
 
     def stop(self, problem: str = "") -> None:
         """Stop after the current transaction."""
@@ -127,7 +127,7 @@ class Job:
             f"Repeat it, or use `tkv revert` to return to revision {self.revision_before}."
         )
 
-    async def _run(self, application: Application, on_ended: Callable[[Job], None]) -> None:
+    async def _run(self, application: PlanExecutor, on_ended: Callable[[PlanJob], None]) -> None:
         try:
             await self._apply(application)
         except CancelledError:
@@ -137,11 +137,11 @@ class Job:
             self.problem = for_client(error).text
         self._note(application)
         self.receipt = application.receipt
-        self.state = State.STOPPED if self._transactions_left else State.DONE
+        self.state = JobState.STOPPED if self._transactions_left else JobState.DONE
         on_ended(self)
         self.progress.fire(None)
 
-    async def _apply(self, application: Application) -> None:
+    async def _apply(self, application: PlanExecutor) -> None:
         try:
             async with aclosing(application.transactions()) as transactions:
                 async for _ in transactions:
@@ -155,7 +155,7 @@ class Job:
             self.is_uncertain = isinstance(error, UncertainError)
             self.problem = await describe_failure(self._channel, error)
 
-    def _note(self, application: Application) -> None:
+    def _note(self, application: PlanExecutor) -> None:
         self.done = application.done
         self.revision_before = application.receipt.revision
         self.last_revision = application.receipt.last_revision

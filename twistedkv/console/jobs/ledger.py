@@ -11,10 +11,10 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger
 
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.jobs.job import CONSOLE_STOPPED, Job, State, Subject
-from twistedkv.console.jobs.resources import BusyError, Claim, Resources
+from twistedkv.console.jobs.job import CONSOLE_STOPPED, JobState, JobSubject, PlanJob
+from twistedkv.console.jobs.resources import BusyError, JobResources, MemoryClaim
 from twistedkv.errors import Code, KVError, RPCError
-from twistedkv.keyspace.plans.applying import Receipt
+from twistedkv.keyspace.plans.applying import PlanReceipt
 from twistedkv.keyspace.plans.plan import Plan
 from twistedkv.keyspace.plans.planner import PlanTooLargeError
 
@@ -46,30 +46,30 @@ class UndoneError(KVError):
 
 @dataclass(frozen=True, slots=True)
 class _Preview:
-    subject: Subject
+    subject: JobSubject
     plan: Plan
-    claim: Claim
+    claim: MemoryClaim
     expiry: IDelayedCall
 
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    job: Job
-    plan_claim: Claim
-    receipt_claim: Claim = field(default_factory=Claim)
+    job: PlanJob
+    plan_claim: MemoryClaim
+    receipt_claim: MemoryClaim = field(default_factory=MemoryClaim)
 
 
-class Ledger:
+class JobRegistry:
     """A plan and its job have the same ID, so a plan that is applied twice is one job."""
 
-    def __init__(self, channel: Channel, resources: Resources) -> None:
+    def __init__(self, channel: Channel, resources: JobResources) -> None:
         self._channel = channel
         self._resources = resources
         self._previews: dict[str, _Preview] = {}  # the oldest first
         self._entries: dict[str, _Entry] = {}  # the oldest first
         self._is_closing = False
 
-    def keep(self, subject: Subject, plan: Plan, claim: Claim) -> str:
+    def keep(self, subject: JobSubject, plan: Plan, claim: MemoryClaim) -> str:
         """Keep a plan for :meth:`apply`, take over its claim, and return its ID."""
         if self._is_closing:
             raise RPCError(Code.CANCELLED, "nothing was changed: the session has expired, or the console is stopping")
@@ -81,7 +81,7 @@ class Ledger:
         self._resources.plans.mark_idle(claim, drop)
         return plan_id
 
-    def apply(self, plan_id: str) -> Job:
+    def apply(self, plan_id: str) -> PlanJob:
         """Start the job of a plan, unless that has been done, and return it.
 
         Raises:
@@ -96,7 +96,7 @@ class Ledger:
             raise PlanGoneError
         if preview.subject.undoes and self.is_undone(preview.subject.undoes):
             raise UndoneError
-        job = Job(self._channel, plan_id, preview.subject, preview.plan)
+        job = PlanJob(self._channel, plan_id, preview.subject, preview.plan)
         if not job.count:  # it must not push a change that can be undone out of the list
             job.start(preview.plan, lambda job: None)
             return job
@@ -108,15 +108,15 @@ class Ledger:
         job.start(preview.plan, self._ended)
         return job
 
-    def latest(self) -> list[Job]:
+    def latest(self) -> list[PlanJob]:
         """The jobs, the newest first."""
         return [each.job for each in reversed(self._entries.values())]
 
-    def running(self) -> list[Job]:
+    def running(self) -> list[PlanJob]:
         """The jobs that have not ended."""
-        return [job for job in self.latest() if job.state is State.RUNNING]
+        return [job for job in self.latest() if job.state is JobState.RUNNING]
 
-    def find(self, job_id: str) -> Job:
+    def find(self, job_id: str) -> PlanJob:
         """Return a job, or raise :class:`JobGoneError`."""
         if job_id not in self._entries:
             raise JobGoneError
@@ -124,15 +124,15 @@ class Ledger:
 
     def is_undone(self, job_id: str) -> bool:
         """Whether a job has been undone, or is being undone. After an undo has stopped, the rest can be undone."""
-        return any(job.subject.undoes == job_id and job.state is not State.STOPPED for job in self.latest())
+        return any(job.subject.undoes == job_id and job.state is not JobState.STOPPED for job in self.latest())
 
-    def receipt_of(self, job: Job) -> Receipt:
+    def receipt_of(self, job: PlanJob) -> PlanReceipt:
         """What is needed to undo a job.
 
         Raises:
             KVError: the job cannot be undone.
         """
-        if job.state is State.RUNNING:
+        if job.state is JobState.RUNNING:
             raise RPCError(Code.FAILED_PRECONDITION, "this change is still running; stop it, or wait for it to finish")
         if self.is_undone(job.id):
             raise UndoneError
@@ -157,7 +157,7 @@ class Ledger:
         """Start no more jobs, wait for those that run, and free all memory."""
         self._refuse_plans()
         for job in self.running():
-            while job.state is State.RUNNING:
+            while job.state is JobState.RUNNING:
                 await job.progress.add()
         for job_id in list(self._entries):
             self._drop_job(job_id)
@@ -170,15 +170,15 @@ class Ledger:
     def _make_room(self) -> None:
         if len(self._entries) < MAX_JOBS:
             return
-        ended = [job for job in self.latest() if job.state is not State.RUNNING]
+        ended = [job for job in self.latest() if job.state is not JobState.RUNNING]
         if not ended:
             raise BusyError
         self._drop_job(ended[-1].id)
 
-    def _ended(self, job: Job) -> None:
+    def _ended(self, job: PlanJob) -> None:
         entry, receipts = self._entries[job.id], self._resources.receipts
         self._resources.plans.release(entry.plan_claim)
-        if self._is_closing and job.state is State.STOPPED:  # no page can show it
+        if self._is_closing and job.state is JobState.STOPPED:  # no page can show it
             _log.warn("a change in the console is incomplete. {details}", details=job.describe_stop())
         try:
             receipts.resize(entry.receipt_claim, _size_of(job))
@@ -197,7 +197,7 @@ class Ledger:
         self._resources.receipts.release(self._entries.pop(job_id).receipt_claim)
 
 
-def _size_of(job: Job) -> int:
-    """About how much memory :meth:`Job.drop_receipt` frees."""
+def _size_of(job: PlanJob) -> int:
+    """About how much memory :meth:`PlanJob.drop_receipt` frees."""
     assert job.receipt is not None
     return job.receipt.size_bytes + sum(len(key) for each in job.omitted.values() for key in each.keys)

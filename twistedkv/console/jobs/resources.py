@@ -36,22 +36,22 @@ class BusyError(KVError):
 
 
 @dataclass(eq=False, slots=True)
-class Claim:
-    """The part of a :class:`Budget` that one plan or receipt uses."""
+class MemoryClaim:
+    """The part of a :class:`MemoryBudget` that one plan or receipt uses."""
 
     size_bytes: int = 0
 
 
-class Budget:
+class MemoryBudget:
     """Memory that is given out in claims. To make room, it evicts the claims that have been idle for longest."""
 
     def __init__(self, limit_bytes: int, claim_limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
         self.claim_limit_bytes = claim_limit_bytes
-        self._idle: dict[Claim, Callable[[], None]] = {}  # the oldest first
+        self._idle: dict[MemoryClaim, Callable[[], None]] = {}  # the oldest first
         self.used_bytes = 0
 
-    def resize(self, claim: Claim, size_bytes: int) -> None:
+    def resize(self, claim: MemoryClaim, size_bytes: int) -> None:
         """Give a claim that is in use another size.
 
         Raises:
@@ -70,22 +70,22 @@ class Budget:
         claim.size_bytes = size_bytes
         self.used_bytes += more_bytes
 
-    def mark_idle(self, claim: Claim, on_evicted: Callable[[], None]) -> None:
+    def mark_idle(self, claim: MemoryClaim, on_evicted: Callable[[], None]) -> None:
         """Let a claim be evicted. ``on_evicted`` must then drop what it stands for."""
         self._idle[claim] = on_evicted
 
-    def mark_used(self, claim: Claim) -> None:
+    def mark_used(self, claim: MemoryClaim) -> None:
         """Protect a claim from eviction again."""
         self._idle.pop(claim, None)
 
-    def release(self, claim: Claim) -> None:
+    def release(self, claim: MemoryClaim) -> None:
         """Take back all of a claim's memory. This may be repeated."""
         self.mark_used(claim)
         self.used_bytes -= claim.size_bytes
         claim.size_bytes = 0
 
 
-class Resources:
+class JobResources:
     """What a console has for plans and receipts. They have separate budgets, so a preview never evicts a receipt."""
 
     def __init__(
@@ -94,8 +94,8 @@ class Resources:
         plans_bytes: int = MAX_PLANS_BYTES,
         receipts_bytes: int = MAX_RECEIPTS_BYTES,
     ) -> None:
-        self.plans = Budget(plans_bytes, plan_bytes)
-        self.receipts = Budget(receipts_bytes, receipts_bytes)
+        self.plans = MemoryBudget(plans_bytes, plan_bytes)
+        self.receipts = MemoryBudget(receipts_bytes, receipts_bytes)
         self._threads = DeferredSemaphore(_MAX_THREADS)
 
     async def in_thread(self, reactor: Reactor, work: Callable[[], T]) -> T:

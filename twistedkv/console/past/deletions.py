@@ -21,7 +21,7 @@ from twistedkv.client import methods
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.txn import split_into_txns
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.past.lookback import PAUSE_S, SLICE, KeyRange, Topic, slices_of, within
+from twistedkv.console.past.lookback import PAUSE_S, SLICE, KeyRange, SearchTopic, slices_of, within
 from twistedkv.errors import CompactedError
 from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, side_by_side
 from twistedkv.keyspace.plans.kinds import missing_in
@@ -44,7 +44,7 @@ class _Allowance:
 
 
 @dataclass(slots=True, eq=False)
-class Step:
+class DeletionStep:
     """The keys that one revision has deleted in one range."""
 
     revision: int
@@ -58,7 +58,7 @@ class Step:
     others: tuple[bytes, ...] | None = ()  # the names between the lowest and the highest; None if they are too many
 
     def add(self, event: Event) -> None:
-        """See :class:`~twistedkv.console.past.lookback.Summary`."""
+        """See :class:`~twistedkv.console.past.lookback.RevisionSummary`."""
         key = event.kv.key
         self.count += 1
         self.written = max(self.written, event.prev_kv.mod_revision)
@@ -75,11 +75,11 @@ class Step:
             self.others = (*self.others, key) if fits else None
 
 
-def lost_keys() -> Topic[Step]:
+def lost_keys() -> SearchTopic[DeletionStep]:
     """The topic for one search."""
     allowance = _Allowance()
-    return Topic(
-        summary=lambda revision, keys: Step(revision, keys, allowance),
+    return SearchTopic(
+        summary=lambda revision, keys: DeletionStep(revision, keys, allowance),
         kept=MAX_REVISIONS,
         selects=_is_loss,
         prev_kv=True,
@@ -97,16 +97,16 @@ class Deletion:
 
     __slots__ = ("count", "steps")
 
-    def __init__(self, steps: Sequence[Step]) -> None:
+    def __init__(self, steps: Sequence[DeletionStep]) -> None:
         self.steps = steps
         self.count = sum(each.count for each in steps)
 
     @property
-    def first(self) -> Step:
+    def first(self) -> DeletionStep:
         return self.steps[0]
 
     @property
-    def last(self) -> Step:
+    def last(self) -> DeletionStep:
         return self.steps[-1]
 
     def may_begin_before(self, revision: int, time_s: float) -> bool:
@@ -143,7 +143,7 @@ class Deletion:
         return True
 
 
-def _is_near(earlier: int, earlier_s: float, step: Step) -> bool:
+def _is_near(earlier: int, earlier_s: float, step: DeletionStep) -> bool:
     """Whether a step follows a revision so closely that both can belong to one deletion."""
     if earlier_s and step.time_s:
         return step.time_s - earlier_s <= MAX_GAP_S
@@ -160,7 +160,7 @@ def common_prefix(one: bytes, other: bytes) -> bytes:
     return one[: len(list(takewhile(bool, map(int.__eq__, one, other))))]
 
 
-class Grouping:
+class DeletionGrouper:
     """Turns the steps of one search into deletions."""
 
     def __init__(self, channel: Channel) -> None:
@@ -169,13 +169,13 @@ class Grouping:
         self._handled = 0  # steps since the last pause
         self._found: list[Deletion] = []
 
-    async def deletions(self, steps: Sequence[Step]) -> list[Deletion]:
+    async def deletions(self, steps: Sequence[DeletionStep]) -> list[Deletion]:
         """Both are ordered newest first. A deletion stays within one range, so that its prefix can be read."""
         for each in (await self._sorted_by(steps[::-1], lambda step: step.keys)).values():
             await self._group(each)
         return sorted(self._found, key=lambda each: each.last.revision, reverse=True)
 
-    async def _group(self, steps: Sequence[Step]) -> None:
+    async def _group(self, steps: Sequence[DeletionStep]) -> None:
         """Divide steps, oldest first, until no rule divides them any further."""
         bursts = await self._cut(steps, lambda run, step: _is_near(run[-1].revision, run[-1].time_s, step))
         for burst in reversed(bursts):
@@ -187,11 +187,11 @@ class Grouping:
                     await self._group(each)
             await self._pace(len(burst))
 
-    async def _by_folder(self, steps: Sequence[Step]) -> list[list[Step]] | None:
+    async def _by_folder(self, steps: Sequence[DeletionStep]) -> list[list[DeletionStep]] | None:
         """The steps of each subfolder; None if they seem to be a deletion of the folder around those."""
         folder = folder_of(_prefix_of(steps))
 
-        def subfolder_of(step: Step) -> bytes | None:
+        def subfolder_of(step: DeletionStep) -> bytes | None:
             """Empty for the folder's own keys, and None for a step that reaches over several subfolders."""
             low, high = (key[: key.find(b"/", len(folder)) + 1] for key in (step.lowest, step.highest))
             return low if low == high else None
@@ -205,7 +205,7 @@ class Grouping:
             are_separate = None not in parts or await self._lives_on(folder, steps)
         return list(parts.values()) if are_separate else None
 
-    async def _by_lifetime(self, steps: Sequence[Step]) -> list[Sequence[Step]]:
+    async def _by_lifetime(self, steps: Sequence[DeletionStep]) -> list[Sequence[DeletionStep]]:
         """Separate the most steps whose keys existed at the same time from the others, such as those of a queue."""
         written = sorted(each.written for each in steps)
         if written[-1] < steps[0].revision:
@@ -221,7 +221,7 @@ class Grouping:
         # To take so few from a long list again and again would need quadratic time.
         return [most, *await self._cut(others, lambda run, step: step.written < run[0].revision)]
 
-    async def _lives_on(self, folder: bytes, steps: Sequence[Step]) -> bool:
+    async def _lives_on(self, folder: bytes, steps: Sequence[DeletionStep]) -> bool:
         """Whether the steps have left older keys without a lease in a folder. In doubt, they have."""
         if not self._checks_left:
             return True
@@ -238,8 +238,10 @@ class Grouping:
             return True
         return left.more or any(not each.lease and each.create_revision < steps[0].revision for each in left.kvs)
 
-    async def _cut(self, steps: Sequence[Step], continues: Callable[[list[Step], Step], bool]) -> list[list[Step]]:
-        runs: list[list[Step]] = []
+    async def _cut(
+        self, steps: Sequence[DeletionStep], continues: Callable[[list[DeletionStep], DeletionStep], bool]
+    ) -> list[list[DeletionStep]]:
+        runs: list[list[DeletionStep]] = []
         async for some in slices_of(steps, self._channel.reactor):
             for step in some:
                 if runs and continues(runs[-1], step):
@@ -248,8 +250,10 @@ class Grouping:
                     runs.append([step])
         return runs
 
-    async def _sorted_by(self, steps: Sequence[Step], kind_of: Callable[[Step], object]) -> dict[object, list[Step]]:
-        parts: dict[object, list[Step]] = defaultdict(list)
+    async def _sorted_by(
+        self, steps: Sequence[DeletionStep], kind_of: Callable[[DeletionStep], object]
+    ) -> dict[object, list[DeletionStep]]:
+        parts: dict[object, list[DeletionStep]] = defaultdict(list)
         async for some in slices_of(steps, self._channel.reactor):
             for step in some:
                 parts[kind_of(step)].append(step)
@@ -262,7 +266,7 @@ class Grouping:
             await deferLater(self._channel.reactor, PAUSE_S)
 
 
-def _prefix_of(steps: Sequence[Step]) -> bytes:
+def _prefix_of(steps: Sequence[DeletionStep]) -> bytes:
     return common_prefix(min(each.lowest for each in steps), max(each.highest for each in steps))
 
 

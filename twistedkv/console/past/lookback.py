@@ -38,7 +38,7 @@ T = TypeVar("T")
 KeyRange = tuple[bytes, bytes]
 
 
-class Effort(NamedTuple):
+class SearchLimits(NamedTuple):
     """The limits of one search."""
 
     revisions: int  # after so many, no further window is begun
@@ -46,11 +46,11 @@ class Effort(NamedTuple):
     window_s: float  # a window that takes longer is given up; a watch would wait for the end of an outage
 
 
-GLANCE: Final = Effort(revisions=10_000, widening_s=1.0, window_s=5.0)
-SEARCH: Final = Effort(revisions=200_000, widening_s=20.0, window_s=120.0)
+GLANCE: Final = SearchLimits(revisions=10_000, widening_s=1.0, window_s=5.0)
+SEARCH: Final = SearchLimits(revisions=200_000, widening_s=20.0, window_s=120.0)
 
 
-class End(Enum):
+class StopReason(Enum):
     """Why a search has stopped."""
 
     COMPLETE = "complete"  # it has read all that was asked for
@@ -60,18 +60,18 @@ class End(Enum):
     TIME = "time"
 
 
-class Summary(Protocol):
+class RevisionSummary(Protocol):
     """What is kept of the events that one revision has in one range."""
 
     def add(self, event: Event) -> None:
         """Take the next event."""
 
 
-S = TypeVar("S", bound=Summary)
+S = TypeVar("S", bound=RevisionSummary)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Topic(Generic[S]):
+class SearchTopic(Generic[S]):
     """What a search looks for.
 
     Attributes:
@@ -87,7 +87,7 @@ class Topic(Generic[S]):
     only_deletions: bool = False
 
 
-class Lookback(Generic[S]):
+class HistorySearch(Generic[S]):
     """One search. Call :meth:`begin`, and then go through :meth:`windows`.
 
     Attributes:
@@ -98,7 +98,9 @@ class Lookback(Generic[S]):
         found: the summaries of those revisions, newest first.
     """
 
-    def __init__(self, channel: Channel, ranges: Sequence[KeyRange], topic: Topic[S], effort: Effort) -> None:
+    def __init__(
+        self, channel: Channel, ranges: Sequence[KeyRange], topic: SearchTopic[S], effort: SearchLimits
+    ) -> None:
         self._channel = channel
         self._ranges = ranges
         self._topic = topic
@@ -107,13 +109,13 @@ class Lookback(Generic[S]):
         self._until_s = 0.0
         self._before = 0
         self._floor = FIRST_CHANGE  # the oldest revision that is wanted, and not known to be compacted
-        self._end_at_floor = End.COMPLETE
+        self._end_at_floor = StopReason.COMPLETE
         self._revisions_found = 0
         self.now = 0
         self.oldest = 0
         self.oldest_s = 0.0
         self.found: list[S] = []
-        self.end: End | None = None
+        self.end: StopReason | None = None
 
     async def begin(self, *, after: int = 0, before: int = 0) -> None:
         """Choose the revisions. Both bounds are exclusive, and 0 means that there is none."""
@@ -136,13 +138,13 @@ class Lookback(Generic[S]):
             goes_on: whether to read beyond the usual number of revisions.
         """
         if self.oldest <= self._floor:
-            self.end = End.COMPLETE
+            self.end = StopReason.COMPLETE
         while self.end is None:
             await self._widen()
             if self.end is None:
                 yield
                 if self._before - self.oldest >= self._effort.revisions and not goes_on():
-                    self.end = End.DISTANCE
+                    self.end = StopReason.DISTANCE
         yield
 
     def answer(self, changes: Sequence[object]) -> dict[str, Any]:
@@ -167,10 +169,10 @@ class Lookback(Generic[S]):
         try:
             await reading.addTimeout(self._effort.window_s, self._channel.reactor)
         except TimeoutError:
-            self.end = End.TIME
+            self.end = StopReason.TIME
             return
         except CompactedError as error:
-            self._floor, self._end_at_floor = max(first, error.compact_revision) + 1, End.COMPACTED
+            self._floor, self._end_at_floor = max(first, error.compact_revision) + 1, StopReason.COMPACTED
         else:
             self.found += window.summaries()
             self._revisions_found += len(window)
@@ -179,12 +181,12 @@ class Lookback(Generic[S]):
             self.oldest_s = times[self.oldest].timestamp() if times else 0
         self.end = self._reason_to_stop()
 
-    def _reason_to_stop(self) -> End | None:
+    def _reason_to_stop(self) -> StopReason | None:
         if self.oldest <= self._floor:
             return self._end_at_floor
         if self._revisions_found >= self._topic.kept:
-            return End.FULL
-        return End.TIME if self._channel.reactor.seconds() > self._until_s else None
+            return StopReason.FULL
+        return StopReason.TIME if self._channel.reactor.seconds() > self._until_s else None
 
     async def _read(self, window: _Window[S]) -> None:
         first, last = window.first, self.oldest - 1
@@ -235,7 +237,7 @@ class _Window(Generic[S]):
         first: no revision from this one on has been dropped.
     """
 
-    def __init__(self, topic: Topic[S], first: int, kept: int, clock: IReactorTime) -> None:
+    def __init__(self, topic: SearchTopic[S], first: int, kept: int, clock: IReactorTime) -> None:
         self._topic = topic
         self._kept = kept
         self._clock = clock

@@ -18,7 +18,7 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError, PermissionDeniedError, RequestTooLargeError, RPCError, TooManyOpsError
 from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, read_keys
-from twistedkv.keyspace.plans.plan import Reason, name_of
+from twistedkv.keyspace.plans.plan import OmissionReason, name_of
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -27,11 +27,11 @@ _SPAN_KEYS: Final = 5000  # that are read as one range, if there are few others 
 _HEADER_BYTES: Final = 512  # that the server may add to a request before it checks the size
 _SMALL_BYTES: Final = 512  # every server accepts such a request
 
-Found = KeyValue | Reason | None
+Found = KeyValue | OmissionReason | None
 """A key as it was read: None if it does not exist, and a reason if it must not be read."""
 
 
-class Access:
+class PermissionProbe:
     """What one user may do on one server.
 
     Args:
@@ -159,7 +159,7 @@ class Access:
         except (PermissionDeniedError, TooManyOpsError):
             if len(keys) == 1:
                 self.forbid(keys[0])
-                return {keys[0]: Reason.FORBIDDEN}
+                return {keys[0]: OmissionReason.FORBIDDEN}
         half = len(keys) // 2
         return {**await self._readable(keys[:half], revision), **await self._readable(keys[half:], revision)}
 

@@ -22,17 +22,17 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import Code, KVError, LeaseNotFoundError, NoSpaceError, RPCError
-from twistedkv.keyspace.plans.outcome import Outcome
+from twistedkv.keyspace.plans.outcome import TransactionProbe
 from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan, name_of
 from twistedkv.pb import rpc_pb2 as pb
 
-PATIENCE_S: Final = 30.0  # for a cluster that does not answer, such as during an election
+TIMEOUT_S: Final = 30.0  # for a cluster that does not answer, such as during an election
 _PAUSE_S: Final = 0.5  # between two attempts
 
 T = TypeVar("T")
 
 
-class StoppedError(RPCError):
+class PlanStoppedError(RPCError):
     """Something has changed since the plan was made. The earlier transactions remain."""
 
     def __init__(self, done: int, count: int, reason: str) -> None:
@@ -49,7 +49,7 @@ class UncertainError(RPCError):
 
 
 @dataclass(eq=False, slots=True)
-class Receipt:
+class PlanReceipt:
     """What a plan has done so far. It has no values, because the history has them.
 
     Attributes:
@@ -90,7 +90,7 @@ class _Commit:
     deleted: Mapping[bytes, int]
 
 
-class Application:
+class PlanExecutor:
     """Applies a plan once.
 
     Args:
@@ -106,7 +106,7 @@ class Application:
         self._keeps_receipt = keeps_receipt
         self._granted: dict[int, int] = {}  # leases, by the time at which they end
         self.done = 0
-        self.receipt = Receipt(plan.revision, plan.partners)
+        self.receipt = PlanReceipt(plan.revision, plan.partners)
 
     async def transactions(self) -> AsyncGenerator[None, None]:
         """Change the keys, and yield after each transaction. The caller may stop there.
@@ -148,7 +148,7 @@ class Application:
 
     async def _commit(self, request: pb.TxnRequest, runs: Mapping[bytes, Sequence[bytes]], earlier: int) -> _Commit:
         """Apply a transaction exactly once."""
-        outcome = Outcome(self._channel, request, self._plan.revision)
+        outcome = TransactionProbe(self._channel, request, self._plan.revision)
         try:
             commit = await self._send(request)
         except KVError as error:
@@ -169,7 +169,7 @@ class Application:
             if is_full and commit is None:
                 raise
         if commit is None:
-            raise StoppedError(self.done, self._plan.count, await self._obstacle(request, outcome))
+            raise PlanStoppedError(self.done, self._plan.count, await self._obstacle(request, outcome))
         return commit
 
     async def _send(self, request: pb.TxnRequest) -> _Commit | None:
@@ -184,7 +184,7 @@ class Application:
         deleted = {each.key: result.response_delete_range.deleted for each, result in results if each.range_end}
         return _Commit(response.header.revision, deleted)
 
-    async def _send_again(self, request: pb.TxnRequest, outcome: Outcome, earlier: int) -> _Commit | None:
+    async def _send_again(self, request: pb.TxnRequest, outcome: TransactionProbe, earlier: int) -> _Commit | None:
         """After a lost response. The first request may still arrive, but the conditions let only one take effect."""
         commit = None
         revision = await outcome.applied_at(earlier)
@@ -194,7 +194,7 @@ class Application:
                 revision = await outcome.applied_at(earlier)
         return _Commit(revision, {}) if revision else commit
 
-    async def _obstacle(self, request: pb.TxnRequest, outcome: Outcome) -> str:
+    async def _obstacle(self, request: pb.TxnRequest, outcome: TransactionProbe) -> str:
         """Why a transaction was not applied."""
         try:
             key = await outcome.changed_key()
@@ -245,9 +245,9 @@ class Application:
         return [pair.key async for pair in reader.pairs()]
 
     async def _patiently(self, attempt: Callable[[], Awaitable[T]]) -> T:
-        """Repeat an attempt while the cluster does not answer, for :data:`PATIENCE_S`."""
+        """Repeat an attempt while the cluster does not answer, for :data:`TIMEOUT_S`."""
         reactor = self._channel.reactor
-        until_s = reactor.seconds() + PATIENCE_S
+        until_s = reactor.seconds() + TIMEOUT_S
         while True:
             try:
                 return await attempt()
@@ -257,7 +257,7 @@ class Application:
             await deferLater(reactor, _PAUSE_S)
 
 
-async def _find_commit(outcome: Outcome, earlier: int) -> _Commit | None:
+async def _find_commit(outcome: TransactionProbe, earlier: int) -> _Commit | None:
     revision = await outcome.applied_at(earlier)
     return _Commit(revision, {}) if revision else None
 

@@ -13,13 +13,13 @@ from typing import Final
 
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
-from twistedkv.keyspace.comparing import Difference, side_by_side
+from twistedkv.keyspace.comparing import KeyDifference, side_by_side
 from twistedkv.keyspace.formats import RecordError
 from twistedkv.keyspace.plans.access import Found
-from twistedkv.keyspace.plans.applying import Receipt, StoppedError, digest
-from twistedkv.keyspace.plans.plan import Change, Expiring, Omitted, Plan, Reason, name_of
+from twistedkv.keyspace.plans.applying import PlanReceipt, PlanStoppedError, digest
+from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, OmittedKeys, Plan, PlannedChange, name_of
 from twistedkv.keyspace.plans.planner import Planner
-from twistedkv.keyspace.plans.units import Spool
+from twistedkv.keyspace.plans.units import ByteSpool
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _IMPORT_KEYS: Final = 5000  # that are sorted or compared at a time
@@ -28,7 +28,7 @@ _REPEATED: Final = "the file has different values for this key, and only the las
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class KeySelection:
     """Some of the keys below a prefix.
 
     Attributes:
@@ -37,15 +37,15 @@ class Choice:
     """
 
     names: Sequence[bytes] | None = None
-    accepts: Callable[[Difference], bool] = lambda each: True
+    accepts: Callable[[KeyDifference], bool] = lambda each: True
 
 
-EVERYTHING: Final = Choice()
-ONLY_THE_KEY: Final = Choice(names=(b"",))
+EVERYTHING: Final = KeySelection()
+ONLY_THE_KEY: Final = KeySelection(names=(b"",))
 
 
 @dataclass(frozen=True, slots=True)
-class Scope:
+class ImportScope:
     """Where an import looks for stored keys that its file lacks.
 
     Attributes:
@@ -58,7 +58,7 @@ class Scope:
 
 
 @dataclass(frozen=True, slots=True)
-class Edit:
+class ValueEdit:
     """A value that the user has typed.
 
     Attributes:
@@ -72,7 +72,7 @@ class Edit:
     lease: int = 0
 
 
-async def plan_revert(planner: Planner, prefix: bytes, revision: int, choice: Choice = EVERYTHING) -> Plan:
+async def plan_revert(planner: Planner, prefix: bytes, revision: int, choice: KeySelection = EVERYTHING) -> Plan:
     """Give keys the values that they had at a revision, and delete those that were created since."""
     async with aclosing(_sides(planner, prefix, prefix, revision, choice)) as sides:
         async for each in sides:
@@ -81,7 +81,7 @@ async def plan_revert(planner: Planner, prefix: bytes, revision: int, choice: Ch
 
 
 async def plan_bring_back(
-    planner: Planner, prefix: bytes, revision: int, choice: Choice = EVERYTHING, *, gone_at: int = 0
+    planner: Planner, prefix: bytes, revision: int, choice: KeySelection = EVERYTHING, *, gone_at: int = 0
 ) -> Plan:
     """Create the keys that existed at a revision, and are missing now. Other keys stay as they are.
 
@@ -98,7 +98,7 @@ async def plan_bring_back(
     return await planner.finish()
 
 
-async def plan_copy_over(planner: Planner, source: bytes, target: bytes, choice: Choice = EVERYTHING) -> Plan:
+async def plan_copy_over(planner: Planner, source: bytes, target: bytes, choice: KeySelection = EVERYTHING) -> Plan:
     """Give the keys below ``target`` the values of those below ``source``. Only keys that are named are deleted."""
     async with aclosing(_sides(planner, target, source, 0, choice)) as sides:
         async for each in sides:
@@ -107,7 +107,7 @@ async def plan_copy_over(planner: Planner, source: bytes, target: bytes, choice:
     return await planner.finish()
 
 
-async def plan_copy(planner: Planner, source: bytes, target: bytes, choice: Choice, *, moves: bool) -> Plan:
+async def plan_copy(planner: Planner, source: bytes, target: bytes, choice: KeySelection, *, moves: bool) -> Plan:
     """Copy or rename keys, but replace none. A key that is renamed keeps its lease."""
     async with aclosing(_sides(planner, target, source, 0, choice)) as sides:
         async for each in sides:
@@ -117,9 +117,11 @@ async def plan_copy(planner: Planner, source: bytes, target: bytes, choice: Choi
             if not key:
                 raise RPCError(Code.INVALID_ARGUMENT, f"the new name of {name_of(original.key)} would be empty")
             if each.left is not None:
-                planner.plan.omit(key, Reason.EXISTS)
+                planner.plan.omit(key, OmissionReason.EXISTS)
             elif moves:
-                await _set_together(planner, Difference(key, None, original), Difference(original.key, original, None))
+                await _set_together(
+                    planner, KeyDifference(key, None, original), KeyDifference(original.key, original, None)
+                )
             else:
                 await planner.set(key, None, original, is_own_lease=False)
     return await planner.finish()
@@ -136,7 +138,7 @@ async def plan_delete(planner: Planner, prefix: bytes) -> Plan:
 
 
 async def plan_import(
-    planner: Planner, batches: AsyncIterable[Sequence[KeyValue | Expiring]], scope: Scope | None = None
+    planner: Planner, batches: AsyncIterable[Sequence[KeyValue | ExpiringKey]], scope: ImportScope | None = None
 ) -> Plan:
     """Write the keys of a file. A record with a lease stands for a key that had one. The last value of a key counts.
 
@@ -156,9 +158,9 @@ async def plan_import(
         async with aclosing(_current(planner, [records.key(each) for each in chosen])) as current:
             for number in chosen:
                 now, wanted = await anext(current), records.take(number)
-                if isinstance(now, Reason):
+                if isinstance(now, OmissionReason):
                     planner.plan.omit(wanted.key, now)
-                elif isinstance(wanted, Expiring):
+                elif isinstance(wanted, ExpiringKey):
                     planner.set_expiring(now, wanted)
                 else:
                     await planner.set(wanted.key, now, wanted, is_own_lease=False)
@@ -166,7 +168,7 @@ async def plan_import(
     return await planner.finish()
 
 
-async def plan_edits(planner: Planner, edits: Mapping[bytes, Edit]) -> Plan:
+async def plan_edits(planner: Planner, edits: Mapping[bytes, ValueEdit]) -> Plan:
     """Save values. The user has named each key, so those with a lease are included, and keep it.
 
     Raises:
@@ -176,10 +178,10 @@ async def plan_edits(planner: Planner, edits: Mapping[bytes, Edit]) -> Plan:
     async with aclosing(_current(planner, list(edits))) as current:
         for key, edit in edits.items():
             now = await anext(current)
-            if isinstance(now, Reason):
+            if isinstance(now, OmissionReason):
                 planner.plan.omit(key, now)
             elif edit.seen not in (None, 0 if now is None else now.mod_revision):
-                raise StoppedError(0, len(edits), f"somebody else has changed {name_of(key)}")
+                raise PlanStoppedError(0, len(edits), f"somebody else has changed {name_of(key)}")
             else:
                 wanted = None if edit.value is None else KeyValue(value=edit.value, lease=edit.lease)
                 await planner.set(key, now, wanted, is_own_lease=True)
@@ -187,7 +189,7 @@ async def plan_edits(planner: Planner, edits: Mapping[bytes, Edit]) -> Plan:
     return await planner.finish()
 
 
-async def plan_undo(planner: Planner, receipt: Receipt) -> Plan:
+async def plan_undo(planner: Planner, receipt: PlanReceipt) -> Plan:
     """Take back what a plan has done, except where somebody has changed a key since. Undoing that is a redo.
 
     Raises:
@@ -206,18 +208,20 @@ async def plan_undo(planner: Planner, receipt: Receipt) -> Plan:
             found = [await anext(firsts), await anext(seconds)] if key in partners else [await anext(firsts)]
             states = [each for each in found if each is not None]
             if len(states) < len(found):
-                _omit_all(planner, together, Reason.FORBIDDEN)
+                _omit_all(planner, together, OmissionReason.FORBIDDEN)
             elif all(_content(each.left) == _content(each.right) for each in states):
                 planner.plan.same += len(states)
             elif any(_digest_of(each.left) != receipt.written[each.key] for each in states):
-                _omit_all(planner, together, Reason.CHANGED_SINCE)
+                _omit_all(planner, together, OmissionReason.CHANGED_SINCE)
             else:
                 await _set_together(planner, *states)
             await planner.advance(len(keys))
     return await planner.finish()
 
 
-async def missing_in(reader: RangeReader, sides: AsyncGenerator[Difference, None]) -> AsyncGenerator[Difference, None]:
+async def missing_in(
+    reader: RangeReader, sides: AsyncGenerator[KeyDifference, None]
+) -> AsyncGenerator[KeyDifference, None]:
     """Those of the sorted ``sides`` whose keys the reader does not have below its prefix."""
     async with aclosing(sides), aclosing(reader.pairs()) as pairs:
         pair = await anext(pairs, None)
@@ -233,16 +237,18 @@ class _Records:
     """The records of an import. None is planned before all are known, because a later one may have the same key."""
 
     def __init__(self, *, spills: bool) -> None:
-        self._keys = Spool(spills=spills)
-        self._rests = Spool(spills=spills)
+        self._keys = ByteSpool(spills=spills)
+        self._rests = ByteSpool(spills=spills)
         self._last_key = b""
         self._is_sorted = True
 
-    def add(self, record: KeyValue | Expiring) -> None:
+    def add(self, record: KeyValue | ExpiringKey) -> None:
         self._is_sorted &= self._last_key < record.key
         self._last_key = record.key
         self._keys.add(record.key)
-        rest = (record.value, 0, record.end_s) if isinstance(record, Expiring) else (record.value, record.lease, None)
+        rest = (
+            (record.value, 0, record.end_s) if isinstance(record, ExpiringKey) else (record.value, record.lease, None)
+        )
         self._rests.add(marshal.dumps(rest))
 
     async def in_order(
@@ -279,13 +285,13 @@ class _Records:
     def key(self, number: int) -> bytes:
         return self._keys.read(range(number, number + 1))
 
-    def take(self, number: int) -> KeyValue | Expiring:
+    def take(self, number: int) -> KeyValue | ExpiringKey:
         """A record, which cannot be taken again."""
         key = self.key(number)
         value, lease, end_s = self._rest(number)
         self._keys.release(number)
         self._rests.release(number)
-        return KeyValue(key=key, value=value, lease=lease) if end_s is None else Expiring(key, value, end_s)
+        return KeyValue(key=key, value=value, lease=lease) if end_s is None else ExpiringKey(key, value, end_s)
 
     def value(self, number: int) -> bytes:
         return self._rest(number)[0]
@@ -295,7 +301,7 @@ class _Records:
         return rest
 
 
-async def _plan_other_keys(planner: Planner, scope: Scope, records: _Records, numbers: Sequence[int]) -> None:
+async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Records, numbers: Sequence[int]) -> None:
     """Delete or note the stored keys that the records lack. ``numbers`` are those of :meth:`_Records.in_order`."""
     prunes = scope.prunes and bool(scope.prefix)
     if not numbers:
@@ -321,7 +327,7 @@ async def _plan_other_keys(planner: Planner, scope: Scope, records: _Records, nu
                             await planner.set(pair.key, pair, None, is_own_lease=False)
                             await planner.advance(reader.count)
                         else:
-                            planner.plan.kept.setdefault(folder, Omitted()).add(pair.key)
+                            planner.plan.kept.setdefault(folder, OmittedKeys()).add(pair.key)
                     await planner.pause()
         except PermissionDeniedError:  # the user may be allowed to read only the keys of the file
             if prunes:
@@ -366,16 +372,16 @@ def _digest_of(pair: KeyValue | None) -> bytes | None:
     return None if pair is None else digest(pair.value, pair.lease)
 
 
-def _omit_all(planner: Planner, keys: Sequence[bytes], reason: Reason) -> None:
+def _omit_all(planner: Planner, keys: Sequence[bytes], reason: OmissionReason) -> None:
     for key in keys:
         planner.plan.omit(key, reason)
 
 
-async def _set_together(planner: Planner, *states: Difference) -> None:
+async def _set_together(planner: Planner, *states: KeyDifference) -> None:
     """Give whole keys their right sides, all or none. So a key that moves is never under both names, or neither."""
     decisions = [await planner.decide(each.key, each.left, each.right, is_own_lease=True) for each in states]
-    reasons = [each for each in decisions if isinstance(each, Reason)]
-    changes = [each for each in decisions if isinstance(each, Change)]
+    reasons = [each for each in decisions if isinstance(each, OmissionReason)]
+    changes = [each for each in decisions if isinstance(each, PlannedChange)]
     if reasons:
         existing = next((each for each in states if each.left is not None), states[0])
         planner.plan.omit(existing.key, reasons[0])
@@ -392,15 +398,15 @@ async def _current(planner: Planner, keys: Sequence[bytes]) -> AsyncGenerator[Fo
         except PermissionDeniedError:
             planner.access.forbid(keys[first])
             first += 1
-            yield Reason.FORBIDDEN
+            yield OmissionReason.FORBIDDEN
     async with aclosing(planner.access.read(keys[first:], planner.plan.revision)) as pairs:
         async for pair in pairs:
             yield pair
 
 
 async def _now_and_before(
-    planner: Planner, receipt: Receipt, keys: Sequence[bytes]
-) -> AsyncGenerator[Difference | None, None]:
+    planner: Planner, receipt: PlanReceipt, keys: Sequence[bytes]
+) -> AsyncGenerator[KeyDifference | None, None]:
     """Each key of a receipt, now on the left, and before the plan on the right; None if it must not be read."""
     async with (
         aclosing(_current(planner, keys)) as current,
@@ -408,20 +414,20 @@ async def _now_and_before(
     ):
         for key in keys:
             now, then = await anext(current), await anext(former)
-            if isinstance(now, Reason) or isinstance(then, Reason):
+            if isinstance(now, OmissionReason) or isinstance(then, OmissionReason):
                 yield None
             else:
-                yield Difference(key, now, None if key in receipt.created else then)
+                yield KeyDifference(key, now, None if key in receipt.created else then)
 
 
 async def _named_sides(
     planner: Planner, target: bytes, source: bytes, revision: int, names: Sequence[bytes]
-) -> AsyncGenerator[Difference, None]:
+) -> AsyncGenerator[KeyDifference, None]:
     """Like :func:`_sides`. The keys that must not be read are noted as left out."""
     async with aclosing(_current(planner, [target + each for each in names])) as current:
         skipped = 0
         here = await anext(current, None)
-        while isinstance(here, Reason):  # the revision may not be known yet
+        while isinstance(here, OmissionReason):  # the revision may not be known yet
             planner.plan.omit(target + names[skipped], here)
             skipped += 1
             here = await anext(current, None)
@@ -430,18 +436,18 @@ async def _named_sides(
         async with aclosing(originals):
             for name in rest:
                 there = await anext(originals)
-                if isinstance(here, Reason):
+                if isinstance(here, OmissionReason):
                     planner.plan.omit(target + name, here)
-                elif isinstance(there, Reason):
+                elif isinstance(there, OmissionReason):
                     planner.plan.omit(source + name, there)
                 else:
-                    yield Difference(name, here, there)
+                    yield KeyDifference(name, here, there)
                 here = await anext(current, None)
 
 
 async def _sides(
-    planner: Planner, target: bytes, source: bytes, revision: int, choice: Choice
-) -> AsyncGenerator[Difference, None]:
+    planner: Planner, target: bytes, source: bytes, revision: int, choice: KeySelection
+) -> AsyncGenerator[KeyDifference, None]:
     """The chosen keys without their prefixes: below ``target`` now, and below ``source`` at a revision, or now."""
     if choice.names is not None:
         names = sorted(set(choice.names))

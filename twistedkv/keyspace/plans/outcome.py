@@ -10,7 +10,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
 
-class Outcome:
+class TransactionProbe:
     """Questions about one transaction. It has a condition for each operation, on the same keys and in the same order.
 
     Args:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
-from twistedkv.keyspace.plans.units import Units
+from twistedkv.keyspace.plans.units import AtomicUnits
 from twistedkv.pb.kv_pb2 import KeyValue
 
 MAX_SHOWN: Final = 100  # changes whose values a plan keeps for its preview
@@ -17,7 +17,7 @@ MAX_NAMED: Final = 20  # keys that are named for each reason to leave keys out, 
 ENTRY_BYTES: Final = 120  # that Python needs for a key in a dictionary, besides its content
 
 
-class Action(StrEnum):
+class KeyAction(StrEnum):
     """What happens to a key."""
 
     CREATE = "created"
@@ -26,13 +26,13 @@ class Action(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Change:
+class PlannedChange:
     """One key before and after the plan; None where it does not exist.
 
     Attributes:
         after: its value, and the lease that it will have.
         loses_lease: its value comes from a key that had a lease, but it will never expire.
-        end_s: see :class:`Expiring`. None leaves the lease to ``after``.
+        end_s: see :class:`ExpiringKey`. None leaves the lease to ``after``.
     """
 
     key: bytes
@@ -42,11 +42,11 @@ class Change:
     end_s: int | None = None
 
     @property
-    def action(self) -> Action:
+    def action(self) -> KeyAction:
         """What happens to the key."""
         if self.before is None:
-            return Action.CREATE
-        return Action.DELETE if self.after is None else Action.CHANGE
+            return KeyAction.CREATE
+        return KeyAction.DELETE if self.after is None else KeyAction.CHANGE
 
     @property
     def size_bytes(self) -> int:
@@ -56,7 +56,7 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True)
-class Expiring:
+class ExpiringKey:
     """A key to import, with a lease of its own that is granted when the plan is applied.
 
     It replaces the lease of an existing key, if the user has asked to include such keys. An undo does not restore that.
@@ -70,7 +70,7 @@ class Expiring:
     end_s: int
 
 
-class Reason(StrEnum):
+class OmissionReason(StrEnum):
     """Why a key is left out."""
 
     LIVE_LEASE = "live-lease"  # it belongs to a running program
@@ -82,7 +82,7 @@ class Reason(StrEnum):
 
 
 @dataclass(slots=True)
-class Omitted:
+class OmittedKeys:
     """The keys that are left out for one reason, and the first of their names."""
 
     count: int = 0
@@ -109,20 +109,20 @@ class Plan:
         shared_folders: those in which the import has found a key of its file.
         partners: for both names of each key that moves, the other one.
         kept_leases: of the keys that get another value, and keep their lease.
-        ends_s: of the keys that get a new lease; see :class:`Expiring`.
+        ends_s: of the keys that get a new lease; see :class:`ExpiringKey`.
         parts: the units of each transaction.
     """
 
     revision: int = 0
-    counts: Counter[Action] = field(default_factory=Counter)
+    counts: Counter[KeyAction] = field(default_factory=Counter)
     same: int = 0
-    shown: list[Change] = field(default_factory=list)
+    shown: list[PlannedChange] = field(default_factory=list)
     warnings: dict[bytes, str] = field(default_factory=dict)
     warning_count: int = 0
-    omitted: dict[Reason, Omitted] = field(default_factory=dict)
-    kept: dict[bytes, Omitted] = field(default_factory=dict)
+    omitted: dict[OmissionReason, OmittedKeys] = field(default_factory=dict)
+    kept: dict[bytes, OmittedKeys] = field(default_factory=dict)
     shared_folders: set[bytes] = field(default_factory=set)
-    units: Units = field(default_factory=Units)
+    units: AtomicUnits = field(default_factory=AtomicUnits)
     partners: dict[bytes, bytes] = field(default_factory=dict)
     kept_leases: dict[bytes, int] = field(default_factory=dict)
     ends_s: dict[bytes, int] = field(default_factory=dict)
@@ -147,7 +147,7 @@ class Plan:
         common = self._common or b""
         return common if self.count == 1 else common[: common.rfind(b"/") + 1]
 
-    def note(self, change: Change) -> None:
+    def note(self, change: PlannedChange) -> None:
         """Count a change, and keep it for the preview if it is among the first."""
         self.counts[change.action] += 1
         if len(self.shown) < MAX_SHOWN and self._shown_bytes < MAX_SHOWN_BYTES:
@@ -175,9 +175,9 @@ class Plan:
         if len(self.warnings) < MAX_NAMED:
             self.warnings[key] = warning
 
-    def omit(self, key: bytes, reason: Reason) -> None:
+    def omit(self, key: bytes, reason: OmissionReason) -> None:
         """Count a key that is left out."""
-        self.omitted.setdefault(reason, Omitted()).add(key)
+        self.omitted.setdefault(reason, OmittedKeys()).add(key)
 
 
 def name_of(key: bytes) -> str:

@@ -17,9 +17,9 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
-from twistedkv.keyspace.plans.access import Access, is_too_much
-from twistedkv.keyspace.plans.plan import Change, Expiring, Plan, Reason
-from twistedkv.keyspace.plans.units import Units
+from twistedkv.keyspace.plans.access import PermissionProbe, is_too_much
+from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan, PlannedChange
+from twistedkv.keyspace.plans.units import AtomicUnits
 from twistedkv.keyspace.validity import broken_format
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
@@ -40,7 +40,7 @@ class PlanTooLargeError(KVError):
 
 
 @dataclass(frozen=True, slots=True)
-class Leases:
+class LeasePolicy:
     """Which keys the user has asked to include.
 
     Attributes:
@@ -60,7 +60,7 @@ class _Unit:
         is_next: it deletes the key that directly follows the one of the previous unit.
     """
 
-    changes: Sequence[Change]
+    changes: Sequence[PlannedChange]
     is_next: bool = False
 
     @property
@@ -82,18 +82,18 @@ class Planner:
     """
 
     channel: Channel
-    leases: Leases
+    leases: LeasePolicy
     limit_bytes: int | None
     request_bytes: int = 0
     pause_s: float = 0
-    on_change: Callable[[Change], None] = lambda change: None
+    on_change: Callable[[PlannedChange], None] = lambda change: None
     report: Callable[[int, int], None] = lambda done, total: None
     plan: Plan = field(init=False)
-    access: Access = field(init=False)
+    access: PermissionProbe = field(init=False)
 
     def __post_init__(self) -> None:
-        self.plan = Plan(units=Units(spills=self.limit_bytes is None))
-        self.access = Access(self.channel, self.request_bytes)
+        self.plan = Plan(units=AtomicUnits(spills=self.limit_bytes is None))
+        self.access = PermissionProbe(self.channel, self.request_bytes)
         self._is_alive: dict[int, bool] = {}  # by lease
         self._waiting: list[_Unit] = []
         self._waiting_bytes = 0
@@ -130,44 +130,46 @@ class Planner:
             is_own_lease: the lease of ``wanted`` is one that this key had, or is meant for it.
         """
         decision = await self.decide(key, now, wanted, is_own_lease=is_own_lease)
-        if isinstance(decision, Change):
+        if isinstance(decision, PlannedChange):
             self.add(decision)
         elif decision is not None:
             self.plan.omit(key, decision)
         elif now is not None:
             self.plan.same += 1
 
-    def set_expiring(self, now: KeyValue | None, wanted: Expiring) -> None:
+    def set_expiring(self, now: KeyValue | None, wanted: ExpiringKey) -> None:
         """Give a key a value, and a new lease or none."""
         if now is not None and now.value == wanted.value and bool(now.lease) == bool(wanted.end_s):
             self.plan.same += 1
         elif now is not None and now.lease and not self.leases.live:
-            self.plan.omit(wanted.key, Reason.LIVE_LEASE)
+            self.plan.omit(wanted.key, OmissionReason.LIVE_LEASE)
         else:
             loses_lease = now is not None and bool(now.lease) and not wanted.end_s
-            self.add(Change(wanted.key, now, KeyValue(value=wanted.value), loses_lease, wanted.end_s))
+            self.add(PlannedChange(wanted.key, now, KeyValue(value=wanted.value), loses_lease, wanted.end_s))
 
     async def decide(
         self, key: bytes, now: KeyValue | None, wanted: KeyValue | None, *, is_own_lease: bool
-    ) -> Change | Reason | None:
+    ) -> PlannedChange | OmissionReason | None:
         """Like :meth:`set`, but only return the change, or the reason against it. None means that none is needed."""
         if _value(now) == _value(wanted):
             return None
         if now is not None and now.lease and not self.leases.live:
-            return Reason.LIVE_LEASE
+            return OmissionReason.LIVE_LEASE
         if wanted is None:
-            return Change(key, now, None)
+            return PlannedChange(key, now, None)
         lease = now.lease if now is not None else 0
         if not wanted.lease or lease or (now is not None and is_own_lease):
-            return Change(key, now, KeyValue(value=wanted.value, lease=lease))
+            return PlannedChange(key, now, KeyValue(value=wanted.value, lease=lease))
         if is_own_lease and await self._lease_is_alive(wanted.lease):
             after = KeyValue(value=wanted.value, lease=wanted.lease)
-            return Change(key, None, after) if self.leases.live else Reason.LIVE_LEASE
+            return PlannedChange(key, None, after) if self.leases.live else OmissionReason.LIVE_LEASE
         return (
-            Change(key, now, KeyValue(value=wanted.value), loses_lease=True) if self.leases.ended else Reason.HAD_LEASE
+            PlannedChange(key, now, KeyValue(value=wanted.value), loses_lease=True)
+            if self.leases.ended
+            else OmissionReason.HAD_LEASE
         )
 
-    def add(self, *changes: Change) -> None:
+    def add(self, *changes: PlannedChange) -> None:
         """Add a change, or the two changes of a move, which happen together or not at all.
 
         They reach the plan and ``on_change`` in :meth:`advance` or :meth:`finish`, if the server would accept them.
@@ -177,10 +179,10 @@ class Planner:
     def delete_next(self, pair: KeyValue) -> None:
         """Delete a key of a range, all of whose keys are passed in order. Neighbours are deleted by one operation."""
         if pair.lease and not self.leases.live:
-            self.plan.omit(pair.key, Reason.LIVE_LEASE)
+            self.plan.omit(pair.key, OmissionReason.LIVE_LEASE)
             self._is_in_run = False
         else:
-            self._wait(_Unit([Change(pair.key, _detached(pair), None)], is_next=self._is_in_run))
+            self._wait(_Unit([PlannedChange(pair.key, _detached(pair), None)], is_next=self._is_in_run))
             self._is_in_run = True
 
     async def finish(self) -> Plan:
@@ -245,7 +247,7 @@ class Planner:
         permitted = []
         for unit in units:
             if refused and any(each.key in refused for each in unit.changes):
-                self.plan.omit(unit.name, Reason.FORBIDDEN)
+                self.plan.omit(unit.name, OmissionReason.FORBIDDEN)
             else:
                 permitted.append(unit)
         return permitted
@@ -256,7 +258,7 @@ class Planner:
         max_bytes = await self.access.largest_fitting(set(map(len, requests)), units[0].name) if units else 0
         for unit, request in zip(units, requests, strict=True):
             if len(request) > max_bytes:
-                self.plan.omit(unit.name, Reason.TOO_LARGE)
+                self.plan.omit(unit.name, OmissionReason.TOO_LARGE)
                 continue
             self.plan.units.add(request)
             for change in unit.changes:
@@ -286,7 +288,7 @@ class Planner:
             delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=start, range_end=end))
             self.plan.units.add(pb.TxnRequest(compare=[unchanged], success=[delete]).SerializeToString(), run)
 
-    def _note(self, change: Change) -> None:
+    def _note(self, change: PlannedChange) -> None:
         self.plan.note(change)
         if change.after is not None:
             warning = broken_format(change.key, _value(change.before), change.after.value)
@@ -294,7 +296,7 @@ class Planner:
                 self.plan.warn(change.key, warning)
         self.on_change(change)
 
-    async def _pause_after_check(self, change: Change) -> None:
+    async def _pause_after_check(self, change: PlannedChange) -> None:
         """To parse some megabytes of YAML in one turn would stall a member for seconds."""
         if self.pause_s and change.before is not None and change.after is not None:
             self._checked_bytes += change.size_bytes
@@ -324,7 +326,7 @@ def _is_deletion(unit: _Unit) -> bool:
     return all(each.after is None for each in unit.changes)
 
 
-def _request(changes: Sequence[Change]) -> bytes:
+def _request(changes: Sequence[PlannedChange]) -> bytes:
     """A transaction that makes the changes, unless one of the keys has changed."""
     request = pb.TxnRequest()
     for change in changes:
@@ -334,7 +336,7 @@ def _request(changes: Sequence[Change]) -> bytes:
     return request.SerializeToString()
 
 
-def _write(change: Change, operation: pb.RequestOp) -> None:
+def _write(change: PlannedChange, operation: pb.RequestOp) -> None:
     if change.after is None:
         operation.request_delete_range.key = change.key
         return

@@ -19,7 +19,7 @@ MAX_RUN_BYTES: Final = 1 << 20
 _EVENT_BYTES: Final = 14  # of a deletion in that message, besides the key
 
 
-class Spool:
+class ByteSpool:
     """A list of byte strings.
 
     Args:
@@ -69,21 +69,21 @@ class Spool:
             self._items[number] = b""
 
 
-class Units:
+class AtomicUnits:
     """The parts of a plan that no transaction may split: a change, the two changes of a move, or a run of deletions.
 
     Each is a serialized TxnRequest with its conditions, and so is a sequence of them. As messages, they would take
     2 kB each.
 
     Args:
-        spills: see :class:`Spool`.
+        spills: see :class:`ByteSpool`.
 
     Attributes:
         size_bytes: of all requests, and of the keys of all runs.
     """
 
     def __init__(self, *, spills: bool = False) -> None:
-        self._requests = Spool(spills=spills)
+        self._requests = ByteSpool(spills=spills)
         self._runs: dict[int, Sequence[bytes]] = {}  # the keys of the units that delete a range
         self._event_starts = array("q", [0])  # for each unit and the next one: the events of all earlier runs, in bytes
         self.size_bytes = 0

@@ -10,15 +10,15 @@ from mypy_extensions import mypyc_attr
 
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.protocols.grpc.framing import PREFIX, PREFIX_BYTES, WHOLE, MessageReader, frame_message, frame_messages
-from twistedkv.protocols.grpc.heads import Request, trailers, trailers_only
+from twistedkv.protocols.grpc.heads import GrpcRequest, trailers, trailers_only
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, HEAD, WORD, ErrorCode, StreamError
-from twistedkv.protocols.http2.keepalive import Keepalive
-from twistedkv.protocols.http2.limits import CALL_BYTES, Limits, limit_exceeded
+from twistedkv.protocols.http2.keepalive import KeepaliveSettings
+from twistedkv.protocols.http2.limits import CALL_BYTES, HTTP2Limits, limit_exceeded
 from twistedkv.protocols.http2.server import ServerConnection
-from twistedkv.protocols.http2.streams import Stream
+from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import COPIED_BYTES
-from twistedkv.protocols.rpc import Call, CallObserver, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, CallObserver, CallPeer, ServerMethod
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, LogFailure, status_of
 
 _BATCHED_BYTES: Final = 1024  # messages of this average size are joined, however many they are
@@ -34,7 +34,7 @@ _OK_BLOCK: Final = trailers(0, "")
 _OK_START: Final = HEAD.pack(len(_OK_BLOCK) << 8 | frames.HEADERS, END_HEADERS | END_STREAM, 0)[:5]
 
 
-class CallConnection(ServerConnection[Request]):
+class CallConnection(ServerConnection[GrpcRequest]):
     """What the calls of one connection share.
 
     Args:
@@ -44,8 +44,8 @@ class CallConnection(ServerConnection[Request]):
 
     def __init__(
         self,
-        limits: Limits,
-        keepalive: Keepalive,
+        limits: HTTP2Limits,
+        keepalive: KeepaliveSettings,
         max_message_bytes: int,
         log_failure: LogFailure,
         observer: CallObserver | None,
@@ -73,7 +73,7 @@ class CallConnection(ServerConnection[Request]):
 
 
 @mypyc_attr(native_class=False)  # calls have weak references, which outlive the objects of a native class
-class GrpcCall(Call, Stream):
+class GrpcCall(Call, HTTP2Stream):
     """One RPC over HTTP/2. It is both the call that the handler sees and the connection's stream."""
 
     # What every call uses. The other attributes have defaults in the class, so that most calls need no dictionary.
@@ -88,7 +88,7 @@ class GrpcCall(Call, Stream):
     _delivering = False
 
     def __init__(
-        self, connection: CallConnection, stream_id: int, request: Request, method: ServerMethod, peer: Peer
+        self, connection: CallConnection, stream_id: int, request: GrpcRequest, method: ServerMethod, peer: CallPeer
     ) -> None:
         Call.__init__(self, method, request.head, peer)
         self.connection = connection

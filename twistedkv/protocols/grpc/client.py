@@ -23,8 +23,8 @@ from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.client import ClientConnection
 from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, HEAD, MAX_STREAM_ID, ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import Fields, encode_block
-from twistedkv.protocols.http2.limits import Limits
-from twistedkv.protocols.http2.streams import Stream
+from twistedkv.protocols.http2.limits import HTTP2Limits
+from twistedkv.protocols.http2.streams import HTTP2Stream
 
 OnReply = Callable[[int, str, bytes], None]  # code, text, message; the message is empty if the code is not 0
 OnMessage = Callable[[bytes], None]
@@ -52,7 +52,7 @@ _CODE_OF_RESET: Final = {
 }
 
 
-class _ClientStream(Stream):
+class _ClientStream(HTTP2Stream):
     """The common part of both kinds of calls."""
 
     stream_id = 0  # until it is opened
@@ -229,7 +229,7 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
         authority: str = "localhost",
         scheme: str = "https",
     ) -> None:
-        super().__init__(Limits())
+        super().__init__(HTTP2Limits())
         self._blocks: dict[tuple[str, tuple[tuple[str, str], ...]], bytes] = {}
         self._opening = ((b":method", b"POST"), (b":scheme", scheme.encode()), (b":authority", authority.encode()))
         self._closing = (
@@ -409,6 +409,6 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
     def _parse_head(self, stream_id: int, fields: Fields) -> HeaderBlock:
         return parse_header_block(fields)
 
-    def _on_answer(self, stream: Stream, head: HeaderBlock) -> None:
+    def _on_answer(self, stream: HTTP2Stream, head: HeaderBlock) -> None:
         if isinstance(stream, _ClientStream):
             stream.answered(head)

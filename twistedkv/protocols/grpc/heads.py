@@ -12,13 +12,13 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from twistedkv.errors import Code, InvalidClientVersionError, RPCError
-from twistedkv.pb.methods import ENDLESS_PATHS, Kind
+from twistedkv.pb.methods import ENDLESS_PATHS, StreamingKind
 from twistedkv.protocols.grpc.framing import encode_status_text, parse_timeout
 from twistedkv.protocols.http import TARGET, RequestHead, Route, Site
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import Fields, encode_block
-from twistedkv.protocols.rpc import Head, MethodTable, ServerMethod
+from twistedkv.protocols.rpc import CallHeaders, MethodTable, ServerMethod
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT
 
 _CONTENT_TYPE: Final = b"application/grpc"
@@ -29,14 +29,14 @@ _CONNECTION_SPECIFIC: Final = frozenset(  # RFC 9113 §8.2.2
 )
 _TRANSPORT: Final = frozenset({b"content-type", b"content-length", b"te", b"grpc-encoding", b"grpc-accept-encoding"})
 _NAME_FORBIDDEN: Final = bytes(range(0x21)) + bytes(range(0x41, 0x5B)) + bytes(range(0x7F, 0x100))  # RFC 9113 §8.2.1
-_WHOLE_KINDS: Final = (Kind.UNARY, Kind.SERVER_STREAM)  # kinds whose request is a single message
+_WHOLE_KINDS: Final = (StreamingKind.UNARY, StreamingKind.SERVER_STREAM)  # kinds whose request is a single message
 
 
 @dataclass(eq=False, slots=True)
-class Request:
+class GrpcRequest:
     """Parsed request headers. Requests with equal headers share one cached object, so do not modify it."""
 
-    head: Head
+    head: CallHeaders
     method: ServerMethod | None  # None if the request is refused or not gRPC
     content_type: bytes = _CONTENT_TYPE
     content_length: int | None = None
@@ -59,9 +59,9 @@ class Request:
         self.refusal = trailers_only(self.content_type, int(code), text, http_status)
         self.quick = False
 
-    def with_timeout(self, text: bytes) -> Request:
+    def with_timeout(self, text: bytes) -> GrpcRequest:
         """A copy of this request with a grpc-timeout."""
-        twin = Request.__new__(Request)
+        twin = GrpcRequest.__new__(GrpcRequest)
         for name in _REQUEST_FIELDS:  # faster than copy()
             setattr(twin, name, getattr(self, name))
         try:
@@ -75,7 +75,7 @@ class Request:
         return twin
 
 
-_REQUEST_FIELDS: Final = tuple(Request.__dataclass_fields__)
+_REQUEST_FIELDS: Final = tuple(GrpcRequest.__dataclass_fields__)
 
 
 class PlainRequest(NamedTuple):
@@ -91,7 +91,7 @@ def is_grpc(fields: Fields) -> bool:
     return any(name == b"content-type" and _answer_content_type(value) for name, value in fields)
 
 
-def parse_plain(stream_id: int, fields: Fields, site: Site, secure: bool) -> Request:
+def parse_plain(stream_id: int, fields: Fields, site: Site, secure: bool) -> GrpcRequest:
     """Parse the headers of a plain HTTP request, and look up its route in ``site``.
 
     Raises:
@@ -111,10 +111,12 @@ def parse_plain(stream_id: int, fields: Fields, site: Site, secure: bool) -> Req
         int(length[:20]),
         expects=values.get(b"expect", "").lower() == "100-continue",
     )
-    return Request(Head(target, {}, None), None, plain=PlainRequest(head, site.find(head, secure), site.date))
+    return GrpcRequest(
+        CallHeaders(target, {}, None), None, plain=PlainRequest(head, site.find(head, secure), site.date)
+    )
 
 
-def parse_request(stream_id: int, fields: Fields, methods: MethodTable) -> Request:
+def parse_request(stream_id: int, fields: Fields, methods: MethodTable) -> GrpcRequest:
     """Parse the headers of a request, except grpc-timeout.
 
     Raises:
@@ -123,19 +125,19 @@ def parse_request(stream_id: int, fields: Fields, methods: MethodTable) -> Reque
     values = _checked(stream_id, fields)
     path = values[b":path"].decode("utf-8", "surrogateescape")
     content_type = _answer_content_type(values.get(b"content-type", b""))
-    head = Head.of(path, _metadata(fields))
+    head = CallHeaders.of(path, _metadata(fields))
     method = methods.find(head)
     if values[b":method"] != b"POST":
-        request = Request(head, None)
+        request = GrpcRequest(head, None)
         verb = values[b":method"].decode("ascii", "backslashreplace")
         request.refuse(405, Code.INTERNAL, f'Received a HEADERS frame with :method "{verb}" which should be POST')
         return request
     if content_type is None:
-        request = Request(head, None)
+        request = GrpcRequest(head, None)
         given = values.get(b"content-type", b"").decode("ascii", "backslashreplace")
         request.refuse(415, Code.INVALID_ARGUMENT, f'invalid gRPC request content-type "{given}"')
         return request
-    request = Request(head, method, content_type)
+    request = GrpcRequest(head, method, content_type)
     encoding = values.get(b"grpc-encoding", b"identity")
     if method is None:
         request.refuse(200, *_no_such_method(path, methods))

@@ -7,20 +7,20 @@ from functools import lru_cache
 from typing import Any, Final
 
 from twistedkv.protocols.grpc.heads import PlainRequest
-from twistedkv.protocols.http import UNBUFFERED, Answer, Fields, error_text, is_refusal
+from twistedkv.protocols.http import UNBUFFERED, CompleteResponse, HeaderFields, error_text, is_refusal
 from twistedkv.protocols.http1.bodies import BODILESS
 from twistedkv.protocols.http2.frames import ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import encode_block
 from twistedkv.protocols.http2.server import ServerConnection
-from twistedkv.protocols.http2.streams import Stream
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.http2.streams import HTTP2Stream
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.status import LogFailure
 
 _CONTINUE: Final = encode_block(((b":status", b"100"),))
 
 
-class PlainStream(Stream):
-    """One request, and the :class:`~twistedkv.protocols.http.Outlet` for its response.
+class PlainStream(HTTP2Stream):
+    """One request, and the :class:`~twistedkv.protocols.http.ResponseWriter` for its response.
 
     Args:
         hold: adds to the number of request bytes that the connection buffers.
@@ -32,7 +32,7 @@ class PlainStream(Stream):
         connection: ServerConnection[Any],
         stream_id: int,
         request: PlainRequest,
-        peer: Peer,
+        peer: CallPeer,
         *,
         hold: Callable[[int], None],
         log_failure: LogFailure,
@@ -113,7 +113,7 @@ class PlainStream(Stream):
     def unsent_bytes(self) -> int:
         return self.queued_bytes
 
-    def respond(self, answer: Answer) -> None:
+    def respond(self, answer: CompleteResponse) -> None:
         if self._over:
             return
         if answer.parts and self._connection.has_too_much_unread:  # it was built after the request was admitted
@@ -133,10 +133,10 @@ class PlainStream(Stream):
             block = b""
         self._finish(block)
 
-    def begin(self, fields: Fields) -> None:
+    def begin(self, fields: HeaderFields) -> None:
         if not self._over:
             self._begun = True
-            block = self._opening(200, Fields.of(fields.block + UNBUFFERED.block))
+            block = self._opening(200, HeaderFields.of(fields.block + UNBUFFERED.block))
             self._connection.flow.send_headers(self.stream_id, block, 0)
             self._connection.signal()
 
@@ -164,7 +164,7 @@ class PlainStream(Stream):
         self._cancel = self.on_writable = None
         self._connection.end(self, tail)
 
-    def _opening(self, status: int, fields: Fields, length: bytes = b"") -> bytes:
+    def _opening(self, status: int, fields: HeaderFields, length: bytes = b"") -> bytes:
         """The header block of a response; ``length`` is the body's, or empty if unknown."""
         block = _encoded_start(status, self._route.fields.block) + _encoded(fields.block)
         if length:
@@ -198,4 +198,4 @@ def _encoded_start(status: int, block: bytes) -> bytes:
 @lru_cache(256)
 def _encoded(block: bytes) -> bytes:
     """Encode header fields, with lower-case names as HTTP/2 requires."""
-    return encode_block((name.lower(), value) for name, value in Fields.of(block).pairs)
+    return encode_block((name.lower(), value) for name, value in HeaderFields.of(block).pairs)

@@ -15,15 +15,15 @@ from twistedkv.errors import StoppedError
 from twistedkv.pb.methods import ENDLESS_PATHS
 from twistedkv.protocols.grpc.call import CallConnection, GrpcCall
 from twistedkv.protocols.grpc.framing import PREFIX_BYTES, WHOLE
-from twistedkv.protocols.grpc.heads import Request, is_grpc, parse_plain, parse_request
+from twistedkv.protocols.grpc.heads import GrpcRequest, is_grpc, parse_plain, parse_request
 from twistedkv.protocols.grpc.plain import PlainStream
 from twistedkv.protocols.http import Site
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import END_HEADERS, END_STREAM, ErrorCode, StreamError
 from twistedkv.protocols.http2.hpack import Fields
-from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, Keepalive
-from twistedkv.protocols.http2.limits import STREAM_POINTS, Limits
-from twistedkv.protocols.rpc import CallObserver, MethodTable, Peer
+from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings
+from twistedkv.protocols.http2.limits import STREAM_POINTS, HTTP2Limits
+from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.status import LogFailure
 
 _REQUESTS: Final = 256  # parsed requests cached per connection
@@ -46,12 +46,12 @@ class GrpcServerConnection(CallConnection):
     def __init__(
         self,
         methods: MethodTable,
-        peer: Peer,
-        limits: Limits,
+        peer: CallPeer,
+        limits: HTTP2Limits,
         max_message_bytes: int,
         log_failure: LogFailure,
         observer: CallObserver | None = None,
-        keepalive: Keepalive = DEFAULT_KEEPALIVE,
+        keepalive: KeepaliveSettings = DEFAULT_KEEPALIVE,
         site: Site | None = None,
     ) -> None:
         super().__init__(limits, keepalive, max_message_bytes, log_failure, observer)
@@ -59,7 +59,7 @@ class GrpcServerConnection(CallConnection):
         self._methods = methods
         self._peer = peer
         self._site = site
-        self._requests: dict[Fields, Request] = {}
+        self._requests: dict[Fields, GrpcRequest] = {}
         self._soonest_s = inf  # no open call has an earlier deadline
         # Longer messages do not fit into one frame, and so not on the fast path.
         self._quick_bytes = min(max_message_bytes, frames.DEFAULT_FRAME_BYTES - PREFIX_BYTES)
@@ -184,7 +184,7 @@ class GrpcServerConnection(CallConnection):
                 self.flow.out.append(frames.window_update(0, credit))
         return at
 
-    def _parse_head(self, stream_id: int, fields: Fields) -> Request:
+    def _parse_head(self, stream_id: int, fields: Fields) -> GrpcRequest:
         """Parse a request's headers. Requests that differ only in their grpc-timeout share the parsed rest."""
         timeout: bytes | None = None
         all_fields = fields
@@ -205,7 +205,7 @@ class GrpcServerConnection(CallConnection):
                 self._requests[fields] = request
         return request if timeout is None else request.with_timeout(timeout)
 
-    def _open(self, stream_id: int, head: Request, ended: bool) -> None:
+    def _open(self, stream_id: int, head: GrpcRequest, ended: bool) -> None:
         if not ended:
             self._control_frames.points += STREAM_POINTS
         if head.plain is not None:

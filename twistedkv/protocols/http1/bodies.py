@@ -26,7 +26,7 @@ class InvalidDataError(Exception):
     """A peer has sent malformed data; its connection is closed."""
 
 
-class Body(Protocol):
+class BodyDecoder(Protocol):
     """Decodes one body."""
 
     done: bool  # whether the body is complete
@@ -134,7 +134,7 @@ class ResponseHead(NamedTuple):
 
     status: int
     fields: Mapping[str, str]  # lower-case names; the last value of repeated fields
-    body: Body
+    body: BodyDecoder
     close: bool  # the connection closes after this response
 
 
@@ -160,7 +160,7 @@ def parse_response(block: bytes) -> ResponseHead:
     status = int(status_line[2])
     close = status_line[1] == "0" or fields.get("connection", "").lower() == "close"
     coding, length = fields.get("transfer-encoding"), fields.get("content-length")
-    body: Body
+    body: BodyDecoder
     if status in BODILESS or status < 200:
         body = SizedBody(0)
     elif coding is not None:

@@ -10,7 +10,7 @@ import re
 from functools import lru_cache
 from typing import Final
 
-from twistedkv.protocols.http import TARGET, Refusal, RequestHead
+from twistedkv.protocols.http import TARGET, RequestHead, RequestRefusedError
 
 MAX_HEAD_BYTES: Final = 16 * 1024
 HEAD_END: Final = b"\r\n\r\n"
@@ -33,7 +33,7 @@ def parse_head(block: bytes) -> RequestHead:
     line, _, fields = block.partition(b"\r\n")
     request = _REQUEST_LINE.fullmatch(line.decode("latin-1"))
     if request is None:
-        raise Refusal(400, "400 Bad Request")
+        raise RequestRefusedError(400, "400 Bad Request")
     method, target, minor = request.groups()
     head = _parse_fields(fields, minor == "0")
     host = head.host
@@ -42,7 +42,7 @@ def parse_head(block: bytes) -> RequestHead:
             host, target = absolute[1], target[absolute.end() :]
             target = target if target.startswith("/") else f"/{target}"
         if not TARGET.fullmatch(target) and method != "CONNECT":
-            raise Refusal(400, "400 Bad Request")
+            raise RequestRefusedError(400, "400 Bad Request")
     return RequestHead(method, target, host, *head[3:])
 
 
@@ -54,16 +54,16 @@ def _parse_fields(block: bytes, is_http10: bool) -> RequestHead:
     for line in block.decode("latin-1").split("\r\n") if block else ():
         field = FIELD.fullmatch(line)
         if field is None:
-            raise Refusal(400, "400 Bad Request: invalid header name" if ":" in line else "400 Bad Request")
+            raise RequestRefusedError(400, "400 Bad Request: invalid header name" if ":" in line else "400 Bad Request")
         name, value = field[1].lower(), field[2].strip(" \t")
         fields.append((name, value))
         values.setdefault(name, []).append(value)
     hosts = values.get("host", [""] if is_http10 else [])
     if len(hosts) != 1:
-        raise Refusal(400, "400 Bad Request" if hosts else "400 Bad Request: missing required Host header")
+        raise RequestRefusedError(400, "400 Bad Request" if hosts else "400 Bad Request: missing required Host header")
     expects = values.get("expect", [])
     if any(value.lower() != "100-continue" for value in expects):
-        raise Refusal(417, "")
+        raise RequestRefusedError(417, "")
     options = _tokens(values, "connection")
     length, is_chunked = _framing(values)
     return RequestHead(
@@ -84,9 +84,9 @@ def _framing(values: dict[str, list[str]]) -> tuple[int, bool]:
     """The length of the body, and whether it is chunked. RFC 9112 §6.3."""
     lengths, codings = values.get("content-length", []), values.get("transfer-encoding", [])
     if lengths and (len(lengths) > 1 or codings or not LENGTH.fullmatch(lengths[0])):
-        raise Refusal(400, "400 Bad Request")
+        raise RequestRefusedError(400, "400 Bad Request")
     if codings and [coding.lower() for coding in codings] != ["chunked"]:
-        raise Refusal(501, "Unsupported transfer encoding")
+        raise RequestRefusedError(501, "Unsupported transfer encoding")
     return int(lengths[0]) if lengths else 0, bool(codings)
 
 
@@ -102,11 +102,11 @@ def refuse_incomplete(data: bytes) -> None:
         Refusal: it is too long, its lines do not end with CRLF, or it does not begin with a request line.
     """
     if len(data) > MAX_HEAD_BYTES:
-        raise Refusal(431, "431 Request Header Fields Too Large")
+        raise RequestRefusedError(431, "431 Request Header Fields Too Large")
     if data.count(b"\n") != data.count(b"\r\n"):
-        raise Refusal(400, "400 Bad Request")
+        raise RequestRefusedError(400, "400 Bad Request")
     # A client of another protocol, such as TLS, waits for an answer and never sends the end of a head.
     line, line_end, _ = data.partition(b"\r")
     expected = _REQUEST_LINE if line_end else _LINE_BEGINNING
     if line and not expected.fullmatch(line.decode("latin-1")):
-        raise Refusal(400, "400 Bad Request")
+        raise RequestRefusedError(400, "400 Bad Request")

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from twistedkv.protocols.http import STATUS_LINES, UNBUFFERED, Answer, Fields, RequestHead
+from twistedkv.protocols.http import STATUS_LINES, UNBUFFERED, CompleteResponse, HeaderFields, RequestHead
 from twistedkv.protocols.http1.bodies import BODILESS, LAST_CHUNK, chunk_of_parts
 from twistedkv.protocols.parts import COPIED_BYTES
 
 _CHUNKED: Final = b"Transfer-Encoding: chunked\r\n"
 
 
-def encode_response(answer: Answer, head: RequestHead, fields: Fields, date: bytes) -> list[bytes]:
+def encode_response(answer: CompleteResponse, head: RequestHead, fields: HeaderFields, date: bytes) -> list[bytes]:
     """Encode a complete response, without copying a large body.
 
     Args:

@@ -7,18 +7,18 @@ from math import inf
 from typing import TypeVar
 
 from twistedkv.protocols.http2 import frames
-from twistedkv.protocols.http2.connection import Connection
+from twistedkv.protocols.http2.connection import HTTP2Connection
 from twistedkv.protocols.http2.frames import MAX_STREAM_ID, ErrorCode, StreamError
-from twistedkv.protocols.http2.limits import ControlFrames, Limits
-from twistedkv.protocols.http2.streams import Stream
+from twistedkv.protocols.http2.limits import ControlFrames, HTTP2Limits
+from twistedkv.protocols.http2.streams import HTTP2Stream
 
 H = TypeVar("H")  # parsed headers; defined by the subclass
 
 
-class ClientConnection(Connection[H]):
+class ClientConnection(HTTP2Connection[H]):
     """The client side: we open streams, and the peer responds."""
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: HTTP2Limits) -> None:
         super().__init__(limits)
         self._control_frames = ControlFrames(inf)  # a client has only itself to serve
         self._next_id = 1
@@ -74,9 +74,9 @@ class ClientConnection(Connection[H]):
         self._on_answer(stream, head)
         self._remote_end(stream)
 
-    def _on_answer(self, stream: Stream, head: H) -> None:
+    def _on_answer(self, stream: HTTP2Stream, head: H) -> None:
         """Handle headers from the server, or trailers if ``remote_closed`` is true."""
         raise NotImplementedError
 
-    def _local_end(self, stream: Stream) -> None:
+    def _local_end(self, stream: HTTP2Stream) -> None:
         self._remote_end(stream)

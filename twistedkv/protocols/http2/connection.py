@@ -14,11 +14,11 @@ from typing import Final, Generic, TypeVar
 from mypy_extensions import mypyc_attr
 
 from twistedkv.protocols.http2 import frames
-from twistedkv.protocols.http2.flow import Inflow, Outflow
+from twistedkv.protocols.http2.flow import ReceiveWindow, SendQueue
 from twistedkv.protocols.http2.frames import HEAD, HEAD_BYTES, MAX_STREAM_ID, ErrorCode, ProtocolError, StreamError
 from twistedkv.protocols.http2.hpack import NO_TABLE, Fields, HeaderDecoder
-from twistedkv.protocols.http2.limits import MAX_WAITS, STREAM_POINTS, ControlFrames, Limits, limit_exceeded
-from twistedkv.protocols.http2.streams import Stream
+from twistedkv.protocols.http2.limits import MAX_WAITS, STREAM_POINTS, ControlFrames, HTTP2Limits, limit_exceeded
+from twistedkv.protocols.http2.streams import HTTP2Stream
 
 _MEMO_BLOCKS: Final = 256  # decoded header blocks cached per connection
 _MEMO_BLOCK_BYTES: Final = 1024  # longer blocks are not cached
@@ -31,7 +31,7 @@ H = TypeVar("H")  # parsed headers; defined by the subclass
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)  # the client is not compiled
-class Connection(Generic[H]):
+class HTTP2Connection(Generic[H]):
     """One side of an HTTP/2 connection.
 
     Attributes:
@@ -42,16 +42,16 @@ class Connection(Generic[H]):
 
     piece_bytes = 1 << 20  # of queued data that one call of take_output returns
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: HTTP2Limits) -> None:
         self._on_output: Callable[[], None] = lambda: None  # see _announce()
         self.closing = False
         self.held = False
-        self.flow = Outflow(limits.send_buffer_bytes)
+        self.flow = SendQueue(limits.send_buffer_bytes)
         self.limits = limits
-        self._inflow = Inflow(limits.connection_window_bytes)
+        self._inflow = ReceiveWindow(limits.connection_window_bytes)
         self._decoder = HeaderDecoder(limits.header_list_bytes)
         self._memo: dict[bytes, H] = {}  # cache of parsed header blocks; cleared when the decoder's table changes
-        self.streams: dict[int, Stream] = {}
+        self.streams: dict[int, HTTP2Stream] = {}
         self._reset_ids: dict[int, None] = {}
         self._control_frames = ControlFrames(limits.control_frame_points)
         self._waits = 0  # how often the peer had to wait in a row
@@ -162,20 +162,20 @@ class Connection(Generic[H]):
             self.quiet = True
             self._on_output()
 
-    def credit(self, stream: Stream) -> None:
+    def credit(self, stream: HTTP2Stream) -> None:
         """Give the peer credit for data that ``stream`` has consumed, once that is half of the window."""
         if stream.unconsumed_bytes >= self.limits.stream_window_bytes // 2 and not stream.remote_closed:
             self.flow.out.append(frames.window_update(stream.stream_id, stream.unconsumed_bytes))
             stream.unconsumed_bytes = 0
             self.signal()
 
-    def end(self, stream: Stream, tail: bytes) -> None:
+    def end(self, stream: HTTP2Stream, tail: bytes) -> None:
         """End our side of ``stream``; ``tail`` has the encoded trailers, or is empty."""
         if self.flow.end(stream, tail):
             self._local_end(stream)
         self.signal()
 
-    def reset(self, stream: Stream, code: ErrorCode) -> None:
+    def reset(self, stream: HTTP2Stream, code: ErrorCode) -> None:
         """Abort ``stream`` by RST_STREAM. Its ``closed`` method is not called."""
         self._send_reset(stream.stream_id, code)
         self._forget(stream)
@@ -447,16 +447,16 @@ class Connection(Generic[H]):
         if len(self._reset_ids) > _RESET_IDS:
             del self._reset_ids[next(iter(self._reset_ids))]
 
-    def _forget(self, stream: Stream) -> None:
+    def _forget(self, stream: HTTP2Stream) -> None:
         """Remove ``stream`` and its queued data."""
         self.flow.drop(stream)
         self.streams.pop(stream.stream_id, None)
 
-    def _local_end(self, stream: Stream) -> None:
+    def _local_end(self, stream: HTTP2Stream) -> None:
         """We have sent END_STREAM."""
         raise NotImplementedError
 
-    def _remote_end(self, stream: Stream) -> None:
+    def _remote_end(self, stream: HTTP2Stream) -> None:
         """Remove ``stream`` if both sides have ended it and all data is sent."""
         if stream.remote_closed and stream.local_closed and not stream.queue:
             self.streams.pop(stream.stream_id, None)

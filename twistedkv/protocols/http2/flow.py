@@ -8,7 +8,7 @@ from typing import Final
 
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import HEAD, ErrorCode, ProtocolError, StreamError
-from twistedkv.protocols.http2.streams import Stream
+from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import COPIED_BYTES, PIECE_BYTES, Part, take
 
 _TINY_BYTES: Final = 1024  # sending a message of this size takes no longer than creating it
@@ -16,7 +16,7 @@ _TINY_BYTES: Final = 1024  # sending a message of this size takes no longer than
 _HEAD_PACK: Final = HEAD.pack
 
 
-class Inflow:
+class ReceiveWindow:
     """The receive window of a connection. Credit is returned to the peer when half of the window is used.
 
     Args:
@@ -45,7 +45,7 @@ class Inflow:
         return credit
 
 
-class Outflow:
+class SendQueue:
     """Outgoing frames, and the data of streams that have to wait for a flow control window.
 
     A little data that fits the windows becomes a frame at once. Other data is queued in its stream, without a copy.
@@ -85,7 +85,7 @@ class Outflow:
         self.max_frame_bytes = frames.DEFAULT_FRAME_BYTES  # from the peer's SETTINGS
         self.paused = False  # the transport's buffer is full: send no DATA frames
         self.prefix = b""  # an HPACK table size update to send with the next header block
-        self.turns: deque[Stream] = deque()  # streams with queued data and room in their own window
+        self.turns: deque[HTTP2Stream] = deque()  # streams with queued data and room in their own window
         self._dropped_turns = 0  # streams that were dropped while in ``turns``, since it was last cleaned
         self.unsent_bytes = 0  # sum of all queues
         self.pumped_bytes = 0  # sent from the queues so far
@@ -117,7 +117,7 @@ class Outflow:
         self._header_blocks += 1
         self.out.append(frames.headers_frames(stream_id, block, flags, self.max_frame_bytes))
 
-    def send_data(self, stream: Stream, data: bytes) -> None:
+    def send_data(self, stream: HTTP2Stream, data: bytes) -> None:
         """Send ``data`` now if flow control allows it; otherwise queue it."""
         size = len(data)
         if (
@@ -135,7 +135,7 @@ class Outflow:
         else:
             self.send_parts(stream, (data,))
 
-    def send_parts(self, stream: Stream, parts: Sequence[bytes]) -> None:
+    def send_parts(self, stream: HTTP2Stream, parts: Sequence[bytes]) -> None:
         """Queue the concatenation of ``parts``."""
         size = sum(map(len, parts))
         if not size:
@@ -149,7 +149,7 @@ class Outflow:
             stream.stuffed = True
         self.schedule(stream)
 
-    def end(self, stream: Stream, tail: bytes) -> bool:
+    def end(self, stream: HTTP2Stream, tail: bytes) -> bool:
         """End our side of ``stream`` after its queued data; returns whether the end was already sent.
 
         Args:
@@ -162,14 +162,14 @@ class Outflow:
         self._send_tail(stream.stream_id, tail)
         return True
 
-    def schedule(self, stream: Stream) -> None:
+    def schedule(self, stream: HTTP2Stream) -> None:
         """Add ``stream`` to the turns if it has queued data and room in its window."""
         if stream.queue and not stream.in_turn and self.initial_window + stream.send_delta > 0:
             stream.in_turn = True
             self.turns.append(stream)
             self.quick_bytes = 0
 
-    def drop(self, stream: Stream) -> None:
+    def drop(self, stream: HTTP2Stream) -> None:
         """Discard the queued data of ``stream``."""
         if stream.queue:
             self.unsent_bytes -= stream.queued_bytes
@@ -179,14 +179,14 @@ class Outflow:
             if stream.in_turn:
                 self._count_dropped_turn()
 
-    def pump(self, left: int) -> tuple[list[Stream], list[Stream]]:
+    def pump(self, left: int) -> tuple[list[HTTP2Stream], list[HTTP2Stream]]:
         """Send queued data as far as windows and transport allow, but at most ``left`` bytes.
 
         Returns:
             The streams that were sent completely, and those that can accept more data again.
         """
-        ended: list[Stream] = []
-        relieved: list[Stream] = []
+        ended: list[HTTP2Stream] = []
+        relieved: list[HTTP2Stream] = []
         turns = self.turns
         while turns and self.window > 0 and left > 0 and not self.paused:
             stream = turns.popleft()
@@ -225,14 +225,14 @@ class Outflow:
         if self.window > frames.MAX_WINDOW_BYTES:
             raise ProtocolError(ErrorCode.FLOW_CONTROL_ERROR, "connection window above 2^31-1")
 
-    def credit_stream(self, stream: Stream, increment: int) -> None:
+    def credit_stream(self, stream: HTTP2Stream, increment: int) -> None:
         """Handle a WINDOW_UPDATE for a stream. RFC 9113 §6.9.1."""
         stream.send_delta += increment
         if self.initial_window + stream.send_delta > frames.MAX_WINDOW_BYTES:
             raise StreamError(stream.stream_id, ErrorCode.FLOW_CONTROL_ERROR, "stream window above 2^31-1")
         self.schedule(stream)
 
-    def set_initial_window(self, size: int, streams: Iterable[Stream]) -> None:
+    def set_initial_window(self, size: int, streams: Iterable[HTTP2Stream]) -> None:
         """Handle INITIAL_WINDOW_SIZE. It changes the window of every open stream, even below zero. RFC 9113 §6.9.2."""
         self.initial_window = size
         for stream in streams:

@@ -18,7 +18,7 @@ MAX_STRIKES: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Keepalive:
+class KeepaliveSettings:
     """Keepalive settings; the defaults are etcd's."""
 
     min_time_s: float = 5.0  # minimum time between a client's pings; 0 means NO_MIN_TIME_S, as in etcd
@@ -32,7 +32,7 @@ class Keepalive:
         return self.interval_s > 0 and self.timeout_s > 0
 
 
-DEFAULT_KEEPALIVE: Final = Keepalive()
+DEFAULT_KEEPALIVE: Final = KeepaliveSettings()
 
 
 class PingLimiter:
@@ -55,7 +55,7 @@ class PingLimiter:
         """Count a ping from the client.
 
         Args:
-            progress: :attr:`Outflow.progress`; it has changed if HEADERS or DATA were sent since the last ping.
+            progress: :attr:`SendQueue.progress`; it has changed if HEADERS or DATA were sent since the last ping.
             idle: whether no stream is open.
 
         Raises:

@@ -23,7 +23,7 @@ CALL_BYTES: Final = 2048  # approximate memory of an open call, without its requ
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class HTTP2Limits:
     """The limits of each single connection."""
 
     concurrent_streams: int = 4096  # announced to the peer; further streams are refused

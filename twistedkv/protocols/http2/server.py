@@ -8,11 +8,11 @@ from math import inf
 from typing import Final, TypeVar
 
 from twistedkv.protocols.http2 import frames
-from twistedkv.protocols.http2.connection import Connection
+from twistedkv.protocols.http2.connection import HTTP2Connection
 from twistedkv.protocols.http2.frames import MAX_STREAM_ID, ErrorCode, ProtocolError, StreamError
-from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, Keepalive, PingLimiter
-from twistedkv.protocols.http2.limits import LARGE_RESPONSES, Limits, limit_exceeded
-from twistedkv.protocols.http2.streams import Stream
+from twistedkv.protocols.http2.keepalive import DEFAULT_KEEPALIVE, KeepaliveSettings, PingLimiter
+from twistedkv.protocols.http2.limits import LARGE_RESPONSES, HTTP2Limits, limit_exceeded
+from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import PIECE_BYTES
 
 H = TypeVar("H")  # parsed headers; defined by the subclass
@@ -24,7 +24,7 @@ _BANDWIDTH_ACK: Final = frames.ping(_BANDWIDTH_PING, ack=True)
 _DRAIN_TIMEOUT_S: Final = 1.0  # how long to wait for the answer to the ping in go_away
 
 
-class ServerConnection(Connection[H]):
+class ServerConnection(HTTP2Connection[H]):
     """The server side: the peer opens streams, and we respond.
 
     To estimate the bandwidth, grpc-go sends a ping whenever it receives data and its last ping is answered. A prompt
@@ -36,7 +36,7 @@ class ServerConnection(Connection[H]):
 
     piece_bytes = PIECE_BYTES
 
-    def __init__(self, limits: Limits, keepalive: Keepalive = DEFAULT_KEEPALIVE) -> None:
+    def __init__(self, limits: HTTP2Limits, keepalive: KeepaliveSettings = DEFAULT_KEEPALIVE) -> None:
         super().__init__(limits)
         self._keepalive = keepalive
         self._ping_limiter = PingLimiter(keepalive.min_time_s) if keepalive.policed else None
@@ -197,7 +197,7 @@ class ServerConnection(Connection[H]):
         """Handle a new request: add a stream to the table, or respond at once."""
         raise NotImplementedError
 
-    def _local_end(self, stream: Stream) -> None:
+    def _local_end(self, stream: HTTP2Stream) -> None:
         self.streams.pop(stream.stream_id, None)
         if not stream.remote_closed:
             # RFC 9113 §8.1: the response is complete, so the client need not send the rest of the request.

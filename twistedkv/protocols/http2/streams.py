@@ -9,7 +9,7 @@ from __future__ import annotations
 from twistedkv.protocols.parts import Part
 
 
-class Stream:
+class HTTP2Stream:
     """Base class for the streams of a connection.
 
     The defaults are class attributes, because most streams are a small request with a small response and never change

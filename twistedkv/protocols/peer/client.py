@@ -1,6 +1,6 @@
 """An HTTP/1.1 client for the peer ports of other members.
 
-A :class:`PeerClient` parses the responses on one connection and passes them to its :class:`Listener`.
+A :class:`PeerClient` parses the responses on one connection and passes them to its :class:`ConnectionListener`.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.config.urls import Url
-from twistedkv.protocols.http1.bodies import Body, InvalidDataError, ResponseHead, parse_response
+from twistedkv.config.urls import MemberURL
+from twistedkv.protocols.http1.bodies import BodyDecoder, InvalidDataError, ResponseHead, parse_response
 from twistedkv.protocols.http1.heads import HEAD_END, MAX_HEAD_BYTES
-from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.protocols.sockets.transport import DirectTransport, tcp_endpoint
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
 from twistedkv.scheduling.reactor import Reactor
@@ -32,7 +32,7 @@ MAX_IDLE_CONNECTIONS: Final = 4  # idle connections to a peer that are kept for 
 MAX_ANSWER_BYTES: Final = 256 << 20  # the keys of a lease are the longest answer
 
 
-class Listener(Protocol):
+class ConnectionListener(Protocol):
     """Receives the events of one connection. ``lost`` is called exactly once, at the end."""
 
     def connected(self) -> None:
@@ -56,10 +56,10 @@ class PeerClient(TwistedProtocol):
 
     transport: Any  # a DirectTransport
 
-    def __init__(self, listener: Listener) -> None:
+    def __init__(self, listener: ConnectionListener) -> None:
         self._listener = listener
         self._held = b""  # an incomplete head
-        self._body: Body | None = None
+        self._body: BodyDecoder | None = None
         self._reason: Failure | None = None
         self._notified = False
         self.connecting: Deferred[Any] | None = None
@@ -125,7 +125,7 @@ class PeerClient(TwistedProtocol):
         self._body = head.body
         return self._feed(head.body, data) if data else b""
 
-    def _feed(self, body: Body, data: bytes) -> bytes:
+    def _feed(self, body: BodyDecoder, data: bytes) -> bytes:
         piece = body.feed(data)
         if piece:
             self._listener.body(piece)
@@ -139,15 +139,15 @@ class PeerClient(TwistedProtocol):
 class UrlPicker:
     """The URLs of one peer. One is used until it fails, then the next (etcd rafthttp/urlpick.go)."""
 
-    def __init__(self, urls: Sequence[Url]) -> None:
+    def __init__(self, urls: Sequence[MemberURL]) -> None:
         self._urls = deque(urls)
 
     @property
-    def picked(self) -> Url:
+    def picked(self) -> MemberURL:
         """The URL to try now."""
         return self._urls[0]
 
-    def failed(self, url: Url) -> None:
+    def failed(self, url: MemberURL) -> None:
         """``url`` has failed. Several users share this object, so it only matters if it is still the current one."""
         if url == self._urls[0]:
             self._urls.rotate(-1)
@@ -156,14 +156,14 @@ class UrlPicker:
 class PersistentConnection:
     """Sends requests to one peer, one at a time, on a persistent connection."""
 
-    def __init__(self, dialler: Dialler, urls: UrlPicker) -> None:
+    def __init__(self, dialler: PeerDialer, urls: UrlPicker) -> None:
         self._dialler = dialler
         self._urls = urls
         self._url = urls.picked
         self._client: PeerClient | None = None
         self._connected = False
-        self._request: Callable[[Url], bytes] | None = None
-        self._waiting: Deferred[Reply] | None = None
+        self._request: Callable[[MemberURL], bytes] | None = None
+        self._waiting: Deferred[PeerReply] | None = None
         self._deadline: IDelayedCall | None = None  # of the request in progress
         self._head: ResponseHead | None = None
         self._body = BytesIO()  # its getvalue() does not copy
@@ -173,7 +173,7 @@ class PersistentConnection:
         """Whether a request is in progress."""
         return self._waiting is not None
 
-    def ask(self, request: Callable[[Url], bytes], timeout_s: float = ANSWER_TIMEOUT_S) -> Deferred[Reply]:
+    def ask(self, request: Callable[[MemberURL], bytes], timeout_s: float = ANSWER_TIMEOUT_S) -> Deferred[PeerReply]:
         """Send a request; fires with the response.
 
         Fails after the timeout or if the connection is lost. The peer may have processed the request nevertheless.
@@ -229,7 +229,7 @@ class PersistentConnection:
             client, self._client, self._connected = self._client, None, False
             client.drop()
         body, self._body = self._body.getvalue(), BytesIO()
-        waiting.callback(Reply(head.status, head.fields, body))
+        waiting.callback(PeerReply(head.status, head.fields, body))
 
     def lost(self, reason: Failure) -> None:
         self._client, self._connected = None, False
@@ -241,7 +241,7 @@ class PersistentConnection:
             self._urls.failed(self._url)
             waiting.errback(reason)
 
-    def _end_request(self) -> Deferred[Reply] | None:
+    def _end_request(self) -> Deferred[PeerReply] | None:
         waiting, self._waiting, self._head, self._request = self._waiting, None, None, None
         if self._deadline is not None and self._deadline.active():
             self._deadline.cancel()
@@ -252,13 +252,13 @@ class PersistentConnection:
 class ConnectionPool:
     """The connections to one peer for requests, as many as there are concurrent requests."""
 
-    def __init__(self, dialler: Dialler, urls: UrlPicker) -> None:
+    def __init__(self, dialler: PeerDialer, urls: UrlPicker) -> None:
         self._dialler = dialler
         self._urls = urls
         self._idle: list[PersistentConnection] = []
         self.busy: set[PersistentConnection] = set()
 
-    def ask(self, request: Callable[[Url], bytes], timeout_s: float = ANSWER_TIMEOUT_S) -> Deferred[Reply]:
+    def ask(self, request: Callable[[MemberURL], bytes], timeout_s: float = ANSWER_TIMEOUT_S) -> Deferred[PeerReply]:
         """See :meth:`PersistentConnection.ask`."""
         connection = self._idle.pop() if self._idle else PersistentConnection(self._dialler, self._urls)
         self.busy.add(connection)
@@ -273,7 +273,7 @@ class ConnectionPool:
 
         return connection.ask(request, timeout_s).addBoth(over)
 
-    def ask_anew(self, url: Url, request: Callable[[Url], bytes]) -> Deferred[Reply]:
+    def ask_anew(self, url: MemberURL, request: Callable[[MemberURL], bytes]) -> Deferred[PeerReply]:
         """Like :meth:`ask`, on a connection to ``url`` that is opened for this request, and closed after it."""
         connection = PersistentConnection(self._dialler, UrlPicker([url]))
         self.busy.add(connection)
@@ -291,7 +291,7 @@ class ConnectionPool:
             connection.close()
 
 
-class Dialler:
+class PeerDialer:
     """Opens connections to peers.
 
     Args:
@@ -306,12 +306,12 @@ class Dialler:
         self.secured: set[DirectTransport] = set()
         self._context = context
 
-    def dial(self, url: Url, client: PeerClient) -> None:
+    def dial(self, url: MemberURL, client: PeerClient) -> None:
         """Connect ``client``. Its listener is notified of the result, but never before this method returns."""
         client.connecting = Deferred.fromCoroutine(self._connect(url, client))
         client.connecting.addErrback(client.failed)
 
-    async def _connect(self, url: Url, client: PeerClient) -> None:
+    async def _connect(self, url: MemberURL, client: PeerClient) -> None:
         await deferLater(self.reactor, 0)
         if url.secure and self._context is None:
             raise ValueError(f"no certificate authority to verify {url} by")

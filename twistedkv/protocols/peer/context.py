@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from twistedkv.protocols.peer.client import Dialler
-from twistedkv.protocols.peer.identity import Identity
-from twistedkv.protocols.peer.receiver import PeerObserver, Receiver
+from twistedkv.protocols.peer.client import PeerDialer
+from twistedkv.protocols.peer.identity import PeerIdentity
+from twistedkv.protocols.peer.receiver import PeerObserver, PeerReceiver
 from twistedkv.raft.wire import EntryEncoder
 from twistedkv.scheduling.reactor import Reactor
 
@@ -20,10 +20,10 @@ class PeerContext:
     """This member, as its connections to the others see it."""
 
     reactor: Reactor
-    identity: Identity
-    receiver: Receiver
+    identity: PeerIdentity
+    receiver: PeerReceiver
     observer: PeerObserver
-    dialler: Dialler
+    dialler: PeerDialer
     wall_s: Callable[[], float]  # the time of day in seconds since 1970
     entries: EntryEncoder = field(default_factory=EntryEncoder)  # encodes log entries for all peers
     _labelled: set[int] = field(default_factory=set, init=False)

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from twistedkv.config.urls import Url
-from twistedkv.protocols.peer.interfaces import HeaderFields, Version
+from twistedkv.config.urls import MemberURL
+from twistedkv.protocols.peer.interfaces import HeaderFields, PeerVersion
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.state.cluster.versions import MIN_PEER_VERSION, is_too_old, major_minor, too_old
@@ -39,7 +39,7 @@ _HEX: Final = re.compile(r"0*[0-9a-fA-F]{1,16}", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class PeerIdentity:
     """What a member tells others about itself."""
 
     member_id: int
@@ -56,18 +56,18 @@ class Identity:
             f"{LEVEL_FIELD}: {OWN_LEVEL}\r\nX-PeerURLs: {','.join(self.urls)}\r\n"
         )
 
-    def stream_request(self, kind: StreamKind, to: int, url: Url) -> bytes:
+    def stream_request(self, kind: StreamKind, to: int, url: MemberURL) -> bytes:
         """A request that asks the member ``to`` to open a stream to us."""
         path = f"{STREAM_PATH}{kind.value}/{self.member_id:x}"
         hashes = f"{HASHES_FIELD}: 1\r\n" if self.ignores_hashes else ""
         return _head("GET", path, url, f"{self.fields()}X-Raft-To: {to:x}\r\n{hashes}")
 
-    def post_request(self, message: bytes, url: Url) -> bytes:
+    def post_request(self, message: bytes, url: MemberURL) -> bytes:
         """A request that delivers one encoded raftpb.Message."""
         fields = f"{self.fields()}Content-Type: application/protobuf\r\nContent-Length: {len(message)}\r\n"
         return _head("POST", PIPELINE_PATH, url, fields) + message
 
-    def snapshot_request(self, url: Url, crc32c: int) -> bytes:
+    def snapshot_request(self, url: MemberURL, crc32c: int) -> bytes:
         """The head of a request that delivers a snapshot in a chunked body. ``crc32c`` is the database's checksum."""
         content = "Content-Type: application/octet-stream\r\nTransfer-Encoding: chunked\r\n"
         return _head("POST", SNAPSHOT_PATH, url, f"{self.fields()}{CRC_FIELD}: {crc32c:08x}\r\n{content}")
@@ -94,14 +94,14 @@ class Identity:
         ours = f"{self.cluster_id:x}"
         return fields.get("x-etcd-cluster-id", ours) != ours
 
-    def plain_request(self, method: str, path: str, body: bytes, fields: HeaderFields, url: Url) -> bytes:
+    def plain_request(self, method: str, path: str, body: bytes, fields: HeaderFields, url: MemberURL) -> bytes:
         """A request with a body, which etcd sends even with GET (``server/etcdserver/corrupt.go``)."""
         more = "".join(f"{name}: {value}\r\n" for name, value in fields)
         own = f"X-Etcd-Cluster-ID: {self.cluster_id:x}\r\n"
         return _head(method, path, url, f"{own}{more}Content-Length: {len(body)}\r\n") + body
 
 
-def get_request(path: str, url: Url) -> bytes:
+def get_request(path: str, url: MemberURL) -> bytes:
     """A GET request."""
     return _head("GET", path, url, "")
 
@@ -128,12 +128,12 @@ def sender_urls(fields: Mapping[str, str]) -> Sequence[str]:
     return text.split(",") if text else ()
 
 
-def sender_version(fields: Mapping[str, str]) -> Version:
+def sender_version(fields: Mapping[str, str]) -> PeerVersion:
     """The sender's version. If the header is missing it is older than any supported version."""
     major, minor = major_minor(fields.get("x-server-version", _NO_VERSION)) or (0, 0)
-    return Version(major, minor, LEVEL_FIELD.lower() in fields, fields.get(HASHES_FIELD.lower()) == "1")
+    return PeerVersion(major, minor, LEVEL_FIELD.lower() in fields, fields.get(HASHES_FIELD.lower()) == "1")
 
 
-def _head(method: str, path: str, url: Url, fields: str) -> bytes:
+def _head(method: str, path: str, url: MemberURL, fields: str) -> bytes:
     host = str(url).partition("://")[2]
     return f"{method} {path} HTTP/1.1\r\nHost: {host}\r\n{fields}\r\n".encode("latin-1")

@@ -8,9 +8,9 @@ from typing import Final
 from twisted.internet.defer import CancelledError
 from twisted.logger import Logger
 
-from twistedkv.protocols.http import JSON, NO_FIELDS, Answer, error_text
+from twistedkv.protocols.http import JSON, NO_FIELDS, CompleteResponse, error_text
 from twistedkv.protocols.peer.context import PeerContext
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.uploads import BodyReader
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.wire import DecodeError, UnknownTypeError, decode_message
@@ -19,12 +19,12 @@ from twistedkv.raft.wire import DecodeError, UnknownTypeError, decode_message
 MAX_SNAPSHOT_MESSAGE_BYTES: Final = 1024 * 1024 * 1024
 
 _LENGTH = struct.Struct(">Q")
-_DONE: Final = Answer(204, NO_FIELDS, b"")
+_DONE: Final = CompleteResponse(204, NO_FIELDS, b"")
 
 _log = Logger()
 
 
-def process_message(context: PeerContext, body: bytes, peer: Peer) -> Answer:
+def process_message(context: PeerContext, body: bytes, peer: CallPeer) -> CompleteResponse:
     """Pass an encoded message to Raft. Returns the response for its sender."""
     try:
         message = decode_message(body)
@@ -46,7 +46,7 @@ def process_message(context: PeerContext, body: bytes, peer: Peer) -> Answer:
     return _DONE
 
 
-def _refusal_of(context: PeerContext, message: Message, peer: Peer) -> Answer | None:
+def _refusal_of(context: PeerContext, message: Message, peer: CallPeer) -> CompleteResponse | None:
     """The error response for a message that we must not process; ``None`` if we may."""
     if context.receiver.is_removed(message.sender):
         reason = b"cannot process message from removed member"
@@ -62,10 +62,12 @@ def _refusal_of(context: PeerContext, message: Message, peer: Peer) -> Answer | 
         reason=reason.decode("ascii"),
     )
     context.observer.receive_failed(context.label_of(message.sender))
-    return Answer(403, JSON, b'{"message":"%b"}' % reason)
+    return CompleteResponse(403, JSON, b'{"message":"%b"}' % reason)
 
 
-async def receive_snapshot(context: PeerContext, body: BodyReader, peer: Peer, crc32c: int | None) -> Answer:
+async def receive_snapshot(
+    context: PeerContext, body: BodyReader, peer: CallPeer, crc32c: int | None
+) -> CompleteResponse:
     """Receive a snapshot: first its message, then the database, which is passed to the member's sink.
 
     Args:

@@ -15,7 +15,7 @@ from twistedkv.raft.messages import Message
 HeaderFields = Sequence[tuple[str, str]]
 
 
-class Version(NamedTuple):
+class PeerVersion(NamedTuple):
     """The version that a member reports when it connects."""
 
     major: int
@@ -24,7 +24,7 @@ class Version(NamedTuple):
     ignores_hashes: bool = False  # it says that it does not compare the hashes of compactions
 
 
-class Reply(NamedTuple):
+class PeerReply(NamedTuple):
     """The response to a request to another member's peer port."""
 
     status: int
@@ -37,7 +37,7 @@ class Reply(NamedTuple):
         return self.body[:200].decode("latin-1").strip()
 
 
-class Transport(Protocol):
+class PeerTransport(Protocol):
     """Sends messages to other members. It never blocks: messages that cannot be sent are dropped, and Raft is told."""
 
     def set_peer(self, member_id: int, urls: Sequence[str]) -> None:
@@ -53,7 +53,7 @@ class Transport(Protocol):
     def active_since(self, member_id: int) -> float | None:
         """The reactor time since which the peer has been connected without a break; ``None`` if it is not."""
 
-    def version(self, member_id: int) -> Version | None:
+    def version(self, member_id: int) -> PeerVersion | None:
         """The version that the peer reports; ``None`` while no stream is open."""
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -74,11 +74,11 @@ class Transport(Protocol):
         body: bytes = b"",
         fields: HeaderFields = (),
         timeout_s: float = 5.0,
-    ) -> Deferred[Reply]:
+    ) -> Deferred[PeerReply]:
         """Send an HTTP request to a member's peer port.
 
         Fails after the timeout, if there is no such peer, or if a member of another cluster answers.
         """
 
-    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[Reply]:
+    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[PeerReply]:
         """Send a GET request to one URL of a member, on a new connection. Fails like :meth:`ask`."""

@@ -15,11 +15,11 @@ from twisted.internet.defer import Deferred, fail
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.peer.client import ConnectionPool, PersistentConnection, UrlPicker
 from twistedkv.protocols.peer.context import PeerContext
 from twistedkv.protocols.peer.identity import PROBING_PATH, get_request
-from twistedkv.protocols.peer.interfaces import Reply, Version
+from twistedkv.protocols.peer.interfaces import PeerReply, PeerVersion
 from twistedkv.protocols.peer.msgappv2 import AppendEncoder, MessageEncoder, StreamKind
 from twistedkv.protocols.peer.pipeline import Pipeline, SnapshotConnection
 from twistedkv.protocols.peer.streams import StreamReader, StreamWriter, entry_bytes
@@ -35,14 +35,14 @@ _log = Logger()
 class PeerLink:
     """All connections with one peer."""
 
-    def __init__(self, context: PeerContext, member_id: int, urls: tuple[Url, ...]) -> None:
+    def __init__(self, context: PeerContext, member_id: int, urls: tuple[MemberURL, ...]) -> None:
         self.urls = urls
         self.active_since_s: float | None = None
         self._context = context
         self._member_id = member_id
         self._picker = picker = UrlPicker(urls)
         self._writers: dict[StreamKind, StreamWriter] = {}
-        self._version: Version | None = None
+        self._version: PeerVersion | None = None
         self._readers = tuple(
             StreamReader(context, member_id, kind, picker, self._streams_changed) for kind in StreamKind
         )
@@ -53,7 +53,7 @@ class PeerLink:
         self._probe_s = context.reactor.seconds() + PROBE_INTERVAL_S  # time of the next probe
 
     @property
-    def version(self) -> Version | None:
+    def version(self) -> PeerVersion | None:
         """The peer's version; ``None`` while no stream is open, because the peer may be upgraded meanwhile."""
         return self._version if self._writers or any(reader.active for reader in self._readers) else None
 
@@ -115,17 +115,17 @@ class PeerLink:
         self._context.observer.snapshot_sending(self._member_id)
         connection.send(crc32c).addBoth(self._snapshot_done, connection)
 
-    def ask(self, request: Callable[[Url], bytes], timeout_s: float) -> Deferred[Reply]:
+    def ask(self, request: Callable[[MemberURL], bytes], timeout_s: float) -> Deferred[PeerReply]:
         """Send a request; see :meth:`Peers.ask`."""
         if len(self._pool.busy) >= MAX_REQUESTS:
             return fail(ConnectionError(f"there are already {MAX_REQUESTS} requests to {self._member_id:x}"))
         return self._pool.ask(request, timeout_s)
 
-    def ask_anew(self, url: Url, request: Callable[[Url], bytes]) -> Deferred[Reply]:
+    def ask_anew(self, url: MemberURL, request: Callable[[MemberURL], bytes]) -> Deferred[PeerReply]:
         """Send a request on a connection of its own; see :meth:`Peers.ask_anew`."""
         return self._pool.ask_anew(url, request)
 
-    def attach(self, version: Version, kind: StreamKind, transport: Any) -> None:
+    def attach(self, version: PeerVersion, kind: StreamKind, transport: Any) -> None:
         """Send messages over ``transport``. Closes an earlier stream of the same kind, which the peer has given up."""
         self._version = version
         former = self._writers.pop(kind, None)
@@ -172,16 +172,18 @@ class PeerLink:
         _log.info("lost the {kind} stream to {member:x}", kind=kind.value, member=self._member_id)
         self._context.receiver.unreachable(self._member_id)  # messages in transit may be lost
 
-    def _snapshot_done(self, result: Reply | Failure, connection: SnapshotConnection) -> None:
+    def _snapshot_done(self, result: PeerReply | Failure, connection: SnapshotConnection) -> None:
         if connection not in self.snapshots:
             return  # the link was closed
         self.snapshots.discard(connection)
         connection.close()
-        ok = isinstance(result, Reply) and result.status == 204
+        ok = isinstance(result, PeerReply) and result.status == 204
         if ok:
             _log.info("sent a snapshot to {to:x}", to=self._member_id)
         else:
-            text = f"status {result.status} {result.text}" if isinstance(result, Reply) else result.getErrorMessage()
+            text = (
+                f"status {result.status} {result.text}" if isinstance(result, PeerReply) else result.getErrorMessage()
+            )
             _log.warn("cannot send a snapshot to {to:x}: {text}", to=self._member_id, text=text)
         self._context.observer.snapshot_sent(self._member_id, ok)
         self._context.receiver.snapshot_sent(self._member_id, ok)
@@ -198,7 +200,7 @@ class PeerLink:
         if self.active_since_s is None:
             self.active_since_s = self._context.reactor.seconds()
 
-    def _probed(self, reply: Reply, asked_s: float) -> None:
+    def _probed(self, reply: PeerReply, asked_s: float) -> None:
         now_s = self._context.reactor.seconds()
         rtt_s = now_s - asked_s
         try:

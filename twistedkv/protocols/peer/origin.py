@@ -17,9 +17,9 @@ from twisted.internet.threads import deferToThreadPool
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.protocols.http import Refusal
+from twistedkv.protocols.http import RequestRefusedError
 from twistedkv.protocols.httpserver import HTTP1Connection, HTTP1Server
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.tls.certificates import alternative_names
 from twistedkv.scheduling.reactor import Reactor
 
@@ -40,7 +40,7 @@ class PeerConnection(HTTP1Connection):
             to log the refusal of an address.
     """
 
-    def __init__(self, server: HTTP1Server, peer: Peer, is_new_refusal: Callable[[str], bool] | None) -> None:
+    def __init__(self, server: HTTP1Server, peer: CallPeer, is_new_refusal: Callable[[str], bool] | None) -> None:
         super().__init__(server, peer)
         self._is_new_refusal = is_new_refusal
 
@@ -69,7 +69,7 @@ class PeerConnection(HTTP1Connection):
         _log.failure("cannot check the address of a peer", failure)
         self.transport.abortConnection()
 
-    def _refuse(self, refusal: Refusal) -> None:
+    def _refuse(self, refusal: RequestRefusedError) -> None:
         _log.warn("invalid request from {peer}: {problem}", peer=self._peer.host, problem=refusal)
         super()._refuse(refusal)
 

@@ -19,20 +19,20 @@ from twisted.internet.interfaces import IDelayedCall, IListeningPort
 from twisted.logger import Logger
 
 from twistedkv.config.addresses import to_open
-from twistedkv.config.urls import Url, parse_url
+from twistedkv.config.urls import MemberURL, parse_url
 from twistedkv.protocols.httpserver import HTTP1Server
-from twistedkv.protocols.peer.client import Dialler, UrlPicker
+from twistedkv.protocols.peer.client import PeerDialer, UrlPicker
 from twistedkv.protocols.peer.context import PeerContext
-from twistedkv.protocols.peer.identity import Identity
-from twistedkv.protocols.peer.interfaces import HeaderFields, Reply, Version
+from twistedkv.protocols.peer.identity import PeerIdentity
+from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply, PeerVersion
 from twistedkv.protocols.peer.link import PeerLink
 from twistedkv.protocols.peer.origin import PeerConnection
 from twistedkv.protocols.peer.pipeline import Pipeline
-from twistedkv.protocols.peer.receiver import PeerObserver, Receiver
+from twistedkv.protocols.peer.receiver import PeerObserver, PeerReceiver
 from twistedkv.protocols.peer.site import MemberAPI, PeerPortSite
 from twistedkv.protocols.peer.streams import ALIVE_INTERVAL_S
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.protocols.tls.refusals import http1_refusal
@@ -65,7 +65,7 @@ class Peers:
         own_urls: Sequence[str],
         server_tls: ServerContext | None,
         client_tls: ClientContext | None,
-        receiver: Receiver,
+        receiver: PeerReceiver,
         observer: PeerObserver | None = None,
         *,
         wall_s: Callable[[], float] | None = None,
@@ -77,10 +77,10 @@ class Peers:
         self._accepts_any_member = accepts_any_member
         self._context = PeerContext(
             reactor,
-            Identity(me, cluster_id, version, tuple(own_urls), ignores_hashes),
+            PeerIdentity(me, cluster_id, version, tuple(own_urls), ignores_hashes),
             receiver,
             observer or PeerObserver(),
-            Dialler(reactor, client_tls),
+            PeerDialer(reactor, client_tls),
             wall_s or reactor.seconds,
         )
         self._site = PeerPortSite(self._context, self.links, self.add_remote)
@@ -112,12 +112,12 @@ class Peers:
         self._begin_ticking()
         return [self._listen(url, shared) for url in to_open([parse_url(url) for url in urls])]
 
-    def _listen(self, url: Url, shared: bool) -> IListeningPort:
+    def _listen(self, url: MemberURL, shared: bool) -> IListeningPort:
         if url.secure and self._server_tls is None:
             raise ValueError(f"{url} needs a certificate")
         return self._port.listen(url.host, url.port, self._server_tls if url.secure else None, shared=shared)
 
-    def accept(self, peer: Peer) -> PeerConnection:
+    def accept(self, peer: CallPeer) -> PeerConnection:
         """The protocol for a connection that ``peer`` has opened."""
         checks_origin = peer.secure and self._server_tls is not None and self._server_tls.config.checks_origin
         return PeerConnection(self._server, peer, self._site.is_new_refusal if checks_origin else None)
@@ -170,15 +170,15 @@ class Peers:
         link = self.links.get(member_id)
         return None if link is None else link.active_since_s
 
-    def version(self, member_id: int) -> Version | None:
+    def version(self, member_id: int) -> PeerVersion | None:
         link = self.links.get(member_id)
         return None if link is None else link.version
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send Raft messages, except those of type SNAPSHOT. All messages for one stream are written together.
 
-        Never blocks. Dropped messages are reported by :meth:`Receiver.unreachable` before this method returns. Messages
-        to unknown members are dropped silently.
+        Never blocks. Dropped messages are reported by :meth:`PeerReceiver.unreachable` before this method returns.
+        Messages to unknown members are dropped silently.
         """
         by_peer: defaultdict[int, list[Message]] = defaultdict(list)
         for message in messages:
@@ -208,21 +208,21 @@ class Peers:
         body: bytes = b"",
         fields: HeaderFields = (),
         timeout_s: float = 5.0,
-    ) -> Deferred[Reply]:
+    ) -> Deferred[PeerReply]:
         link = self.links.get(member_id)
         if link is None:
             return fail(LookupError(f"{member_id:x} is not a peer"))
         request = partial(self._context.identity.plain_request, method, path, body, fields)
         return link.ask(request, timeout_s).addCallback(self._of_our_cluster)
 
-    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[Reply]:
+    def ask_anew(self, member_id: int, url: str, path: str) -> Deferred[PeerReply]:
         link = self.links.get(member_id)
         if link is None:
             return fail(LookupError(f"{member_id:x} is not a peer"))
         request = partial(self._context.identity.plain_request, "GET", path, b"", ())
         return link.ask_anew(parse_url(url), request).addCallback(self._of_our_cluster)
 
-    def _of_our_cluster(self, reply: Reply) -> Reply:
+    def _of_our_cluster(self, reply: PeerReply) -> PeerReply:
         """``reply``, unless it names another cluster. Older members do not name one in every answer."""
         if self._context.identity.is_stranger(reply.fields):
             raise ConnectionError(f"a member of cluster {reply.fields['x-etcd-cluster-id']} has answered")
@@ -252,7 +252,7 @@ class Peers:
                 _log.failure("cannot check the connections to a member")
 
 
-def _parse_urls(urls: Sequence[str]) -> tuple[Url, ...]:
+def _parse_urls(urls: Sequence[str]) -> tuple[MemberURL, ...]:
     if not urls:
         raise ValueError("a peer needs at least one URL")
     return tuple(map(parse_url, urls))

@@ -17,11 +17,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, chunk
 from twistedkv.protocols.peer.client import ConnectionPool, PersistentConnection, UrlPicker
 from twistedkv.protocols.peer.context import PeerContext
-from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.protocols.peer.msgappv2 import MessageEncoder
 from twistedkv.protocols.peer.streams import entry_bytes
 from twistedkv.raft.messages import Message, MessageType
@@ -89,14 +89,14 @@ class Pipeline:
             answer.addCallback(lambda _: self._post())
             answer.addErrback(lambda failure: _log.failure("error while posting to a peer", failure))
 
-    def _append_over(self, result: Reply | Failure, began_s: float) -> Reply | Failure:
-        if isinstance(result, Reply) and result.status == 204:
+    def _append_over(self, result: PeerReply | Failure, began_s: float) -> PeerReply | Failure:
+        if isinstance(result, PeerReply) and result.status == 204:
             self._observer.append_posted(self._remote, self._observer.clock_s() - began_s)
         elif not self._stopped:
             self._observer.append_lost(self._remote)
         return result
 
-    def _answered(self, reply: Reply) -> None:
+    def _answered(self, reply: PeerReply) -> None:
         if reply.status == 204:
             self._alive()
             return
@@ -124,7 +124,9 @@ class SnapshotConnection(PersistentConnection):
         chunks: yields the database in parts.
     """
 
-    def __init__(self, context: PeerContext, url: Url, message: Message, chunks: Callable[[], Iterator[bytes]]) -> None:
+    def __init__(
+        self, context: PeerContext, url: MemberURL, message: Message, chunks: Callable[[], Iterator[bytes]]
+    ) -> None:
         super().__init__(context.dialler, UrlPicker([url]))
         self._context = context
         self._message = message
@@ -133,7 +135,7 @@ class SnapshotConnection(PersistentConnection):
         self._blocked = False
         self._next_turn: IDelayedCall | None = None
 
-    def send(self, crc32c: int) -> Deferred[Reply]:
+    def send(self, crc32c: int) -> Deferred[PeerReply]:
         """Send the snapshot; fires with the response. ``crc32c`` is the checksum of the database."""
         return self.ask(partial(self._context.identity.snapshot_request, crc32c=crc32c), SNAPSHOT_STALL_S)
 

@@ -24,7 +24,7 @@ class SnapshotSink(Protocol):
         """The rest will not arrive."""
 
 
-class Receiver(Protocol):
+class PeerReceiver(Protocol):
     """The member. Called on the reactor's thread."""
 
     def received(self, message: Message) -> None:

@@ -19,12 +19,12 @@ from twistedkv.protocols.http import (
     JSON,
     NO_FIELDS,
     PAGE_NOT_FOUND,
-    Answer,
+    CompleteResponse,
     DateField,
-    Fields,
-    Fixed,
-    Outlet,
+    FixedHandler,
+    HeaderFields,
     RequestHead,
+    ResponseWriter,
     Route,
     error_text,
     not_allowed,
@@ -55,7 +55,7 @@ from twistedkv.protocols.peer.identity import (
 from twistedkv.protocols.peer.inbound import process_message, receive_snapshot
 from twistedkv.protocols.peer.link import PeerLink
 from twistedkv.protocols.peer.msgappv2 import StreamKind
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.uploads import BodyReader
 from twistedkv.state.cluster.levels import OWN_LEVEL
 
@@ -78,7 +78,7 @@ _METHODS: Final = {  # others are refused
     VERSION_PATH: "GET",
 }
 
-MemberAPI = Callable[[str, str, bytes], Deferred[Answer]]
+MemberAPI = Callable[[str, str, bytes], Deferred[CompleteResponse]]
 """Answers requests to other paths. Arguments: method, path without query, body."""
 
 _log = Logger()
@@ -121,7 +121,7 @@ class PeerPortSite:
         place = STREAM_PATH if path.startswith(STREAM_PATH) else path
         allowed = _METHODS.get(place, head.method)
         if head.method != allowed:
-            return Route(Fixed(not_allowed(allowed)), NO_FIELDS, 0, None, at_head=True)
+            return Route(FixedHandler(not_allowed(allowed)), NO_FIELDS, 0, None, at_head=True)
         identity, fields = self.context.identity, dict(head.fields)
         is_stranger = identity.is_stranger(fields)
         own = []
@@ -141,8 +141,8 @@ class PeerPortSite:
         request = _Requests(handler, head.method, path, fields, refusal or "")
         at_head = refusal is not None or place == SNAPSHOT_PATH
         if head.length > MAX_BODY_BYTES and not at_head:  # do not receive the body
-            return Route(Fixed(_too_long(head.length)), Fields(own), 0, None, at_head=True)
-        return Route(request, Fields(own), MAX_BODY_BYTES, _too_long, at_head)
+            return Route(FixedHandler(_too_long(head.length)), HeaderFields(own), 0, None, at_head=True)
+        return Route(request, HeaderFields(own), MAX_BODY_BYTES, _too_long, at_head)
 
     def is_new_refusal(self, *refusal: str) -> bool:
         """Whether this sender was not refused for the same reason recently. Members retry several times a second."""
@@ -153,7 +153,7 @@ class PeerPortSite:
         self._refusals.add(refusal)
         return True
 
-    def _refuse(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def _refuse(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         fields, refusal = request.fields, request.refusal
         sender, cluster = fields.get("x-server-from", "?"), fields.get("x-etcd-cluster-id", "?")
         if self.is_new_refusal(sender, cluster, refusal):
@@ -180,11 +180,13 @@ class PeerPortSite:
         if sender is not None and not self.context.receiver.is_removed(sender):
             self.add_remote(sender, sender_urls(fields))
 
-    def _take_message(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def _take_message(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         self._note_sender(request.fields)
         outlet.respond(process_message(self.context, body, peer))
 
-    def _take_snapshot(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
+    def _take_snapshot(
+        self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter
+    ) -> Callable[[], None] | None:
         assert isinstance(outlet, HTTP1Connection)
         if self._snapshots >= MAX_SNAPSHOTS:  # each needs a file as large as the state
             outlet.respond(error_text(503, "too many snapshots are being received"))
@@ -197,14 +199,14 @@ class PeerPortSite:
         _respond_later(outlet, answer)
         return answer.cancel
 
-    async def _receive_snapshot(self, reader: BodyReader, peer: Peer, crc32c: int | None) -> Answer:
+    async def _receive_snapshot(self, reader: BodyReader, peer: CallPeer, crc32c: int | None) -> CompleteResponse:
         self._snapshots += 1
         try:
             return await receive_snapshot(self.context, reader, peer, crc32c)
         finally:
             self._snapshots -= 1
 
-    def _open_stream(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def _open_stream(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         assert isinstance(outlet, HTTP1Connection)
         context, fields = self.context, request.fields
         directory, _, text = request.path.rpartition("/")
@@ -234,24 +236,24 @@ class PeerPortSite:
 
     # --- other requests ----------------------------------------------------------------------------------------------
 
-    def _answer_probe(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def _answer_probe(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         now = datetime.fromtimestamp(self.context.wall_s(), UTC).isoformat().replace("+00:00", "Z")
-        outlet.respond(Answer(200, JSON, b'{"OK":true,"Now":"%b"}\n' % now.encode("ascii")))
+        outlet.respond(CompleteResponse(200, JSON, b'{"OK":true,"Now":"%b"}\n' % now.encode("ascii")))
 
-    def _list_members(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> None:
-        outlet.respond(Answer(200, JSON, self.context.receiver.members_json()))
+    def _list_members(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+        outlet.respond(CompleteResponse(200, JSON, self.context.receiver.members_json()))
 
-    def _tell_version(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> None:
-        outlet.respond(Answer(200, JSON, self.context.receiver.version_json()))
+    def _tell_version(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+        outlet.respond(CompleteResponse(200, JSON, self.context.receiver.version_json()))
 
-    def _ask_member(self, request: _Requests, body: bytes, peer: Peer, outlet: Outlet) -> None:
+    def _ask_member(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
         if self._member_api is None:
             outlet.respond(PAGE_NOT_FOUND)
         else:
             _respond_later(outlet, self._member_api(request.method, request.path, body))
 
 
-_Handler = Callable[["_Requests", bytes, Peer, Outlet], Callable[[], None] | None]
+_Handler = Callable[["_Requests", bytes, CallPeer, ResponseWriter], Callable[[], None] | None]
 
 
 class _Requests(NamedTuple):
@@ -263,12 +265,12 @@ class _Requests(NamedTuple):
     fields: Mapping[str, str]  # names in lower case
     refusal: str  # why they are refused; empty if they are not
 
-    def serve(self, body: bytes, peer: Peer, outlet: Outlet) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.Responder`."""
+    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         return self.handler(self, body, peer, outlet)
 
 
-def _respond_later(outlet: Outlet, answer: Deferred[Answer]) -> None:
+def _respond_later(outlet: ResponseWriter, answer: Deferred[CompleteResponse]) -> None:
     def failed(failure: Failure) -> None:
         if not failure.check(CancelledError):  # the connection is lost
             _log.failure("cannot respond to a peer", failure)
@@ -277,5 +279,5 @@ def _respond_later(outlet: Outlet, answer: Deferred[Answer]) -> None:
     answer.addCallback(outlet.respond).addErrback(failed)
 
 
-def _too_long(size: int) -> Answer:
+def _too_long(size: int) -> CompleteResponse:
     return error_text(413, "http: request body too large")

@@ -29,7 +29,7 @@ from twistedkv.protocols.peer.identity import (
     incompatible,
     sender_version,
 )
-from twistedkv.protocols.peer.interfaces import Version
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.peer.msgappv2 import AppendDecoder, Decoder, Encoder, MessageDecoder, StreamKind
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.scheduling.transitions import Transitions
@@ -203,7 +203,7 @@ class StreamReader:
         self._append_bytes = 0  # received since the last complete append
         self._reported = ""
         self._running = False
-        self.version = Version(0, 0)  # of the peer, when the stream was last opened
+        self.version = PeerVersion(0, 0)  # of the peer, when the stream was last opened
 
     @property
     def active(self) -> bool:

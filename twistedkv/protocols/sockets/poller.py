@@ -30,7 +30,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.scheduling.fairness import FairQueue, Sender
+from twistedkv.scheduling.fairness import ConnectionClient, FairQueue
 from twistedkv.scheduling.slices import Steps
 
 GROUP: Final = 16  # connections read together; their data is in memory at the same time
@@ -45,7 +45,7 @@ _log = Logger()
 class Pollable(Protocol):
     """A connection that a :class:`Poller` can read."""
 
-    sender: Sender
+    sender: ConnectionClient
 
     def receive(self) -> bytes:
         """Read once; there is data, or the connection has ended. Returns decrypted data for :meth:`deliver`, if any."""

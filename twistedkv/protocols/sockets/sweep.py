@@ -10,14 +10,14 @@ from twisted.logger import Logger
 _log = Logger()
 
 
-class Abortable(Protocol):
+class AbortableConnection(Protocol):
     """A connection that can be closed at once."""
 
     def abort(self) -> None:
         """Close the connection, and discard its output."""
 
 
-Connection = TypeVar("Connection", bound=Abortable)
+Connection = TypeVar("Connection", bound=AbortableConnection)
 
 
 def sweep(connections: Iterable[Connection], check: Callable[[Connection], object]) -> None:

@@ -38,7 +38,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from twistedkv.protocols.sockets.poller import Poller
-from twistedkv.scheduling.fairness import MEMBER, Sender, client_of
+from twistedkv.scheduling.fairness import MEMBER, ConnectionClient, client_of
 from twistedkv.scheduling.transitions import Transitions
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ class DirectTransport(Protocol):
         on_closed: Callable[[DirectTransport], None] | None = None,
         poller: Poller | None = None,
     ) -> None:
-        self.sender = Sender(MEMBER)
+        self.sender = ConnectionClient(MEMBER)
         self._inner = inner
         self._clock = clock
         self._on_closed = on_closed

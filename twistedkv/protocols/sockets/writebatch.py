@@ -17,7 +17,7 @@ from typing import Final, Protocol
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from twistedkv.scheduling.fairness import FairQueue, Sender
+from twistedkv.scheduling.fairness import ConnectionClient, FairQueue
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
 
@@ -29,7 +29,7 @@ _log = Logger(__name__)
 class Flushable(Protocol):
     """A connection with buffered output."""
 
-    sender: Sender
+    sender: ConnectionClient
 
     def flush(self) -> None:
         """Send the buffered output. If it is much, send a piece of it, and call :meth:`WriteBatch.mark` again."""

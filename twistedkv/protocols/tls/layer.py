@@ -45,7 +45,7 @@ from twistedkv.protocols.tls.contexts import (
     client_context,
     server_context,
 )
-from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL, Enforcement
+from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL, RevocationEnforcer
 
 if TYPE_CHECKING:  # slow to import, and seldom needed
     from cryptography import x509
@@ -158,7 +158,7 @@ class ServerContext(ReloadingContext[CheckedContext]):
 
     def __init__(self, config: TLSConfig, clock: IReactorTime, alpn: tuple[str, ...] = SERVER_ALPN) -> None:
         super().__init__(config, clock, partial(server_context, config, alpn))
-        self.enforcement = Enforcement(clock.seconds)
+        self.enforcement = RevocationEnforcer(clock.seconds)
 
     def wrap(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO) -> ssl.SSLObject:
         """Create the server side of a new connection."""

@@ -30,7 +30,7 @@ HTTP1_REFUSAL: Final = http1_refusal("403 Forbidden", b"twistedkv: the client ce
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class ConnectionOrigin:
     """Identifies the connection of a client. On a Unix domain socket, it has neither host nor port."""
 
     host: str
@@ -38,7 +38,7 @@ class Origin:
     certificate: bytes  # DER
 
 
-class Enforcement:
+class RevocationEnforcer:
     """Lets the owner of a TLS context control the ports that use it, when they close the connections of revoked keys.
 
     Args:
@@ -48,7 +48,7 @@ class Enforcement:
     def __init__(self, now_s: Callable[[], float]) -> None:
         self._now_s = now_s
         self._checks: list[Callable[[], Awaitable[None]]] = []
-        self._spared_until_s: dict[Origin, float] = {}
+        self._spared_until_s: dict[ConnectionOrigin, float] = {}
 
     def add(self, check: Callable[[], Awaitable[None]]) -> None:
         """Add the function that closes the refused connections of a port."""
@@ -64,7 +64,7 @@ class Enforcement:
             await check()
 
     @contextmanager
-    def sparing(self, origin: Origin) -> Iterator[None]:
+    def sparing(self, origin: ConnectionOrigin) -> Iterator[None]:
         """Keep a connection open until shortly after the block, so that a client can revoke its own key."""
         now_s = self._now_s()
         self._spared_until_s = {each: end_s for each, end_s in self._spared_until_s.items() if end_s > now_s}
@@ -74,6 +74,6 @@ class Enforcement:
         finally:
             self._spared_until_s[origin] = self._now_s() + GRACE_S
 
-    def spares(self, origin: Origin) -> bool:
+    def spares(self, origin: ConnectionOrigin) -> bool:
         """Whether this connection has to stay open for now."""
         return self._spared_until_s.get(origin, -inf) > self._now_s()

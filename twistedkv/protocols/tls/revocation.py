@@ -14,7 +14,7 @@ from twistedkv.errors import StoppedError
 from twistedkv.protocols.tls.certificates import CertificateRules, foreign_issuer
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ServerContext, TLSTransport
-from twistedkv.protocols.tls.refusals import Origin
+from twistedkv.protocols.tls.refusals import ConnectionOrigin
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
@@ -90,11 +90,11 @@ class RevocationWatch(PeriodicTask):
         return has_spared
 
 
-def _origin_of(connection: TLSTransport) -> Origin:
+def _origin_of(connection: TLSTransport) -> ConnectionOrigin:
     address = connection.getPeer()
     if isinstance(address, IPv4Address | IPv6Address):
-        return Origin(address.host, address.port, connection.certificate)
-    return Origin("", 0, connection.certificate)
+        return ConnectionOrigin(address.host, address.port, connection.certificate)
+    return ConnectionOrigin("", 0, connection.certificate)
 
 
 def _check_issuer(config: TLSConfig) -> None:

@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 
-class Pace:
+class QuorumSelector:
     """How often a leader needs a quorum for one purpose, and which voters it asks first.
 
     Args:

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 
 from twistedkv.raft import confchange
 from twistedkv.raft.confchange import ConfChangeError
-from twistedkv.raft.leading.deferral import Pace
+from twistedkv.raft.leading.deferral import QuorumSelector
 from twistedkv.raft.leading.readindex import ReadIndex, ReadRequest
-from twistedkv.raft.leading.succession import Succession
+from twistedkv.raft.leading.succession import LeaderHandoff
 from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType, ProposalDropped, ReadState
 from twistedkv.raft.progress import Progress, ProgressState
@@ -30,11 +30,11 @@ class Leader:
         self._max_size_bytes = config.max_size_per_message_bytes
         self.uncommitted_bytes = 0  # payload of its entries that are not applied yet
         self._reads = ReadIndex()
-        self._read_pace = Pace(config.busy_rounds)
-        self._write_pace = Pace(config.busy_rounds)
+        self._read_pace = QuorumSelector(config.busy_rounds)
+        self._write_pace = QuorumSelector(config.busy_rounds)
         self._has_unasked_voters = False  # the last round of reads has spared some, and may be unconfirmed
         self._deferred: set[int] = set()  # members for which an append was held back
-        self._succession = Succession(state, self._append_probe)
+        self._succession = LeaderHandoff(state, self._append_probe)
         self._heartbeat_elapsed = self._election_elapsed = 0  # ticks
         self.transferee = 0  # the member that leadership is being transferred to, or 0
         # The log may have a membership change up to this index. Until it is applied, no other change may be appended.

@@ -28,7 +28,7 @@ class ReadRequest(NamedTuple):
 
 
 @dataclass(slots=True)
-class Round:
+class ReadRound:
     """The reads that share one confirmation."""
 
     number: int
@@ -44,7 +44,7 @@ class ReadIndex:
         self.waiting: list[ReadRequest] = []  # reads for the next round
         self.count = 0  # of all pending reads
         self._postponed: list[ReadRequest] = []  # until resume()
-        self._rounds = deque[Round]()
+        self._rounds = deque[ReadRound]()
         self._number = 0
         self._checked = 0  # the number at the last check_late()
 
@@ -69,7 +69,7 @@ class ReadIndex:
     def begin(self, committed: int, node_id: int) -> None:
         """Start a round for all waiting reads."""
         self._number += 1
-        self._rounds.append(Round(self._number, committed, self.waiting, {node_id: True}))
+        self._rounds.append(ReadRound(self._number, committed, self.waiting, {node_id: True}))
         self.waiting = []
 
     def check_late(self) -> bool:
@@ -84,7 +84,7 @@ class ReadIndex:
 
     def acknowledge(
         self, sender: int, context: bytes, voters: Collection[int], outgoing: Collection[int]
-    ) -> list[Round]:
+    ) -> list[ReadRound]:
         """Record the response to a heartbeat. Returns the rounds that a quorum has now confirmed.
 
         A response to a later round also confirms the earlier ones.

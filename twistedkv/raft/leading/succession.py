@@ -14,10 +14,10 @@ from collections.abc import Callable
 
 from twistedkv.raft.progress import ProgressState
 from twistedkv.raft.quorum import VoteResult, joint_vote
-from twistedkv.raft.state import NO_MEMBER, RaftState, Stuck
+from twistedkv.raft.state import NO_MEMBER, RaftState, StuckReason
 
 
-class Succession:
+class LeaderHandoff:
     """The search for a successor during one term.
 
     Args:
@@ -34,7 +34,7 @@ class Succession:
     def tick(self) -> int:
         """Advance the time by one tick. Returns the member that should take over now, or 0."""
         state = self._state
-        candidates = [] if state.stuck is Stuck.NO else self._working_voters()
+        candidates = [] if state.stuck is StuckReason.NO else self._working_voters()
         if not candidates:
             self._probe = None
             return NO_MEMBER

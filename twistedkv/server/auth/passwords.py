@@ -69,13 +69,13 @@ class _PatientThread(Thread):
 
 
 def patient_threads() -> ThreadPool:
-    """Threads for :class:`Passwords`, which delay the reactor's thread as little as possible. Not started yet."""
+    """Threads for :class:`PasswordHasher`, which delay the reactor's thread as little as possible. Not started yet."""
     pool = ThreadPool(0, MAX_AT_ONCE, "passwords")
     pool.threadFactory = _PatientThread
     return pool
 
 
-class Passwords:
+class PasswordHasher:
     """Hashes passwords and checks them.
 
     Args:

@@ -35,7 +35,7 @@ class TokenOptionError(ValueError):
     """``--auth-token`` is invalid. The message is one line that gives the reason."""
 
 
-class Tokens(Protocol):
+class TokenProvider(Protocol):
     """Issues tokens, and maps them to users."""
 
     def prefix(self) -> str:
@@ -168,7 +168,7 @@ class SignedTokens:
         """Does nothing, like :meth:`forget`."""
 
 
-def open_tokens(option: str, ttl_s: float, seconds: Callable[[], float], wall_s: Callable[[], float]) -> Tokens:
+def open_tokens(option: str, ttl_s: float, seconds: Callable[[], float], wall_s: Callable[[], float]) -> TokenProvider:
     """Create the kind of tokens that ``--auth-token`` selects.
 
     Args:

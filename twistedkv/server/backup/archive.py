@@ -11,19 +11,19 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
-from twistedkv.config.types import Retention
-from twistedkv.server.backup.bucket import SCHEME, Bucket
+from twistedkv.config.types import RetentionPolicy
+from twistedkv.server.backup.bucket import SCHEME, S3Store
 from twistedkv.server.backup.names import (
     BEFORE_BASES,
     COMPRESSED,
     Backup,
-    Base,
-    Piece,
-    Taken,
+    BaseSnapshot,
+    LogSegment,
+    PendingSnapshot,
     before_pieces,
     folder_of,
 )
-from twistedkv.server.backup.place import INCOMPLETE, PART_BYTES, BackupError, Directory, Place, explained
+from twistedkv.server.backup.place import INCOMPLETE, PART_BYTES, BackupError, BackupStore, DirectoryStore, explained
 from twistedkv.server.backup.retention import bases_in, select_snapshots, surplus_changes
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES, AUTHORITY_KEY, opened_stream, sealed_stream
@@ -36,26 +36,26 @@ _SAMPLE_BYTES: Final = 16 << 10
 _WORTHWHILE: Final = 0.8  # a part is compressed if a sample of it shrinks below this share of its size
 
 
-class Changes(NamedTuple):
+class SeriesListing(NamedTuple):
     """The content of the folder of a series. Both lists ascend."""
 
-    bases: list[Base]
-    pieces: list[Piece]
+    bases: list[BaseSnapshot]
+    pieces: list[LogSegment]
 
 
-class Fetched(NamedTuple):
+class FetchedSnapshot(NamedTuple):
     """A snapshot in a temporary file."""
 
     path: Path
     authority: dict[str, str]  # the files of the CA by their names; only an encrypted snapshot can have them
 
 
-def place_at(where: str) -> Place:
+def open_store(where: str) -> BackupStore:
     """The bucket at an ``s3://`` URL, or the directory at a path."""
-    return Bucket(where) if where.startswith(SCHEME) else Directory(Path(where))
+    return S3Store(where) if where.startswith(SCHEME) else DirectoryStore(Path(where))
 
 
-class Archive:
+class BackupArchive:
     """The backups in a place. Other objects there are ignored.
 
     All methods block, and raise :class:`BackupError`.
@@ -65,7 +65,7 @@ class Archive:
         certificates: the directory with the CA that encrypted snapshots include.
     """
 
-    def __init__(self, place: Place, keyring: Keyring | None, certificates: Path | None = None) -> None:
+    def __init__(self, place: BackupStore, keyring: Keyring | None, certificates: Path | None = None) -> None:
         self.place = place
         self.keyring = keyring
         self._certificates = certificates
@@ -75,7 +75,7 @@ class Archive:
     def write(
         self, name: str, parts: Iterable[bytes], reread: bool = True, authority: Mapping[str, str] | None = None
     ) -> None:
-        """Store an object, compressed if its name says so, and then encrypted; see :meth:`Place.write`.
+        """Store an object, compressed if its name says so, and then encrypted; see :meth:`BackupStore.write`.
 
         Args:
             authority: files of the CA, which are stored only with encryption. A snapshot gets the member's.
@@ -106,7 +106,7 @@ class Archive:
             raise BackupError(f"{path} is damaged: {error}") from error
 
     @contextmanager
-    def fetched(self, name: str, progress: Callable[[int, int], None]) -> Iterator[Fetched]:
+    def fetched(self, name: str, progress: Callable[[int, int], None]) -> Iterator[FetchedSnapshot]:
         """The content of a snapshot in a temporary file without a name.
 
         Raises:
@@ -117,7 +117,7 @@ class Archive:
             for part in self.read(name, authority):
                 file.write(part)
                 progress(file.tell(), 0)
-            yield Fetched(path_of(file), authority)
+            yield FetchedSnapshot(path_of(file), authority)
 
     def _own_authority(self) -> dict[str, str]:
         """The files of the member's CA; none if it has no CA of its own, or lacks the CA's key."""
@@ -129,7 +129,7 @@ class Archive:
 
     # --- snapshots and changes ---------------------------------------------------------------------------
 
-    def add(self, taken: Taken, parts: Iterable[bytes]) -> Backup:
+    def add(self, taken: PendingSnapshot, parts: Iterable[bytes]) -> Backup:
         """Store a snapshot and its base.
 
         Args:
@@ -138,7 +138,7 @@ class Archive:
         backup = taken.as_backup(is_compressed=self.place.wants_compression)
         self.write(backup.name, parts)
         if taken.series:
-            base = Base(last=taken.last, time_ms=int(taken.done_s * 1000), snapshot=backup.name)
+            base = BaseSnapshot(last=taken.last, time_ms=int(taken.done_s * 1000), snapshot=backup.name)
             self.place.write(folder_of(taken.series) + base.name, (), reread=False)
         return backup
 
@@ -151,15 +151,15 @@ class Archive:
         found.sort(key=lambda each: each.is_compressed == self.place.wants_compression)  # the original wins
         return sorted({each.plain_name: each for each in found}.values())
 
-    def changes(self, series: str) -> Changes:
+    def changes(self, series: str) -> SeriesListing:
         """All bases and pieces of a series."""
         return self._changes(series, after="")
 
-    def pieces(self, series: str, reaching: int) -> list[Piece]:
+    def pieces(self, series: str, reaching: int) -> list[LogSegment]:
         """The pieces of a series that end at the index ``reaching`` or later, ascending."""
         return self._changes(series, after=before_pieces(reaching)).pieces
 
-    def bases(self, series: str) -> list[Base]:
+    def bases(self, series: str) -> list[BaseSnapshot]:
         """The bases of a series, ascending. This does not list the pieces, of which there may be thousands."""
         return self._changes(series, after=BEFORE_BASES).bases
 
@@ -169,12 +169,12 @@ class Archive:
         # A snapshot with the other ending is a copy that somebody has packed or unpacked.
         return sorted(each for each in found if each.is_compressed == self.place.wants_compression)
 
-    def _changes(self, series: str, after: str) -> Changes:
+    def _changes(self, series: str, after: str) -> SeriesListing:
         listed = self.place.names(folder_of(series), after) if series else []
         names = [name for name in listed if not name.endswith(INCOMPLETE)]
-        bases = [each for each in map(Base.named, names) if each is not None]
-        pieces = [each for each in map(Piece.named, names) if each is not None]
-        return Changes(sorted(bases), pieces)
+        bases = [each for each in map(BaseSnapshot.named, names) if each is not None]
+        pieces = [each for each in map(LogSegment.named, names) if each is not None]
+        return SeriesListing(sorted(bases), pieces)
 
     # --- deleting ----------------------------------------------------------------------------------------
 
@@ -185,7 +185,7 @@ class Archive:
             if is_own and not each.is_complete:
                 self.place.delete(each.name)
 
-    def prune(self, newest: Backup, keep: Retention) -> None:
+    def prune(self, newest: Backup, keep: RetentionPolicy) -> None:
         """Delete what the series of ``newest`` no longer needs. Raises the first error after all else is done."""
         snapshots = self._snapshots()
         folder = folder_of(newest.series)

@@ -33,21 +33,21 @@ from prometheus_client.registry import Collector
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from twistedkv.config.types import Retention
+from twistedkv.config.types import RetentionPolicy
 from twistedkv.errors import KVError
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.periodic import PeriodicTask
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.changes import write_link
-from twistedkv.server.backup.names import Backup, Base, Link, Taken, positions_of
-from twistedkv.server.backup.place import PART_BYTES, BackupError, Directory, explained
-from twistedkv.server.backup.spans import spans_of
+from twistedkv.server.backup.names import Backup, BaseSnapshot, PendingSnapshot, SeriesLink, positions_of
+from twistedkv.server.backup.place import PART_BYTES, BackupError, DirectoryStore, explained
+from twistedkv.server.backup.spans import recovery_windows
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
 from twistedkv.server.metrics.metrics import single
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 from twistedkv.server.persistence.database import MemberState
-from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import META_PARENT
 from twistedkv.storage.backend import BackendError, Bucket
@@ -77,7 +77,7 @@ class _Listing(NamedTuple):
     """What the place has of the cluster's series."""
 
     backups: list[Backup]
-    bases: list[Base]
+    bases: list[BaseSnapshot]
     newest: _Stored | None  # by its date, which is not after the current interval
 
 
@@ -93,16 +93,16 @@ class AutoBackup(PeriodicTask, Collector):
         ensure_series: gives the cluster a series unless it has one.
     """
 
-    archive: Archive
+    archive: BackupArchive
     worker: StorageWorker
     every_s: float
-    keep: Retention
+    keep: RetentionPolicy
     data_dir: Path
     state: MemberState
-    cluster: Cluster
+    cluster: ClusterParts
     node: RaftNode
     reads: ReadIndexQueue
-    quota: Quota
+    quota: DatabaseQuota
     clock: IReactorTime
     wall_s: Callable[[], float]
     ensure_series: Callable[[], Awaitable[None]]
@@ -224,7 +224,7 @@ class AutoBackup(PeriodicTask, Collector):
             key.removeprefix(META_PARENT).decode(): last for key, last in meta.items() if key.startswith(META_PARENT)
         }
         for parent in sorted(parents.keys() - {series}):
-            link = Link(parent, int(parents[parent]), time_ms=int(self.wall_s() * 1000))
+            link = SeriesLink(parent, int(parents[parent]), time_ms=int(self.wall_s() * 1000))
             await self.worker.run(write_link, self.archive, series, link)
         self._linked_series = series
 
@@ -311,7 +311,7 @@ class AutoBackup(PeriodicTask, Collector):
             copy = await copy_state(self.state, self.data_dir, wanted=lambda: bool(self.running), pause_s=PAUSE_S)
         if copy is None:
             return None
-        taken = Taken(
+        taken = PendingSnapshot(
             began_s=began_s,
             done_s=self.wall_s(),
             revision=copy.revision,
@@ -356,7 +356,7 @@ class AutoBackup(PeriodicTask, Collector):
 
     def _ends_with_gap(self, series: str) -> bool:
         """Whether the newest changes have no snapshot to start from."""
-        spans = spans_of(self.archive, series)
+        spans = recovery_windows(self.archive, series)
         return bool(spans) and not spans[-1].can_be_continued
 
     def _check_space(self, size_bytes: int) -> None:
@@ -367,7 +367,7 @@ class AutoBackup(PeriodicTask, Collector):
         """
         needed_bytes = 2 * size_bytes
         place = self.archive.place
-        if isinstance(place, Directory):
+        if isinstance(place, DirectoryStore):
             with explained(place.path):
                 if shutil.disk_usage(place.path).free < size_bytes:
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -377,7 +377,7 @@ class AutoBackup(PeriodicTask, Collector):
             if shutil.disk_usage(self.data_dir).free < needed_bytes:
                 raise OSError(errno.ENOSPC, "not enough space for a temporary copy of the database")
 
-    def _write(self, copy: StateCopy, taken: Taken) -> _Stored:
+    def _write(self, copy: StateCopy, taken: PendingSnapshot) -> _Stored:
         backup = self.archive.add(taken, self._with_checksum(copy))
         return _Stored(backup, self.archive.place.size(backup.name) or 0)
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry
-from twistedkv.server.backup.changes import Applied
+from twistedkv.server.backup.changes import AppliedBatch
 
 MAX_BYTES: Final = 64 << 20  # beyond it, the oldest entries are dropped, which leaves a gap in the backups
 ENTRY_BYTES: Final = 160  # memory of an entry without its data
@@ -20,14 +20,14 @@ _DROPPED_SHARE: Final = 1 / 64  # of the limit is freed in addition, so that not
 
 
 @dataclass(slots=True)
-class WaitingBatch(Applied):
+class WaitingBatch(AppliedBatch):
     """A batch in the backlog. It is never changed, because a thread may be reading it."""
 
     size_bytes: int  # of memory
     since_s: float  # when it began to wait
 
 
-class Backlog:
+class ShippingBacklog:
     """Batches of entries in the order of the log, within a limit of memory. An installed snapshot leaves a hole.
 
     When the limit is reached, the oldest entries are dropped at once. Two kinds of entries are never dropped: those
@@ -80,7 +80,7 @@ class Backlog:
         self._now_s = now_s
 
     def add(self, entries: Sequence[Entry], time_ms: int, is_exact: bool, revision: int) -> None:
-        """Add the newest batch; see :class:`Applied`. Called after each applied batch, so this has to be quick."""
+        """Add the newest batch; see :class:`AppliedBatch`. Called after each applied batch, so this has to be quick."""
         size_bytes = BATCH_BYTES + ENTRY_BYTES * len(entries)
         for entry in entries:  # the same as _size_of(), without the cost of its calls
             size_bytes += len(entry.data)
@@ -96,7 +96,7 @@ class Backlog:
             self._shorten(0, last + 1 - self.oldest.first)
 
     @contextmanager
-    def writing(self, piece_bytes: int, before: int | None) -> Iterator[Sequence[Applied]]:
+    def writing(self, piece_bytes: int, before: int | None) -> Iterator[Sequence[AppliedBatch]]:
         """The oldest batches, for one piece. They are removed if the block succeeds, and not dropped meanwhile.
 
         The piece ends at a hole, or with the batch by which it exceeds ``piece_bytes``.

@@ -44,8 +44,8 @@ _ADVICE: Final = {  # by the code of S3, or the class of botocore's exception
 _VARYING: Final = re.compile(r"(https?://[^/\s\"]+)[^\s\"]*")  # the name of an object would make each message new
 
 
-class Bucket:
-    """A :class:`~twistedkv.server.backup.place.Place` at ``s3://bucket/prefix``.
+class S3Store:
+    """A :class:`~twistedkv.server.backup.place.BackupStore` at ``s3://bucket/prefix``.
 
     Raises:
         BackupError: the URL has no bucket or an unusable prefix, or boto3 is not installed.

@@ -24,8 +24,8 @@ from typing import Final, NamedTuple
 from twistedkv.config.options import Config
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.raft.messages import Entry, EntryType
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import BEFORE_BASES, Link, Piece, folder_of
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.names import BEFORE_BASES, LogSegment, SeriesLink, folder_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError
 from twistedkv.state.v2.requests import decode_entry
 
@@ -36,7 +36,7 @@ _OPTIONS: Final = ("election_timeout_ms", "heartbeat_interval_ms", "max_learners
 
 
 @dataclass(slots=True)  # not frozen, which would be slower to create after each batch
-class Applied:
+class AppliedBatch:
     """Consecutive entries that a member has applied together."""
 
     entries: Sequence[Entry]  # at least one
@@ -55,19 +55,19 @@ class Applied:
         return self.entries[-1].index
 
 
-class Change(NamedTuple):
-    """An entry that was read from a piece, and its time as in :class:`Applied`."""
+class LoggedEntry(NamedTuple):
+    """An entry that was read from a piece, and its time as in :class:`AppliedBatch`."""
 
     entry: Entry
     time_ms: int
     is_exact: bool
 
 
-class Content(NamedTuple):
+class SegmentContent(NamedTuple):
     """What was read from a piece."""
 
     options: dict[str, int]  # see options_of()
-    changes: Iterator[Change]
+    changes: Iterator[LoggedEntry]
 
 
 def options_of(config: Config) -> dict[str, int]:
@@ -81,15 +81,15 @@ def checksum_of(entry: Entry) -> int:
 
 
 def write_piece(
-    archive: Archive, batches: Sequence[Applied], *, series: str, member_id: int, options: Mapping[str, int]
-) -> Piece:
+    archive: BackupArchive, batches: Sequence[AppliedBatch], *, series: str, member_id: int, options: Mapping[str, int]
+) -> LogSegment:
     """Store consecutive batches as one piece.
 
     Args:
         options: see :func:`options_of`.
     """
     newest = batches[-1]
-    piece = Piece(
+    piece = LogSegment(
         last=newest.last,
         first=batches[0].first,
         revision=newest.revision,
@@ -104,7 +104,7 @@ def write_piece(
     return piece
 
 
-def read_piece(archive: Archive, series: str, piece: Piece) -> Content:
+def read_piece(archive: BackupArchive, series: str, piece: LogSegment) -> SegmentContent:
     """Read a piece.
 
     Raises:
@@ -124,22 +124,22 @@ def read_piece(archive: Archive, series: str, piece: Piece) -> Content:
         options = {each: int(head["options"][each]) for each in _OPTIONS}
     except (ValueError, KeyError, TypeError, struct.error) as error:
         raise BackupError(f"{archive.place}/{name} is damaged: {error}") from error
-    return Content(options, _decoded(piece.first, records, body))
+    return SegmentContent(options, _decoded(piece.first, records, body))
 
 
-def read_links(archive: Archive, series: str) -> list[Link]:
+def read_links(archive: BackupArchive, series: str) -> list[SeriesLink]:
     """The links of a series, oldest first."""
-    found = map(Link.named, archive.place.names(folder_of(series), after=BEFORE_BASES))
+    found = map(SeriesLink.named, archive.place.names(folder_of(series), after=BEFORE_BASES))
     return sorted((each for each in found if each is not None), key=lambda each: each.time_ms)
 
 
-def write_link(archive: Archive, series: str, link: Link) -> None:
+def write_link(archive: BackupArchive, series: str, link: SeriesLink) -> None:
     """Store a link, unless the series has one that says as much."""
     if not any(each.parent == link.parent and each.last >= link.last for each in read_links(archive, series)):
         archive.place.write(folder_of(series) + link.name, (), reread=False)
 
 
-def _encoded(head: str, batches: Sequence[Applied]) -> Iterator[bytes]:
+def _encoded(head: str, batches: Sequence[AppliedBatch]) -> Iterator[bytes]:
     records = [head.encode() + b"\n"]
     contents = []
     for batch in batches:
@@ -156,11 +156,11 @@ def _encoded(head: str, batches: Sequence[Applied]) -> Iterator[bytes]:
         yield joined[start : start + PART_BYTES]
 
 
-def _decoded(first: int, records: bytes, body: bytes) -> Iterator[Change]:
+def _decoded(first: int, records: bytes, body: bytes) -> Iterator[LoggedEntry]:
     start = len(records)
     for index, (stored_time, term, kind, size) in enumerate(_RECORD.iter_unpack(records), first):
         entry = Entry(term, index, body[start : start + size], EntryType(kind))
-        yield Change(entry, time_ms=abs(stored_time), is_exact=stored_time >= 0)
+        yield LoggedEntry(entry, time_ms=abs(stored_time), is_exact=stored_time >= 0)
         start += size
 
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.bucket import SCHEME, Bucket
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.bucket import SCHEME, S3Store
 from twistedkv.server.backup.names import COMPRESSED, DATABASE
-from twistedkv.server.backup.place import BackupError, Directory, Place
+from twistedkv.server.backup.place import BackupError, BackupStore, DirectoryStore
 
 
-class Location(NamedTuple):
+class BackupLocation(NamedTuple):
     """A whole place, or a single snapshot in a bucket."""
 
-    place: Place
+    place: BackupStore
     name: str = ""  # of the single snapshot
 
     @property
@@ -23,7 +23,7 @@ class Location(NamedTuple):
         return not self.name
 
 
-def locate(where: str, *, wants_place: bool) -> Location | None:
+def locate(where: str, *, wants_place: bool) -> BackupLocation | None:
     """What a path or an ``s3://`` URL means; None for a path that is not a directory. May block.
 
     Args:
@@ -33,23 +33,23 @@ def locate(where: str, *, wants_place: bool) -> Location | None:
         BackupError: the URL is invalid, or ``wants_place`` is true and the bucket cannot be listed.
     """
     if not where.startswith(SCHEME):
-        return Location(Directory(Path(where))) if Path(where).is_dir() else None
-    whole = Location(Bucket(where))
+        return BackupLocation(DirectoryStore(Path(where))) if Path(where).is_dir() else None
+    whole = BackupLocation(S3Store(where))
     has_prefix = "/" in where.removeprefix(SCHEME)
     if not has_prefix or not where.endswith((DATABASE, COMPRESSED)):
         return whole
     folder, _, name = where.rpartition("/")
-    return _resolve(whole, Location(Bucket(folder), name), wants_place=wants_place)
+    return _resolve(whole, BackupLocation(S3Store(folder), name), wants_place=wants_place)
 
 
-def _resolve(whole: Location, single: Location, *, wants_place: bool) -> Location:
+def _resolve(whole: BackupLocation, single: BackupLocation, *, wants_place: bool) -> BackupLocation:
     """Choose between the two meanings of a URL that ends like a snapshot, because a prefix may end like that, too.
 
     The URL means what the bucket has under that name. If the bucket has both or neither, ``wants_place`` decides.
     """
     try:
         has_object = single.place.size(single.name) is not None
-        has_backups = bool(Archive(whole.place, keyring=None).backups())  # listing them needs no key
+        has_backups = bool(BackupArchive(whole.place, keyring=None).backups())  # listing them needs no key
     except BackupError:
         if wants_place:
             raise

@@ -10,10 +10,10 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import IO, NamedTuple
 
-from twistedkv.server.backup.archive import Archive, Fetched, no_progress, path_of
-from twistedkv.server.backup.location import Location
-from twistedkv.server.backup.names import Backup, Taken
-from twistedkv.server.backup.place import Directory, Place, parts_of
+from twistedkv.server.backup.archive import BackupArchive, FetchedSnapshot, no_progress, path_of
+from twistedkv.server.backup.location import BackupLocation
+from twistedkv.server.backup.names import Backup, PendingSnapshot
+from twistedkv.server.backup.place import BackupStore, DirectoryStore, parts_of
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.etcdfiles.packed import unpacked
 from twistedkv.server.etcdfiles.saved import revision_of, snapshot_status
@@ -23,7 +23,7 @@ from twistedkv.storage.encryption.streams import sealed_stream
 from twistedkv.storage.keyring import Keyring
 
 
-class Downloaded(NamedTuple):
+class DownloadedSnapshot(NamedTuple):
     """A snapshot that a server has sent."""
 
     file: IO[bytes]  # from temporary_snapshot()
@@ -33,9 +33,9 @@ class Downloaded(NamedTuple):
     done_s: float
 
 
-def temporary_snapshot(place: Place | None, keyring: Keyring | None) -> IO[bytes]:
+def temporary_snapshot(place: BackupStore | None, keyring: Keyring | None) -> IO[bytes]:
     """A file for a download that cannot go straight to its destination; in ``place`` if that is a directory."""
-    directory = place.path if isinstance(place, Directory) else None
+    directory = place.path if isinstance(place, DirectoryStore) else None
     return temporary_file(is_encrypted=keyring is not None, directory=directory)
 
 
@@ -45,7 +45,7 @@ def save_encrypted(file: IO[bytes], output: IO[bytes], keyring: Keyring) -> None
     output.writelines(sealed_stream(keyring, parts_of(file), authority={}))
 
 
-def save_to_place(archive: Archive, downloaded: Downloaded, name: str) -> Backup:
+def save_to_place(archive: BackupArchive, downloaded: DownloadedSnapshot, name: str) -> Backup:
     """Store a snapshot under ``name``. If that is empty, the snapshot is stored like an automatic backup.
 
     Raises:
@@ -53,7 +53,7 @@ def save_to_place(archive: Archive, downloaded: Downloaded, name: str) -> Backup
         SnapshotDamagedError: the server has not sent a valid snapshot.
     """
     with open_etcd_file(path_of(downloaded.file)) as saved:
-        taken = Taken(
+        taken = PendingSnapshot(
             began_s=downloaded.began_s,
             done_s=downloaded.done_s,
             revision=revision_of(saved),
@@ -72,11 +72,11 @@ def save_to_place(archive: Archive, downloaded: Downloaded, name: str) -> Backup
 
 @contextmanager
 def open_snapshot(
-    name: str, location: Location | None, stream: IO[bytes] | None, keyring: Keyring | None
-) -> Iterator[Fetched]:
+    name: str, location: BackupLocation | None, stream: IO[bytes] | None, keyring: Keyring | None
+) -> Iterator[FetchedSnapshot]:
     """The plain content of the snapshot at ``location``, or else in ``stream``, or else in the file ``name``."""
     if location is not None:
-        archive = Archive(location.place, keyring)
+        archive = BackupArchive(location.place, keyring)
         with archive.fetched(location.name, no_progress) as fetched, _database_errors(fetched.path):
             yield fetched
         return
@@ -86,7 +86,7 @@ def open_snapshot(
         unpacked(file, "the input" if stream else name, keyring, authority) as path,
         _database_errors(path),
     ):
-        yield Fetched(path, authority)
+        yield FetchedSnapshot(path, authority)
 
 
 @contextmanager

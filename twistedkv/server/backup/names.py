@@ -85,7 +85,7 @@ class Backup(NamedTuple):
         return self.name.removesuffix(COMPRESSED)
 
 
-class Taken(NamedTuple):
+class PendingSnapshot(NamedTuple):
     """What is known of a snapshot that is not in a place yet."""
 
     began_s: float  # since 1970
@@ -108,7 +108,7 @@ class Taken(NamedTuple):
         return Backup(int(self.began_s), self.revision, name, member, cluster, self.series)
 
 
-class Base(NamedTuple):
+class BaseSnapshot(NamedTuple):
     """The position of a snapshot in the log. Bases sort by that position."""
 
     last: int  # index of the snapshot's last entry
@@ -116,7 +116,7 @@ class Base(NamedTuple):
     snapshot: str  # the name
 
     @classmethod
-    def named(cls, name: str) -> Base | None:
+    def named(cls, name: str) -> BaseSnapshot | None:
         """The base with this name in the folder of a series; None for any other object, or an incomplete one."""
         found = _BASE.fullmatch(name)
         if found is None or name.endswith(INCOMPLETE):
@@ -134,7 +134,7 @@ class Base(NamedTuple):
         return self.snapshot.removesuffix(COMPRESSED)
 
 
-class Link(NamedTuple):
+class SeriesLink(NamedTuple):
     """Says that a series was made from another one, for example by a restore."""
 
     parent: str  # the other series
@@ -142,7 +142,7 @@ class Link(NamedTuple):
     time_ms: int  # since 1970; when this series began
 
     @classmethod
-    def named(cls, name: str) -> Link | None:
+    def named(cls, name: str) -> SeriesLink | None:
         """The link with this name in the folder of a series; None for any other object."""
         found = _LINK.fullmatch(name)
         if found is None:
@@ -155,7 +155,7 @@ class Link(NamedTuple):
         return f"follows-{self.parent}-{self.last}-t{self.time_ms}"
 
 
-class Piece(NamedTuple):
+class LogSegment(NamedTuple):
     """Consecutive entries of the log; see :mod:`twistedkv.server.backup.changes`. Pieces may overlap."""
 
     last: int  # index, inclusive
@@ -166,7 +166,7 @@ class Piece(NamedTuple):
     member: int  # the ID of its writer
 
     @classmethod
-    def named(cls, name: str) -> Piece | None:
+    def named(cls, name: str) -> LogSegment | None:
         """The piece with this name in the folder of a series, which may be incomplete; None for any other object."""
         found = _PIECE.fullmatch(name)
         if found is None:
@@ -191,7 +191,7 @@ class Piece(NamedTuple):
         return self.first <= index + 1 <= self.last
 
 
-class Position(NamedTuple):
+class SnapshotPosition(NamedTuple):
     """Sorts the snapshots of a series by the log. The time only decides between snapshots of the same state."""
 
     revision: int
@@ -200,11 +200,13 @@ class Position(NamedTuple):
     name: str
 
 
-def positions_of(backups: Iterable[Backup], bases: Iterable[Base], unknown: int = 0) -> dict[Backup, Position]:
+def positions_of(
+    backups: Iterable[Backup], bases: Iterable[BaseSnapshot], unknown: int = 0
+) -> dict[Backup, SnapshotPosition]:
     """The position of each snapshot. ``unknown`` is taken for the index of those that have no base."""
     indexes = {each.plain_name: each.last for each in bases}
     return {
-        each: Position(each.revision, indexes.get(each.plain_name, unknown), each.taken_s, each.name)
+        each: SnapshotPosition(each.revision, indexes.get(each.plain_name, unknown), each.taken_s, each.name)
         for each in backups
     }
 

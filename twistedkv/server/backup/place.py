@@ -32,7 +32,7 @@ class BackupError(Exception):
     """A backup cannot be written or read; the message says why and what to do. A repeated failure has the same one."""
 
 
-class Place(Protocol):
+class BackupStore(Protocol):
     """Named objects in folders. Methods raise :class:`BackupError`, and may block for ever. ``str`` gives the place."""
 
     @property
@@ -59,8 +59,8 @@ class Place(Protocol):
         """Delete an object, unless another member has done so."""
 
 
-class Directory:
-    """A :class:`Place` in an existing directory. It is never created, because its file system may not be mounted."""
+class DirectoryStore:
+    """A :class:`BackupStore` in an existing directory. It is not created: its file system may be unmounted."""
 
     wants_compression = False  # so that etcd's tools can read the snapshots
 

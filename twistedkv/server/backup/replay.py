@@ -19,12 +19,12 @@ from sqlalchemy import URL
 from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import SnapshotMeta
-from twistedkv.server.backup.archive import Archive, path_of
-from twistedkv.server.backup.changes import Change, read_piece
-from twistedkv.server.backup.names import Piece, folder_of
+from twistedkv.server.backup.archive import BackupArchive, path_of
+from twistedkv.server.backup.changes import LoggedEntry, read_piece
+from twistedkv.server.backup.names import LogSegment, folder_of
 from twistedkv.server.backup.place import PART_BYTES, BackupError
-from twistedkv.server.backup.restoreplan import History, Plan, choose
-from twistedkv.server.backup.spans import Moment, Target
+from twistedkv.server.backup.restoreplan import RestorePlan, SeriesHistory, choose
+from twistedkv.server.backup.spans import RestorePoint, RestoreTarget
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.etcdfiles.writer import StateCopy
@@ -46,28 +46,30 @@ from twistedkv.storage.sql.sqlite import SQLite
 _CACHE_BYTES: Final = 8 << 20  # of values; few entries read any
 
 
-class Restored(NamedTuple):
+class RestoredState(NamedTuple):
     """Which state a restore has reached."""
 
     series: str
-    moment: Moment  # its time is that of the last change, or of the snapshot
+    moment: RestorePoint  # its time is that of the last change, or of the snapshot
     requested_ms: int | None  # the target, if that was a time
     next_ms: int | None  # this and the following are as in Plan
     is_vague: bool
     has_clock_step: bool
-    others: tuple[History, ...]
+    others: tuple[SeriesHistory, ...]
 
 
-class Rebuilt(NamedTuple):
+class RebuiltSnapshot(NamedTuple):
     """The result of :func:`rebuilt`."""
 
     path: Path  # of a verified database, which may have no checksum
     authority: dict[str, str]  # the files of the CA in the snapshot that it was made from
-    restored: Restored
+    restored: RestoredState
 
 
 @contextmanager
-def rebuilt(archive: Archive, target: Target, series: str, config: Config, progress: OnProgress) -> Iterator[Rebuilt]:
+def rebuilt(
+    archive: BackupArchive, target: RestoreTarget, series: str, config: Config, progress: OnProgress
+) -> Iterator[RebuiltSnapshot]:
     """A temporary snapshot of the target. Each temporary copy of the data is deleted as early as possible.
 
     Args:
@@ -85,7 +87,7 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
         fetched = snapshot.enter_context(archive.fetched(plan.snapshot.backup.name, progress))
         file = snapshot.enter_context(_verified(archive, plan, fetched.path, progress))
         if not plan.pieces:
-            yield Rebuilt(fetched.path, fetched.authority, _restored(plan, target, plan.snapshot.moment))
+            yield RebuiltSnapshot(fetched.path, fetched.authority, _restored(plan, target, plan.snapshot.moment))
             return
 
         size_bytes = file.size_bytes
@@ -110,11 +112,11 @@ def rebuilt(archive: Archive, target: Target, series: str, config: Config, progr
             for part in iter(partial(copy.read, PART_BYTES), b""):
                 result.write(part)
                 progress(result.tell(), copy.size_bytes)
-        yield Rebuilt(path_of(result), fetched.authority, restored)
+        yield RebuiltSnapshot(path_of(result), fetched.authority, restored)
 
 
-def _restored(plan: Plan, target: Target, reached: Moment) -> Restored:
-    return Restored(
+def _restored(plan: RestorePlan, target: RestoreTarget, reached: RestorePoint) -> RestoredState:
+    return RestoredState(
         series=plan.series,
         moment=reached if plan.time_ms is None else reached._replace(time_ms=plan.time_ms),
         requested_ms=target.time_ms,
@@ -126,7 +128,7 @@ def _restored(plan: Plan, target: Target, reached: Moment) -> Restored:
 
 
 @contextmanager
-def _verified(archive: Archive, plan: Plan, path: Path, progress: OnProgress) -> Iterator[EtcdFile]:
+def _verified(archive: BackupArchive, plan: RestorePlan, path: Path, progress: OnProgress) -> Iterator[EtcdFile]:
     """Open the snapshot of a plan, which was fetched to ``path``."""
     last = plan.snapshot.moment.last
     with ExitStack() as opened:
@@ -146,7 +148,9 @@ def _database_in(directory: Path, keyring: Keyring | None) -> Backend:
     return encrypted(SQLBackend(SQLite(url)), keyring)
 
 
-def _apply_pieces(archive: Archive, plan: Plan, backend: Backend, config: Config, progress: OnProgress) -> Moment:
+def _apply_pieces(
+    archive: BackupArchive, plan: RestorePlan, backend: Backend, config: Config, progress: OnProgress
+) -> RestorePoint:
     """Bring a database with the snapshot of the plan to the target. The progress counts pieces."""
     options: dict[str, Any] = read_piece(archive, plan.series, plan.pieces[0]).options
     config = replace(config, value_cache_bytes=_CACHE_BYTES, **options)
@@ -167,7 +171,7 @@ def _apply_pieces(archive: Archive, plan: Plan, backend: Backend, config: Config
 class _Replay:
     """Applies entries to a database up to a position, as the apply queue of a member does, but without pauses."""
 
-    def __init__(self, backend: Backend, config: Config, start: Moment, target: Target) -> None:
+    def __init__(self, backend: Backend, config: Config, start: RestorePoint, target: RestoreTarget) -> None:
         loaded = load_state(backend, config)
         self._target = target
         self._clock = _ReplayedClock(start.time_ms)
@@ -177,11 +181,11 @@ class _Replay:
         self._applier = self._offline.applier
 
     @property
-    def moment(self) -> Moment:
+    def moment(self) -> RestorePoint:
         """The state that was reached."""
-        return Moment(self._applier.applied_index, self._applier.store.revision, self._clock.time_ms)
+        return RestorePoint(self._applier.applied_index, self._applier.store.revision, self._clock.time_ms)
 
-    def apply(self, piece: Piece, changes: Iterator[Change]) -> None:
+    def apply(self, piece: LogSegment, changes: Iterator[LoggedEntry]) -> None:
         """Apply the new entries of a piece, up to the target.
 
         Raises:

@@ -10,21 +10,29 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.changes import read_links, read_piece
-from twistedkv.server.backup.names import Backup, Link, Piece
+from twistedkv.server.backup.names import Backup, LogSegment, SeriesLink
 from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.spans import Moment, Snapshot, Span, Target, covering, spans_of, time_text
+from twistedkv.server.backup.spans import (
+    RecoveryWindow,
+    RestorePoint,
+    RestoreTarget,
+    WindowSnapshot,
+    covering,
+    recovery_windows,
+    time_text,
+)
 
 SKEW_MS: Final = 1000  # times that go back by no more than this are a normal difference between the members' clocks
 _PIECE_MS: Final = 3_600_000  # far more than the time between the first and the last entry of a usual piece
 
 
-class Choice(NamedTuple):
+class RestoreCandidate(NamedTuple):
     """One of the things that a request could mean."""
 
     series: str
-    target: Target
+    target: RestoreTarget
     options: str  # of the command, which request exactly this
     description: str
 
@@ -36,19 +44,19 @@ class AmbiguousError(BackupError):
         reason: the message without that list.
     """
 
-    def __init__(self, reason: str, choices: list[Choice]) -> None:
+    def __init__(self, reason: str, choices: list[RestoreCandidate]) -> None:
         lines = "".join(f"\n  {each.options}: {each.description}" for each in choices)
         super().__init__(f"{reason}; choose with these options:{lines}")
         self.reason = reason
         self.choices = choices
 
 
-class History(NamedTuple):
+class SeriesHistory(NamedTuple):
     """All that a place has of one series."""
 
     series: str
-    spans: list[Span]  # in the order of the log
-    links: list[Link]  # oldest first
+    spans: list[RecoveryWindow]  # in the order of the log
+    links: list[SeriesLink]  # oldest first
 
     def __str__(self) -> str:
         text = f"{self.spans[0].start} to {self.end}"
@@ -56,7 +64,7 @@ class History(NamedTuple):
         return f"{text}, made from {' and '.join(parents)}" if parents else text
 
     @property
-    def end(self) -> Moment:
+    def end(self) -> RestorePoint:
         """The newest moment."""
         return self.spans[-1].end
 
@@ -74,7 +82,7 @@ class History(NamedTuple):
             times += [each.time_ms for each in span.pieces]
         return min(times)
 
-    def replaces(self, other: History) -> bool:
+    def replaces(self, other: SeriesHistory) -> bool:
         """Whether this series was made from the other one after that had ended, and has taken its place.
 
         A series that lacks the last changes of the other one, and has none of its own, may have been only a trial.
@@ -90,21 +98,21 @@ class History(NamedTuple):
         return had_ended and (has_all_changes or has_own_changes)
 
 
-class Plan(NamedTuple):
+class RestorePlan(NamedTuple):
     """The objects from which a target is restored, and what is known about the result."""
 
     series: str
-    snapshot: Snapshot
-    pieces: list[Piece]  # to be applied after the snapshot; the last one may go beyond the target
-    target: Target  # never a time
+    snapshot: WindowSnapshot
+    pieces: list[LogSegment]  # to be applied after the snapshot; the last one may go beyond the target
+    target: RestoreTarget  # never a time
     time_ms: int | None  # of the result; None if only the replay can tell
     next_ms: int | None = None  # the time of the next change, if a time was requested and the backups have a next one
     is_vague: bool = False  # the next changes have no exact time, and may have been made before the requested time
     has_clock_step: bool = False  # a time was requested, and the times of the series go back somewhere
-    others: tuple[History, ...] = ()  # the other series in the place
+    others: tuple[SeriesHistory, ...] = ()  # the other series in the place
 
 
-def choose(archive: Archive, target: Target, series: str = "") -> Plan:
+def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> RestorePlan:
     """The last snapshot before the target, and the pieces that lead from there to the target.
 
     A time after the end of a series means that end, because a cluster without changes writes no pieces.
@@ -123,9 +131,9 @@ def choose(archive: Archive, target: Target, series: str = "") -> Plan:
     return plan._replace(others=tuple(each for each in histories if each is not history))
 
 
-def newest_snapshot(archive: Archive, series: str = "") -> Backup:
+def newest_snapshot(archive: BackupArchive, series: str = "") -> Backup:
     """The snapshot that is last in the log of the series that :func:`choose` takes. Raises as that function does."""
-    history = _choose_history(str(archive.place), _histories(archive, series), Target())
+    history = _choose_history(str(archive.place), _histories(archive, series), RestoreTarget())
     restorable = [each for each in history.spans if each.snapshots]
     return restorable[-1].snapshots[-1].backup
 
@@ -133,20 +141,22 @@ def newest_snapshot(archive: Archive, series: str = "") -> Backup:
 # --- the series ----------------------------------------------------------------------------------------------
 
 
-def _histories(archive: Archive, series: str) -> list[History]:
+def _histories(archive: BackupArchive, series: str) -> list[SeriesHistory]:
     """The named series or all of them, by the time of their ends."""
-    grouped = {name: list(spans) for name, spans in groupby(spans_of(archive, series), key=lambda span: span.series)}
+    grouped = {
+        name: list(spans) for name, spans in groupby(recovery_windows(archive, series), key=lambda span: span.series)
+    }
     histories = []
     for name, spans in grouped.items():
         if any(each.snapshots for each in spans):
             links = [each for each in read_links(archive, name) if each.parent in grouped]
-            histories.append(History(name, spans, links))
+            histories.append(SeriesHistory(name, spans, links))
     if not histories:
         raise BackupError(f"{archive.place} has no snapshot" + (f" of the series {series}" if series else ""))
     return sorted(histories, key=lambda each: each.end.time_ms)
 
 
-def _choose_history(place: str, histories: list[History], target: Target) -> History:
+def _choose_history(place: str, histories: list[SeriesHistory], target: RestoreTarget) -> SeriesHistory:
     if target.time_ms is None:
         begun = [each for each in histories if not target.is_before(each.spans[0].start)]
     else:
@@ -160,31 +170,31 @@ def _choose_history(place: str, histories: list[History], target: Target) -> His
         candidates = [each for each in begun if not _has_given_way(each, begun, target)]
     candidates = candidates or begun
     if len(candidates) > 1:
-        choices = [Choice(each.series, target, f"--series {each.series}", str(each)) for each in candidates]
+        choices = [RestoreCandidate(each.series, target, f"--series {each.series}", str(each)) for each in candidates]
         raise AmbiguousError(f"{place} has {len(choices)} possible histories", choices)
     return candidates[0]
 
 
-def _has_given_way(history: History, others: list[History], target: Target) -> bool:
+def _has_given_way(history: SeriesHistory, others: list[SeriesHistory], target: RestoreTarget) -> bool:
     """Whether a series had ended by the target, and another one had taken its place."""
     return not target.is_before(history.end) and any(each.replaces(history) for each in others)
 
 
-def _earliest(histories: list[History]) -> Moment:
+def _earliest(histories: list[SeriesHistory]) -> RestorePoint:
     return min((each.spans[0].start for each in histories), key=lambda start: start.time_ms)
 
 
-def _with_printed_time(target: Target, histories: list[History]) -> Target:
+def _with_printed_time(target: RestoreTarget, histories: list[SeriesHistory]) -> RestoreTarget:
     """Times are printed in whole seconds. So the time that is printed for the earliest moment means that moment."""
     earliest_ms = _earliest(histories).time_ms
     printed_ms = earliest_ms - earliest_ms % 1000
-    return Target(time_ms=earliest_ms) if target.time_ms == printed_ms else target
+    return RestoreTarget(time_ms=earliest_ms) if target.time_ms == printed_ms else target
 
 
 # --- a revision, an index, or the newest moment --------------------------------------------------------------
 
 
-def _plan_for_position(place: str, history: History, target: Target) -> Plan:
+def _plan_for_position(place: str, history: SeriesHistory, target: RestoreTarget) -> RestorePlan:
     begun = [each for each in history.spans if not target.is_before(each.start)]
     if target.last is not None:
         begun = [each for each in begun if each.end.last] or begun  # the index of a snapshot without a base is unknown
@@ -197,7 +207,7 @@ def _plan_for_position(place: str, history: History, target: Target) -> Plan:
     return _plan(span, target, time_ms=None if target.is_position else span.end.time_ms)
 
 
-def _plan(span: Span, target: Target, time_ms: int | None) -> Plan:
+def _plan(span: RecoveryWindow, target: RestoreTarget, time_ms: int | None) -> RestorePlan:
     usable = [each for each in span.snapshots if target.can_start_from(each.moment)]
     snapshot = usable[-1] if usable else span.snapshots[0]
     pieces = []
@@ -206,11 +216,11 @@ def _plan(span: Span, target: Target, time_ms: int | None) -> Plan:
         if not target.is_after(reached):
             break
         pieces.append(piece)
-        reached = Moment.after(piece)
-    return Plan(span.series, snapshot, pieces, target, time_ms)
+        reached = RestorePoint.after(piece)
+    return RestorePlan(span.series, snapshot, pieces, target, time_ms)
 
 
-def _gap(place: str, history: History, span: Span) -> BackupError:
+def _gap(place: str, history: SeriesHistory, span: RecoveryWindow) -> BackupError:
     """The error for a moment in the gap that follows a span, or in a span that has no snapshot."""
     following = history.spans.index(span) + 1
     earlier = [each for each in history.spans[:following] if each.snapshots]
@@ -230,18 +240,18 @@ def _gap(place: str, history: History, span: Span) -> BackupError:
 class _Mark(NamedTuple):
     """A position in the log, and the time at which a member's clock saw the cluster there."""
 
-    span: Span
+    span: RecoveryWindow
     last: int  # as in Moment
     time_ms: int  # the position had been reached by then
     earliest_ms: int  # it was not left before then; 0 if that is unknown
 
     @property
-    def target(self) -> Target:
+    def target(self) -> RestoreTarget:
         """The position as a target."""
-        return Target(last=self.last) if self.last else Target(revision=self.span.start.revision)
+        return RestoreTarget(last=self.last) if self.last else RestoreTarget(revision=self.span.start.revision)
 
 
-def _plan_for_time(archive: Archive, history: History, time_ms: int) -> Plan:
+def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int) -> RestorePlan:
     place = str(archive.place)
     marks = [mark for span in history.spans for mark in _marks_of(archive, span, time_ms)]
     runs = _runs(marks)
@@ -266,7 +276,7 @@ def _plan_for_time(archive: Archive, history: History, time_ms: int) -> Plan:
     return plan._replace(has_clock_step=len(runs) > 1)
 
 
-def _marks_of(archive: Archive, span: Span, time_ms: int) -> list[_Mark]:
+def _marks_of(archive: BackupArchive, span: RecoveryWindow, time_ms: int) -> list[_Mark]:
     """The marks of a span in the order of the log: one for each piece, or for each entry where that can matter.
 
     There may be ten thousand pieces, so only those around ``time_ms`` and around the steps of a clock are read.
@@ -293,11 +303,11 @@ def _marks_of(archive: Archive, span: Span, time_ms: int) -> list[_Mark]:
     return marks
 
 
-def _end_of(span: Span, piece: Piece) -> _Mark:
+def _end_of(span: RecoveryWindow, piece: LogSegment) -> _Mark:
     return _Mark(span, piece.last, piece.time_ms, earliest_ms=piece.time_ms)
 
 
-def _marks_in(archive: Archive, span: Span, piece: Piece, after: int) -> Iterator[_Mark]:
+def _marks_in(archive: BackupArchive, span: RecoveryWindow, piece: LogSegment, after: int) -> Iterator[_Mark]:
     for change in read_piece(archive, span.series, piece).changes:
         if change.entry.index > after:
             yield _Mark(span, change.entry.index, change.time_ms, change.time_ms if change.is_exact else 0)
@@ -357,7 +367,7 @@ def _snapshot_times(mark: _Mark) -> list[int]:
     return [each.moment.time_ms for each in mark.span.snapshots if each.moment.last == mark.last]
 
 
-def _is_in_gap(history: History, mark: _Mark, time_ms: int) -> bool:
+def _is_in_gap(history: SeriesHistory, mark: _Mark, time_ms: int) -> bool:
     """Whether the changes that were made between a mark and the time may be missing."""
     span = mark.span
     if not span.snapshots:
@@ -368,11 +378,11 @@ def _is_in_gap(history: History, mark: _Mark, time_ms: int) -> bool:
     return not any(time_ms <= each <= continues_ms for each in (mark.time_ms, *_snapshot_times(mark)))
 
 
-def _choice_of(mark: _Mark, following: _Mark | None) -> Choice:
+def _choice_of(mark: _Mark, following: _Mark | None) -> RestoreCandidate:
     description = f"the state at {time_text(mark.time_ms)}, "
     if following is None:
         description += "after the last change"
     else:
         description += f"before a change that is dated {time_text(following.time_ms)}"
     series = mark.span.series
-    return Choice(series, mark.target, f"--series {series} {mark.target.option}", description)
+    return RestoreCandidate(series, mark.target, f"--series {series} {mark.target.option}", description)

@@ -9,8 +9,8 @@ import math
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from twistedkv.config.types import Retention
-from twistedkv.server.backup.names import Backup, Base, Piece, positions_of
+from twistedkv.config.types import RetentionPolicy
+from twistedkv.server.backup.names import Backup, BaseSnapshot, LogSegment, positions_of
 
 MAX_FACTOR: Final = 2  # after a wrong clock, at most this many times the requested number of backups are kept
 
@@ -21,7 +21,7 @@ _MONDAY_S: Final = 4 * _DAY_S  # the first one in 1970
 _TRUSTED_AFTER_S: Final = 2 * _DAY_S
 
 
-class Selection(NamedTuple):
+class RetentionDecision(NamedTuple):
     """What retention does with the snapshots in a place."""
 
     surplus: list[str]  # the names of those to be deleted
@@ -29,7 +29,9 @@ class Selection(NamedTuple):
     recent: set[str]  # the plain names of those that remain together with the changes after them
 
 
-def select_snapshots(snapshots: Sequence[Backup], bases: Sequence[Base], newest: Backup, keep: Retention) -> Selection:
+def select_snapshots(
+    snapshots: Sequence[Backup], bases: Sequence[BaseSnapshot], newest: Backup, keep: RetentionPolicy
+) -> RetentionDecision:
     """Apply ``keep`` to the series of ``newest``. Backups that come after it in the log stay, and do not count.
 
     Args:
@@ -50,10 +52,10 @@ def select_snapshots(snapshots: Sequence[Backup], bases: Sequence[Base], newest:
 
     surplus = [*abandoned, *outdated]
     remaining = {each.plain_name for each in set(snapshots).difference(surplus)}
-    return Selection([each.name for each in surplus], remaining, recent={each.plain_name for each in recent})
+    return RetentionDecision([each.name for each in surplus], remaining, recent={each.plain_name for each in recent})
 
 
-def surplus_changes(names: Sequence[str], newest: Backup, selection: Selection) -> list[str]:
+def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDecision) -> list[str]:
     """The bases of deleted snapshots, and the pieces that lie before all recent snapshots.
 
     Args:
@@ -68,19 +70,19 @@ def surplus_changes(names: Sequence[str], newest: Backup, selection: Selection) 
     needed_after = min((each.last for each in bases if each.plain_name in selection.recent), default=0)
     old_pieces = []
     for name in names:
-        piece = Piece.named(name)
+        piece = LogSegment.named(name)
         if piece is not None and piece.last <= needed_after:
             old_pieces.append(name)
     # The last of them stays, so that members can tell that the log has arrived up to there.
     return orphans + old_pieces[:-1]
 
 
-def bases_in(names: Sequence[str]) -> list[Base]:
+def bases_in(names: Sequence[str]) -> list[BaseSnapshot]:
     """The bases among the names in the folder of a series."""
-    return [base for base in map(Base.named, names) if base is not None]
+    return [base for base in map(BaseSnapshot.named, names) if base is not None]
 
 
-def _index_of(backup: Backup, bases: Sequence[Base]) -> int:
+def _index_of(backup: Backup, bases: Sequence[BaseSnapshot]) -> int:
     return next((each.last for each in bases if each.plain_name == backup.plain_name), 0)
 
 

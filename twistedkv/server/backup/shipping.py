@@ -5,8 +5,8 @@ for :data:`EVERY_S`, and the others what has waited a little longer. So they nee
 writes, another member steps in if the leader is down or cannot reach the place, and members with directories of their
 own fill one each. Pieces that overlap do no harm. Only applied entries are shipped, and no crash takes those back.
 
-The entries wait in a :class:`Backlog`, apart from the Raft log, which is truncated as usual. If the place is down for
-long, the oldest ones are dropped. That leaves a gap, after which a new snapshot is taken.
+The entries wait in a :class:`ShippingBacklog`, apart from the Raft log, which is truncated as usual. If the place is
+down for long, the oldest ones are dropped. That leaves a gap, after which a new snapshot is taken.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from twisted.logger import Logger
 from twistedkv.errors import KVError
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.periodic import PeriodicTask
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.backlog import Backlog
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.backlog import ShippingBacklog
 from twistedkv.server.backup.changes import checksum_of, write_piece
-from twistedkv.server.backup.names import Piece
+from twistedkv.server.backup.names import LogSegment
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.spans import covering
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.metrics.metrics import single
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Applier
@@ -49,13 +49,13 @@ _log = Logger()
 
 
 @dataclass(kw_only=True, eq=False)
-class Shipper(PeriodicTask, Collector):
+class LogShipper(PeriodicTask, Collector):
     """Writes a member's changes to the place of the backups, and reports on that in metrics.
 
     Args:
         worker: a thread for this task only, which the task starts and stops. It may hang.
         options: see :func:`twistedkv.server.backup.changes.options_of`.
-        observe_batches: see :meth:`twistedkv.server.core.reactions.Reactions.observe_batches`.
+        observe_batches: see :meth:`twistedkv.server.core.reactions.MemberEvents.observe_batches`.
         begin_series: gives the cluster a new series.
         check_snapshot: called if the changes that were shipped may have no snapshot to start from.
 
@@ -63,11 +63,11 @@ class Shipper(PeriodicTask, Collector):
         backlog: the entries that wait.
     """
 
-    archive: Archive
+    archive: BackupArchive
     worker: StorageWorker
     options: Mapping[str, int]
     applier: Applier
-    cluster: Cluster
+    cluster: ClusterParts
     node: RaftNode
     reads: ReadIndexQueue
     times: TimeRecorder
@@ -80,7 +80,7 @@ class Shipper(PeriodicTask, Collector):
 
     def __post_init__(self) -> None:
         super().__init__(self.clock, CHECK_S)
-        self.backlog = Backlog()
+        self.backlog = ShippingBacklog()
         self._noted = 0  # index of the last entry that was added to the backlog
         self._due_bytes = 0.0  # a larger backlog is shipped without waiting
         self._compared_series = ""  # the last series whose pieces were compared with the log
@@ -199,7 +199,7 @@ class Shipper(PeriodicTask, Collector):
             if not self._is_due():
                 return
 
-    async def _has_other_history(self, stored: list[Piece]) -> bool:
+    async def _has_other_history(self, stored: list[LogSegment]) -> bool:
         """Whether the cluster went back in time: by ``--force-new-cluster``, or from a copy of a member's files."""
         if stored and stored[-1].last > self.applier.applied_index:
             await self.reads.until_readable()  # this member may just be behind
@@ -211,7 +211,7 @@ class Shipper(PeriodicTask, Collector):
                 return True
         return False
 
-    def _forget(self, stored: list[Piece]) -> None:
+    def _forget(self, stored: list[LogSegment]) -> None:
         """Remove from the backlog the oldest entries, as far as these pieces have them."""
         backlog = self.backlog
         if stored and not backlog.oldest.is_exact:
@@ -224,7 +224,7 @@ class Shipper(PeriodicTask, Collector):
                 return
             backlog.forget(chain[-1].last)
 
-    async def _write_piece(self, series: str, stored: list[Piece]) -> None:
+    async def _write_piece(self, series: str, stored: list[LogSegment]) -> None:
         """Write the oldest entries, up to where the place has a piece already."""
         first = self.backlog.oldest.first
         next_stored = min((each.first for each in stored if each.first > first), default=None)

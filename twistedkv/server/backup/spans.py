@@ -7,11 +7,11 @@ from datetime import UTC, datetime
 from heapq import merge
 from typing import NamedTuple
 
-from twistedkv.server.backup.archive import Archive, Changes
-from twistedkv.server.backup.names import Backup, Piece
+from twistedkv.server.backup.archive import BackupArchive, SeriesListing
+from twistedkv.server.backup.names import Backup, LogSegment
 
 
-class Moment(NamedTuple):
+class RestorePoint(NamedTuple):
     """A state of a cluster. Moments sort by their position in the log."""
 
     last: int  # index of the last applied entry; 0 for a snapshot without a base
@@ -19,7 +19,7 @@ class Moment(NamedTuple):
     time_ms: int
 
     @classmethod
-    def after(cls, piece: Piece) -> Moment:
+    def after(cls, piece: LogSegment) -> RestorePoint:
         """The moment at the end of a piece."""
         return cls(piece.last, piece.revision, piece.time_ms)
 
@@ -32,7 +32,7 @@ class Moment(NamedTuple):
         return f"--index {self.last}" if self.last else f"--rev {self.revision}"
 
 
-class Target(NamedTuple):
+class RestoreTarget(NamedTuple):
     """The moment to restore: at most one field is set, and none for the newest moment."""
 
     time_ms: int | None = None
@@ -49,21 +49,21 @@ class Target(NamedTuple):
         """The option of ``snapshot restore`` for a target that is a position."""
         return f"--rev {self.revision}" if self.last is None else f"--index {self.last}"
 
-    def is_before(self, moment: Moment) -> bool:
+    def is_before(self, moment: RestorePoint) -> bool:
         """Whether ``moment`` is too late."""
         return self._distance_to(moment) > 0
 
-    def is_after(self, moment: Moment) -> bool:
+    def is_after(self, moment: RestorePoint) -> bool:
         """Whether ``moment`` is too early."""
         return self._distance_to(moment) < 0
 
-    def can_start_from(self, snapshot: Moment) -> bool:
+    def can_start_from(self, snapshot: RestorePoint) -> bool:
         """Whether a snapshot has nothing that came after the target."""
         if self.revision is not None:
             return self.is_after(snapshot)  # one with the same revision may have later leases and users
         return not self.is_before(snapshot)
 
-    def _distance_to(self, moment: Moment) -> int:
+    def _distance_to(self, moment: RestorePoint) -> int:
         if self.time_ms is not None:
             return moment.time_ms - self.time_ms
         if self.revision is not None:
@@ -73,33 +73,33 @@ class Target(NamedTuple):
         return -1  # a newer moment is always wanted
 
 
-class Snapshot(NamedTuple):
+class WindowSnapshot(NamedTuple):
     """A backup, and the moment that it has."""
 
-    moment: Moment
+    moment: RestorePoint
     backup: Backup
 
 
-class Span(NamedTuple):
+class RecoveryWindow(NamedTuple):
     """Snapshots of a series, and the pieces that lead from the first one to the end without a gap."""
 
     series: str  # for backups without one, the cluster ID
-    snapshots: list[Snapshot]  # none if the pieces follow a gap, and cannot be restored
-    pieces: list[Piece]
+    snapshots: list[WindowSnapshot]  # none if the pieces follow a gap, and cannot be restored
+    pieces: list[LogSegment]
 
     @property
-    def start(self) -> Moment:
+    def start(self) -> RestorePoint:
         """The first moment."""
-        return self.snapshots[0].moment if self.snapshots else Moment.after(self.pieces[0])
+        return self.snapshots[0].moment if self.snapshots else RestorePoint.after(self.pieces[0])
 
     @property
-    def end(self) -> Moment:
+    def end(self) -> RestorePoint:
         """The last moment, with the last time at which the cluster is known to have had that state."""
         ends = []
         if self.snapshots:
             ends.append(self.snapshots[-1].moment)
         if self.pieces:
-            ends.append(Moment.after(self.pieces[-1]))
+            ends.append(RestorePoint.after(self.pieces[-1]))
         return max(ends)
 
     @property
@@ -108,7 +108,7 @@ class Span(NamedTuple):
         return bool(self.snapshots) and self.start.last > 0
 
 
-def spans_of(archive: Archive, series: str = "") -> list[Span]:
+def recovery_windows(archive: BackupArchive, series: str = "") -> list[RecoveryWindow]:
     """The spans of one series or of all. Those of a series are together, in the order of the log."""
     by_series: dict[str, list[Backup]] = {series: []} if series else {}
     for backup in archive.backups():
@@ -118,12 +118,12 @@ def spans_of(archive: Archive, series: str = "") -> list[Span]:
     spans = []
     for name, backups in by_series.items():
         is_cluster_id = bool(backups) and not backups[0].series
-        changes = Changes([], []) if is_cluster_id else archive.changes(name)
+        changes = SeriesListing([], []) if is_cluster_id else archive.changes(name)
         spans += _spans_of_series(name, backups, changes)
     return spans
 
 
-def covering(pieces: Iterable[Piece], last: int) -> list[Piece]:
+def covering(pieces: Iterable[LogSegment], last: int) -> list[LogSegment]:
     """The pieces that continue the log after the index ``last``, up to the first gap."""
     chain = []
     for piece in sorted(pieces, key=lambda each: each.first):
@@ -142,51 +142,51 @@ def time_text(time_ms: int) -> str:
 # --- the spans of one series ---------------------------------------------------------------------------------
 
 
-def _spans_of_series(series: str, backups: list[Backup], changes: Changes) -> list[Span]:
+def _spans_of_series(series: str, backups: list[Backup], changes: SeriesListing) -> list[RecoveryWindow]:
     bases = {each.plain_name: each for each in changes.bases}
     with_base = []
     without_base = []  # of an earlier release, or the writer was killed before it wrote the base
     for backup in backups:
         base = bases.get(backup.plain_name)
         if base is None:
-            without_base.append(Snapshot(Moment(0, backup.revision, int(backup.taken_s * 1000)), backup))
+            without_base.append(WindowSnapshot(RestorePoint(0, backup.revision, int(backup.taken_s * 1000)), backup))
         else:
-            with_base.append(Snapshot(Moment(base.last, backup.revision, base.time_ms), backup))
+            with_base.append(WindowSnapshot(RestorePoint(base.last, backup.revision, base.time_ms), backup))
 
     spans = _joined(series, with_base, changes.pieces)
     reached = spans[-1].end.last if spans else 0
     for snapshot in without_base:
         if not any(_rank(each.start) <= _rank(snapshot.moment) <= _rank(each.end) for each in spans):
-            spans.append(Span(series, [snapshot], []))
+            spans.append(RecoveryWindow(series, [snapshot], []))
     spans = _in_order(spans)
 
     stranded = [each for each in changes.pieces if each.last > reached]
     if stranded:
         ends_without_base = bool(spans) and not spans[-1].end.last
-        are_in_a_snapshot = ends_without_base and _rank(Moment.after(stranded[-1])) <= _rank(spans[-1].end)
+        are_in_a_snapshot = ends_without_base and _rank(RestorePoint.after(stranded[-1])) <= _rank(spans[-1].end)
         if not are_in_a_snapshot:
-            spans.append(Span(series, [], stranded))
+            spans.append(RecoveryWindow(series, [], stranded))
     return spans
 
 
-def _rank(moment: Moment) -> tuple[int, int]:
+def _rank(moment: RestorePoint) -> tuple[int, int]:
     """Compares moments of which one has no index. The time only decides between those with the same revision."""
     return moment.revision, moment.time_ms
 
 
-def _in_order(spans: list[Span]) -> list[Span]:
+def _in_order(spans: list[RecoveryWindow]) -> list[RecoveryWindow]:
     """Sort the snapshots without a base in among the other spans, which keep their order."""
     with_base = [each for each in spans if each.start.last]
     without_base = sorted((each for each in spans if not each.start.last), key=lambda each: _rank(each.start))
     return list(merge(with_base, without_base, key=lambda each: _rank(each.start)))
 
 
-def _joined(series: str, snapshots: list[Snapshot], pieces: list[Piece]) -> list[Span]:
+def _joined(series: str, snapshots: list[WindowSnapshot], pieces: list[LogSegment]) -> list[RecoveryWindow]:
     """A span for each group of snapshots that the pieces connect."""
-    spans: list[Span] = []
+    spans: list[RecoveryWindow] = []
     for snapshot in sorted(snapshots):
         if spans and snapshot.moment.last <= spans[-1].end.last:
             spans[-1].snapshots.append(snapshot)
         else:
-            spans.append(Span(series, [snapshot], covering(pieces, snapshot.moment.last)))
+            spans.append(RecoveryWindow(series, [snapshot], covering(pieces, snapshot.moment.last)))
     return spans

@@ -25,15 +25,15 @@ from twisted.logger import Logger
 
 from twistedkv.pb.certificates_pb2 import Record
 from twistedkv.scheduling.periodic import PeriodicTask
-from twistedkv.server.backup.archive import Archive, authority_files
+from twistedkv.server.backup.archive import BackupArchive, authority_files
 from twistedkv.server.backup.names import folder_of
 from twistedkv.server.backup.place import BackupError, explained
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import FEATURE_LEVEL, Applier
 from twistedkv.state.cluster.levels import FIRST_LEVEL
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.storage.encryption.streams import AUTHORITY_KEY
 
 CHECK_S: Final = 1.0
@@ -65,7 +65,7 @@ class TrustCopy:
         stored = dict(file.items("cluster"))
         try:
             level = int(stored.get(FEATURE_LEVEL, FIRST_LEVEL))
-            return cls(Register(stored).records(), authority, level)
+            return cls(CertificateRegistry(stored).records(), authority, level)
         except (DecodeError, ValueError) as error:
             raise SnapshotDamagedError(f"bucket cluster is damaged: {error}") from error
 
@@ -96,13 +96,13 @@ def pki_files(directory: Path) -> dict[str, str]:
     return files
 
 
-def trust_files(archive: Archive, series: str) -> list[TrustFile]:
+def trust_files(archive: BackupArchive, series: str) -> list[TrustFile]:
     """The trust files of a series, oldest first. Earlier releases have written none."""
     matches = map(_NAME.fullmatch, archive.place.names(folder_of(series), after=_PREFIX))
     return sorted(TrustFile(int(each["index"]), int(each["member"], 16), series) for each in matches if each)
 
 
-def write_trust(archive: Archive, file: TrustFile, copy: TrustCopy) -> None:
+def write_trust(archive: BackupArchive, file: TrustFile, copy: TrustCopy) -> None:
     """Store a trust file. Without encryption, the CA's key is left out."""
     records = {key.decode(): b64encode(record.SerializeToString()).decode() for key, record in copy.records.items()}
     public = dict(copy.files)
@@ -112,7 +112,7 @@ def write_trust(archive: Archive, file: TrustFile, copy: TrustCopy) -> None:
     archive.write(file.name, [_checksum(text), b"\n", text], authority=secret)
 
 
-def read_trust(archive: Archive, file: TrustFile) -> TrustCopy:
+def read_trust(archive: BackupArchive, file: TrustFile) -> TrustCopy:
     """Undo :func:`write_trust`.
 
     Raises:
@@ -135,7 +135,7 @@ def read_trust(archive: Archive, file: TrustFile) -> TrustCopy:
         raise BackupError(f"{path} is damaged: {error}") from error
 
 
-def latest_trust(archive: Archive, series: str) -> list[TrustCopy]:
+def latest_trust(archive: BackupArchive, series: str) -> list[TrustCopy]:
     """The trust files of a series. Only the latest has to be readable, because others may have a former key.
 
     Raises:
@@ -181,11 +181,11 @@ class TrustBackup(PeriodicTask):
         directory: the member's ``pki``, which need not exist.
     """
 
-    archive: Archive
+    archive: BackupArchive
     worker: StorageWorker
     directory: Path
     applier: Applier
-    cluster: Cluster
+    cluster: ClusterParts
     clock: IReactorTime
 
     expected_errors = (BackupError,)

@@ -27,7 +27,7 @@ from twisted.names.error import AuthoritativeDomainError, DNSNameError, DomainEr
 from twisted.names.resolve import ResolverChain
 
 from twistedkv.config.options import Config
-from twistedkv.config.urls import InitialCluster, Url, parse_url
+from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.server.bootstrap.founding import BootstrapError
 
@@ -45,7 +45,7 @@ _log = Logger()
 class _Target(NamedTuple):
     """The target of an SRV record."""
 
-    url: Url
+    url: MemberURL
     service: str
 
 
@@ -96,9 +96,9 @@ async def discover_members(config: Config, resolver: IResolver) -> InitialCluste
 
 
 async def _named(
-    name: str, targets: Iterable[_Target], ours: dict[tuple[str, int], Url], resolver: IResolver
+    name: str, targets: Iterable[_Target], ours: dict[tuple[str, int], MemberURL], resolver: IResolver
 ) -> InitialCluster:
-    members: dict[str, tuple[Url, ...]] = {}
+    members: dict[str, tuple[MemberURL, ...]] = {}
     mismatch = ""
     for url, service in targets:
         addresses = await _addresses(resolver, url.host)
@@ -121,7 +121,7 @@ async def _named(
     return InitialCluster(members)
 
 
-def _next_number(members: dict[str, tuple[Url, ...]], name: str) -> str:
+def _next_number(members: dict[str, tuple[MemberURL, ...]], name: str) -> str:
     """An unused name for another member."""
     return next(text for text in map(str, range(len(members) + 2)) if text not in members and text != name)
 
@@ -147,7 +147,7 @@ async def _targets(resolver: IResolver, name: str, scheme: str) -> list[_Target]
     return list(targets)
 
 
-async def _own_addresses(resolver: IResolver, urls: Iterable[Url]) -> dict[tuple[str, int], Url]:
+async def _own_addresses(resolver: IResolver, urls: Iterable[MemberURL]) -> dict[tuple[str, int], MemberURL]:
     """This member's URLs by address and port."""
     return {(address, url.port): url for url in urls for address in await _addresses(resolver, url.host)}
 

@@ -18,11 +18,11 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IResolver
 from twisted.logger import Logger
 
-from twistedkv.config.invitations import Joined
+from twistedkv.config.invitations import JoinRecord
 from twistedkv.config.options import ClusterState, Config
-from twistedkv.config.urls import InitialCluster, Url, parse_url
+from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
 from twistedkv.pb.etcdserver_pb2 import Metadata
-from twistedkv.protocols.peer.client import Dialler, PersistentConnection, UrlPicker
+from twistedkv.protocols.peer.client import PeerDialer, PersistentConnection, UrlPicker
 from twistedkv.protocols.peer.identity import MEMBERS_PATH, VERSION_PATH, get_request, parse_id
 from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.raft.messages import HardState, SnapshotMeta
@@ -30,9 +30,9 @@ from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.server.bootstrap.founding import (
     BootstrapError,
-    Founding,
+    BootstrapPlan,
     RunningCluster,
-    Versions,
+    VersionResponse,
     check_advertised,
     check_named,
     check_not_started,
@@ -46,7 +46,7 @@ from twistedkv.server.bootstrap.founding import (
 )
 from twistedkv.state.cluster.members import Membership
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 ANSWER_TIMEOUT_S: Final = 3.0
 
@@ -60,7 +60,7 @@ async def found_or_join(
     client_tls: ClientContext | None,
     *,
     resolver: IResolver | None = None,
-) -> Founding:
+) -> BootstrapPlan:
     """Determine the identity and the initial WAL of a member that has no WAL yet.
 
     Writes nothing. Takes at most a few seconds if other members do not answer, except with ``--discovery-token``, which
@@ -89,10 +89,10 @@ async def found_or_join(
 
         cluster = await discover_members(config, resolver or system_resolver(reactor))
         _log.info("discovered the members {cluster} from {domain}", domain=config.discovery_srv, cluster=str(cluster))
-    if config.join and (record := Joined.read(config.data_dir)):
-        return await _join_invited(config, Dialler(reactor, client_tls), record)
+    if config.join and (record := JoinRecord.read(config.data_dir)):
+        return await _join_invited(config, PeerDialer(reactor, client_tls), record)
     check_named(cluster, config.name)
-    others = partial(_survey, Dialler(reactor, client_tls), other_urls(cluster, config.name))
+    others = partial(_survey, PeerDialer(reactor, client_tls), other_urls(cluster, config.name))
     if config.initial_cluster_state is ClusterState.EXISTING:
         answers = await others(everything=True)
         founding = joined(cluster, config.name, answers)
@@ -113,7 +113,7 @@ async def found_or_join(
     return founding
 
 
-async def _join_invited(config: Config, dialler: Dialler, record: Joined) -> Founding:
+async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord) -> BootstrapPlan:
     """Join the cluster that has added this member for its invitation. Others may have joined or left since then."""
     own = config.initial_advertise_peer_urls
     answers = await _survey(dialler, [parse_url(url) for url in record.peer_urls], everything=True)
@@ -132,7 +132,7 @@ async def _join_invited(config: Config, dialler: Dialler, record: Joined) -> Fou
     )
 
 
-def create_wal(location: WALLocation, founding: Founding, begin: SnapshotMeta | None = None) -> None:
+def create_wal(location: WALLocation, founding: BootstrapPlan, begin: SnapshotMeta | None = None) -> None:
     """Create the initial WAL atomically: after a crash it is either complete or missing. Blocks.
 
     Args:
@@ -144,10 +144,10 @@ def create_wal(location: WALLocation, founding: Founding, begin: SnapshotMeta | 
     """
     metadata = Metadata(NodeID=founding.member_id, ClusterID=founding.cluster_id, History=founding.history or None)
     identity = metadata.SerializeToString()
-    location.create(Recovered(identity, begin or SnapshotMeta(), founding.hard_state, list(founding.entries)))
+    location.create(RecoveredLog(identity, begin or SnapshotMeta(), founding.hard_state, list(founding.entries)))
 
 
-def continue_from_database(wal: DurableWAL, recovered: Recovered, applied: SnapshotMeta) -> Recovered:
+def continue_from_database(wal: DurableWAL, recovered: RecoveredLog, applied: SnapshotMeta) -> RecoveredLog:
     """Make a WAL that ends before the state in the database begin after it, and return its new contents. Blocks.
 
     Only for ``--force-new-cluster``: other members may rely on the entries and the vote that this WAL has lost.
@@ -169,8 +169,8 @@ def continue_from_database(wal: DurableWAL, recovered: Recovered, applied: Snaps
 
 
 def force_alone(
-    wal: DurableWAL, recovered: Recovered, membership: Membership, applied: int, me: int, urls: Sequence[str]
-) -> Recovered:
+    wal: DurableWAL, recovered: RecoveredLog, membership: Membership, applied: int, me: int, urls: Sequence[str]
+) -> RecoveredLog:
     """Make this member the only one of its cluster, and return the new contents of the WAL. Blocks.
 
     Repeating this changes nothing. For the arguments see :func:`twistedkv.server.bootstrap.founding.force_new_cluster`.
@@ -193,7 +193,7 @@ def force_alone(
     return replace(recovered, hard_state=forced.hard_state, entries=[*kept, *forced.entries])
 
 
-async def _survey(dialler: Dialler, urls: Sequence[Url], everything: bool) -> list[RunningCluster]:
+async def _survey(dialler: PeerDialer, urls: Sequence[MemberURL], everything: bool) -> list[RunningCluster]:
     """Query the members at these URLs, and return their answers in this order, without those that do not answer.
 
     Args:
@@ -203,21 +203,21 @@ async def _survey(dialler: Dialler, urls: Sequence[Url], everything: bool) -> li
     return [each for each in answers if each is not None]
 
 
-async def _ask_all(dialler: Dialler, url: Url, everything: bool) -> RunningCluster | None:
+async def _ask_all(dialler: PeerDialer, url: MemberURL, everything: bool) -> RunningCluster | None:
     connection = PersistentConnection(dialler, UrlPicker([url]))
     try:
         cluster = await _ask(connection, url, MEMBERS_PATH, _running_cluster)
         if cluster is None or not everything:
             return cluster
         version = await _ask(connection, url, VERSION_PATH, lambda _, body: parse_versions(body))
-        return cluster._replace(url=str(url), versions=version or Versions())
+        return cluster._replace(url=str(url), versions=version or VersionResponse())
     finally:
         connection.close()
 
 
 async def _ask(
     connection: PersistentConnection,
-    url: Url,
+    url: MemberURL,
     path: str,
     read: Callable[[str, bytes], _T],
 ) -> _T | None:

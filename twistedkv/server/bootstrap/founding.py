@@ -15,7 +15,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Final, NamedTuple
 
-from twistedkv.config.urls import InitialCluster, Url
+from twistedkv.config.urls import InitialCluster, MemberURL
 from twistedkv.errors import KVError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddNode, ConfChangeRemoveNode
 from twistedkv.raft import confchange
@@ -34,7 +34,7 @@ class BootstrapError(Exception):
     """The member cannot start with its configuration. The text is one line that gives the reason."""
 
 
-class Founding(NamedTuple):
+class BootstrapPlan(NamedTuple):
     """The identity and initial log of a new member."""
 
     member_id: int
@@ -45,7 +45,7 @@ class Founding(NamedTuple):
     history: bytes = b""  # see twistedkv.server.ids.new_history
 
 
-class Versions(NamedTuple):
+class VersionResponse(NamedTuple):
     """A member's answer to ``GET /version``."""
 
     server: str = ""  # such as ``3.5.33``
@@ -60,13 +60,13 @@ class RunningCluster(NamedTuple):
     cluster_id: int
     members: Sequence[MemberInfo]  # never empty
     url: str = ""  # at which the member has answered
-    versions: Versions = Versions()
+    versions: VersionResponse = VersionResponse()
 
 
 # --- the configuration -----------------------------------------------------------------------------------------------
 
 
-def other_urls(cluster: InitialCluster, name: str) -> list[Url]:
+def other_urls(cluster: InitialCluster, name: str) -> list[MemberURL]:
     """The peer URLs of all members except ``name``, sorted."""
     return sorted((url for other, urls in cluster.items() if other != name for url in urls), key=str)
 
@@ -81,7 +81,7 @@ def check_named(cluster: InitialCluster, name: str) -> None:
         raise BootstrapError(f"--initial-cluster is '{cluster}': expected it to include this member's name, {name}")
 
 
-def check_advertised(cluster: InitialCluster, name: str, advertised: Iterable[Url]) -> None:
+def check_advertised(cluster: InitialCluster, name: str, advertised: Iterable[MemberURL]) -> None:
     """Check that the cluster has the URLs that this member advertises.
 
     Raises:
@@ -98,7 +98,7 @@ def check_advertised(cluster: InitialCluster, name: str, advertised: Iterable[Ur
 # --- a new cluster ---------------------------------------------------------------------------------------------------
 
 
-def new_cluster(cluster: InitialCluster, name: str, token: str) -> Founding:
+def new_cluster(cluster: InitialCluster, name: str, token: str) -> BootstrapPlan:
     """Create a new cluster. The result is the same on each member except for the member's own id."""
     members = {
         member: MemberInfo(member_id(map(str, urls), token), tuple(sorted(map(str, urls))), member)
@@ -106,7 +106,7 @@ def new_cluster(cluster: InitialCluster, name: str, token: str) -> Founding:
     }
     changes = bootstrap_changes(members.values())
     entries = [Entry(FIRST_TERM, index, change, EntryType.CONF_CHANGE) for index, change in enumerate(changes, 1)]
-    return Founding(
+    return BootstrapPlan(
         members[name].id,
         cluster_id(member.id for member in members.values()),
         entries,
@@ -129,7 +129,7 @@ def check_not_started(member: int, clusters: Iterable[RunningCluster]) -> None:
 # --- a running cluster -----------------------------------------------------------------------------------------------
 
 
-def joined(cluster: InitialCluster, name: str, answers: Sequence[RunningCluster]) -> Founding:
+def joined(cluster: InitialCluster, name: str, answers: Sequence[RunningCluster]) -> BootstrapPlan:
     """Join a running cluster to which this member was added.
 
     Uses the first answer that matches the configuration, because members that lag behind may not know this one yet.
@@ -155,7 +155,7 @@ def joined(cluster: InitialCluster, name: str, answers: Sequence[RunningCluster]
     answers = [each for each in answers if each.cluster_id == running.cluster_id]
     _check_members([each for each in running.members if each.id != me], answers)
     _check_cluster_version({each.versions.cluster for each in answers if each.versions.cluster})
-    return Founding(me, running.cluster_id, (), HardState(), _remotes(running.members, me))
+    return BootstrapPlan(me, running.cluster_id, (), HardState(), _remotes(running.members, me))
 
 
 def check_replica(me: int, answers: Iterable[RunningCluster], max_learners: int) -> None:
@@ -239,7 +239,7 @@ def parse_members(body: bytes) -> list[MemberInfo]:
     return [MemberInfo.from_json(json.dumps(each).encode()) for each in listed]
 
 
-def parse_versions(body: bytes) -> Versions:
+def parse_versions(body: bytes) -> VersionResponse:
     """Parse the answer to ``GET /version``.
 
     Raises:
@@ -249,7 +249,7 @@ def parse_versions(body: bytes) -> Versions:
         reported = json.loads(body)
         level = int(reported.get("feature_level", FIRST_LEVEL))
         max_learners = int(reported.get("max_learners", 0))
-        return Versions(str(reported.get("etcdserver", "")), str(reported["etcdcluster"]), level, max_learners)
+        return VersionResponse(str(reported.get("etcdserver", "")), str(reported["etcdcluster"]), level, max_learners)
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError("invalid versions") from error
 
@@ -277,7 +277,7 @@ def _remotes(members: Iterable[MemberInfo], me: int) -> dict[int, tuple[str, ...
 # --- a forced new cluster --------------------------------------------------------------------------------------------
 
 
-class Forced(NamedTuple):
+class ForcedNewCluster(NamedTuple):
     """The changes to the log that make this member the only one."""
 
     entries: Sequence[Entry]  # the new end of the log; replaces all entries from the first one's index on
@@ -292,7 +292,7 @@ def force_new_cluster(
     applied: int,
     me: int,
     urls: Sequence[str],
-) -> Forced:
+) -> ForcedNewCluster:
     """Compute the changes to the log that make this member the only voter of its cluster, without losing data.
 
     All entries in the log become committed. etcd drops entries above the recorded commit index, but that index is only
@@ -334,7 +334,7 @@ def force_new_cluster(
     first = min(replaced, default=last + 1)
     rewritten = [replaced.get(entry.index, entry) for entry in entries if entry.index >= first]
     vote = hard_state.vote if term == hard_state.term else 0
-    return Forced([*rewritten, *added], HardState(term, vote, last + len(added)))
+    return ForcedNewCluster([*rewritten, *added], HardState(term, vote, last + len(added)))
 
 
 def _change_in(entry: Entry) -> ConfChange | None:

@@ -31,10 +31,10 @@ from twistedkv.raft.messages import Entry, EntryType
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.scheduling.slices import Steps, asking
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.core.reactions import Reactions
-from twistedkv.server.metrics.metrics import Applied, Metrics
+from twistedkv.server.core.reactions import MemberEvents
+from twistedkv.server.metrics.metrics import ApplyLabels, Metrics
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.server.persistence.sweeper import Sweeper
+from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.waiters import RequestWaiters
 from twistedkv.state.apply import Applier
@@ -45,7 +45,7 @@ from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.large import is_large
 from twistedkv.state.v2.requests import ValueSet, decode_entry
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError, UnreadableError
-from twistedkv.storage.mvcc.fetching import Query
+from twistedkv.storage.mvcc.fetching import StorageQuery
 
 # The fields with requests in InternalRaftRequest, and their names in etcd's metrics, such as ``DeleteRange``.
 _OPERATIONS: Final = {
@@ -58,10 +58,10 @@ _TRUNCATION_CHECK_S: Final = 0.5
 _SLOW_APPLY_S: Final = 0.1  # etcd server/etcdserver/apply.go, warnApplyDuration; there per entry, here per batch
 _MERGED_SLICES: Final = 5
 _ENDED: Final = object()
-_PUT: Final = Applied("v3", "Put", True)
-_TXN: Final = Applied("v3", "Txn", True)
-_COMPACTION: Final = Applied("v3", "Compaction", True)
-_V2_SET: Final = Applied("v2", "PUT", True)
+_PUT: Final = ApplyLabels("v3", "Put", True)
+_TXN: Final = ApplyLabels("v3", "Txn", True)
+_COMPACTION: Final = ApplyLabels("v3", "Compaction", True)
+_V2_SET: Final = ApplyLabels("v2", "PUT", True)
 
 _log = Logger(__name__)
 
@@ -83,15 +83,15 @@ class ApplyQueue:
     slicer: Slicer
     metrics: Metrics
     database: MemberDatabase
-    sweeper: Sweeper
+    sweeper: CompactionSweeper
     compactor: WALCompactor
-    reactions: Reactions
+    reactions: MemberEvents
     halt: Callable[[Failure], None]
 
     def __post_init__(self) -> None:
         self.last_batch_s = 0.0  # duration of the last batch; timing each entry would add 2 to 3 µs to a put
         self.steps = 0  # grows with each batch, and with each slice or database read of an entry that has several
-        self._applied: dict[Applied, int] = defaultdict(int)  # counts per kind, not in the metrics yet
+        self._applied: dict[ApplyLabels, int] = defaultdict(int)  # counts per kind, not in the metrics yet
         self._entries: deque[Entry] = deque()
         self._holds: list[tuple[Deferred[None], Deferred[None]]] = []  # the result of each hold(), and its argument
         self._paused = self._is_adding = False
@@ -240,7 +240,7 @@ class ApplyQueue:
         else:
             decoded = self._decode(entry)
             if not isinstance(decoded, InternalRaftRequest):
-                kind = Applied("v2", decoded.Method, True)
+                kind = ApplyLabels("v2", decoded.Method, True)
                 if is_large(decoded, applier.v2, self.slicer.size):
                     return self._commit_v2(entry, decoded, kind)
                 applier.applied_index, applier.applied_term = entry.index, entry.term
@@ -262,7 +262,7 @@ class ApplyQueue:
             self.sweeper.sweep()
         return answering
 
-    def _commit(self, entry: Entry, request_id: int, kind: Applied, steps: Steps[ApplyResult]) -> Steps[None]:
+    def _commit(self, entry: Entry, request_id: int, kind: ApplyLabels, steps: Steps[ApplyResult]) -> Steps[None]:
         """Run the steps of an entry. It counts as applied in the turn of the last one, which makes the change."""
         applier = self.applier
         applier.is_applying = True
@@ -279,7 +279,7 @@ class ApplyQueue:
         elif (answering := self._answer(request_id, kind, done)) is not None:
             yield from answering
 
-    def _refuse(self, request_id: int, kind: Applied, error: KVError) -> None:
+    def _refuse(self, request_id: int, kind: ApplyLabels, error: KVError) -> None:
         self._applied[kind._replace(success=isinstance(error, CompactedError))] += 1
         if self.applier.store.changed:
             raise InvariantError(f"entry {self.applier.applied_index} failed half-way") from error
@@ -287,7 +287,7 @@ class ApplyQueue:
         if waiting is not None:
             waiting.fail(error)
 
-    def _answer(self, request_id: int, kind: Applied, done: ApplyResult) -> Steps[None] | None:
+    def _answer(self, request_id: int, kind: ApplyLabels, done: ApplyResult) -> Steps[None] | None:
         """Reply to the waiter of an applied entry, or return the steps that do. Only its member encodes a response."""
         self._applied[kind] += 1
         revision, body = done
@@ -327,12 +327,12 @@ class ApplyQueue:
             answer = (yield) if query is None else (yield from self._ask(query, lambda: request_id in self.waiting))
         return []
 
-    def _ask(self, query: Query, is_needed: Callable[[], bool] = lambda: True) -> Steps[Any]:
+    def _ask(self, query: StorageQuery, is_needed: Callable[[], bool] = lambda: True) -> Steps[Any]:
         """Read from the database. All attempts together are one step, because one that fails is no progress."""
         yield
         return (yield Deferred.fromCoroutine(self._ask_until_answered(query, is_needed)))
 
-    async def _ask_until_answered(self, query: Query, is_needed: Callable[[], bool]) -> Any:
+    async def _ask_until_answered(self, query: StorageQuery, is_needed: Callable[[], bool]) -> Any:
         """Wait while the database or its disk is away. An entry must not fail, because other members apply it."""
         while is_needed():
             try:
@@ -346,7 +346,7 @@ class ApplyQueue:
                 return answer
         return None
 
-    def _apply_v2(self, request_id: int, request: Request | ValueSet, kind: Applied) -> Steps[None] | None:
+    def _apply_v2(self, request_id: int, request: Request | ValueSet, kind: ApplyLabels) -> Steps[None] | None:
         try:
             event = self.applier.apply_v2(request)
         except V2Error as error:
@@ -357,7 +357,7 @@ class ApplyQueue:
             return None
         return self._answer_v2(request_id, kind, event)
 
-    def _commit_v2(self, entry: Entry, request: Request, kind: Applied) -> Steps[None]:
+    def _commit_v2(self, entry: Entry, request: Request, kind: ApplyLabels) -> Steps[None]:
         """Like :meth:`_commit`, for an entry that removes very many nodes."""
         applier = self.applier
         if len(applier.store.batch.records) + len(applier.v2.changed) > _MERGED_SLICES * self.slicer.size.items:
@@ -368,7 +368,7 @@ class ApplyQueue:
         self.reactions.entry_applied(len(entry.data))
         yield from self._answer_v2(request.ID, kind, event) or ()
 
-    def _answer_v2(self, request_id: int, kind: Applied, event: V2Event | None) -> Steps[None] | None:
+    def _answer_v2(self, request_id: int, kind: ApplyLabels, event: V2Event | None) -> Steps[None] | None:
         """Reply to the waiter. Returns the steps that notify the remaining watchers, if there are any."""
         self._applied[kind] += 1
         waiting = self.waiting.take(request_id)
@@ -410,7 +410,7 @@ def _next_slice() -> Steps[None]:
     yield
 
 
-def _kind(request: InternalRaftRequest) -> Applied:
+def _kind(request: InternalRaftRequest) -> ApplyLabels:
     """What a request is counted as if it succeeds."""
     if request.HasField("put"):
         return _PUT
@@ -419,4 +419,4 @@ def _kind(request: InternalRaftRequest) -> Applied:
     if request.HasField("compaction"):
         return _COMPACTION
     operation = next((name for field, name in _OPERATIONS.items() if request.HasField(field)), "unknown")
-    return Applied("v3", operation, True)
+    return ApplyLabels("v3", operation, True)

@@ -28,14 +28,14 @@ from twistedkv.raft.messages import HardState, Ready, Snapshot, SnapshotMeta
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.server.persistence.sweeper import Sweeper
+from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.snapshot.load import load_state, read_snapshot
 from twistedkv.server.snapshot.receiver import IncomingSnapshots
-from twistedkv.state.apply import META_INSTALLED, Loaded
+from twistedkv.state.apply import META_INSTALLED, LoadedState
 from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.wal.base import DurableWAL, WALUnavailableError
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 RETRY_S: Final = 5.0  # after an error of database or log
 
@@ -51,7 +51,7 @@ class SnapshotInstaller:
     """
 
     database: MemberDatabase
-    sweeper: Sweeper
+    sweeper: CompactionSweeper
     writer: WALWriter
     incoming: IncomingSnapshots
     apply_queue: ApplyQueue
@@ -71,7 +71,7 @@ class SnapshotInstaller:
         if self._retry is not None:
             self._retry.cancel()
 
-    async def install(self, ready: Ready, snapshot: Snapshot, take: Callable[[Loaded], None]) -> None:
+    async def install(self, ready: Ready, snapshot: Snapshot, take: Callable[[LoadedState], None]) -> None:
         """Install ``snapshot``, and save the rest of ``ready``.
 
         If the database fails or the WAL cannot be written, it retries until it succeeds or :meth:`stop` is called.
@@ -98,7 +98,7 @@ class SnapshotInstaller:
                 await self.database.flush()
                 if self._stopped:
                     return
-                loaded: Loaded = await self.database.replace(self._replace, path, snapshot)
+                loaded: LoadedState = await self.database.replace(self._replace, path, snapshot)
                 break
             except (BackendError, OSError) as error:
                 if self._stopped:
@@ -134,7 +134,7 @@ class SnapshotInstaller:
         self.busy = False
         _log.info("installed the snapshot at index {index}", index=meta.index)
 
-    def _replace(self, backend: Backend, path: Path, snapshot: Snapshot) -> Loaded:
+    def _replace(self, backend: Backend, path: Path, snapshot: Snapshot) -> LoadedState:
         """Replace the database in one durable transaction. Runs on the storage thread."""
         marks = {**self.marks, META_INSTALLED: b"%d" % snapshot.meta.index}
         with read_snapshot(path, snapshot, marks) as batches:
@@ -165,7 +165,7 @@ def _begin_wal_behind(meta: SnapshotMeta, ready: Ready, former_applied: int, wal
     wal.append(ready.hard_state, ready.entries)
 
 
-def finish_installation(wal: DurableWAL, recovered: Recovered, installed: int, meta: SnapshotMeta) -> Recovered:
+def finish_installation(wal: DurableWAL, recovered: RecoveredLog, installed: int, meta: SnapshotMeta) -> RecoveredLog:
     """Complete an installation that was interrupted by a crash. Blocks.
 
     Args:

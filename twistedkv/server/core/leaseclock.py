@@ -34,10 +34,10 @@ from twistedkv.pb.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseR
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.slices import Steps, in_slices, sort_in_slices
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.metrics.metrics import Distribution
+from twistedkv.server.metrics.metrics import Histogram
 from twistedkv.server.persistence.walownership import WALOwnership
-from twistedkv.state.deadlines import Deadlines
-from twistedkv.state.lease import GrantedLease, Lessor
+from twistedkv.state.deadlines import LeaseDeadlines
+from twistedkv.state.lease import Lessor, StoredLease
 
 SCAN_S = 0.5  # etcd lessor.go, runLoop
 MAX_REVOKED_PER_SCAN = 1_000  # etcd takes 500 (lessor.go, leaseRevokeRate / 2)
@@ -66,7 +66,7 @@ class LeaseClock:
     reactor: IReactorTime
     now_s: Callable[[], float]
     extension_s: float
-    ttls: Distribution
+    ttls: Histogram
     checkpoints: bool
     halt: Callable[[Failure], None]
     slicer: Slicer
@@ -77,7 +77,7 @@ class LeaseClock:
         self.changes: list[Callable[[], None]] = []  # called when this member becomes or stops being leader
         self.renewed = 0  # since the start
         self.expired = 0
-        self._deadlines = Deadlines()  # a new object for each time of leading; work for an earlier one ends
+        self._deadlines = LeaseDeadlines()  # a new object for each time of leading; work for an earlier one ends
         self._restarted_s = 0.0  # when this member began to lead, plus the extension
         self._confirmed_s: float | None = None  # when a quorum last confirmed this member as leader
         self._waiting: dict[int, DeferredGroup[None]] = {}  # by lease; see when_revoked()
@@ -128,30 +128,30 @@ class LeaseClock:
         """Run work that nobody waits for. It ends when the member stops."""
         return self.slicer.run(steps).addErrback(lambda failure: failure.trap(StoppedError))
 
-    def _restart_all(self, deadlines: Deadlines) -> Steps[None]:
+    def _restart_all(self, deadlines: LeaseDeadlines) -> Steps[None]:
         for leases in in_slices(list(self.lessor), self.slicer.size.items):
             if deadlines is not self._deadlines:
                 return
             self._restart(leases)
             yield
 
-    def _restart(self, leases: Sequence[GrantedLease]) -> None:
+    def _restart(self, leases: Sequence[StoredLease]) -> None:
         """Give a deadline to those of ``leases`` that still exist and have none."""
         for lease in leases:
             if lease.id in self.lessor:
                 self._deadlines.set(lease.id, self._end_s(lease))
 
     def _drop_deadlines(self) -> None:
-        def free(deadlines: Deadlines) -> Steps[None]:
+        def free(deadlines: LeaseDeadlines) -> Steps[None]:
             while deadlines:
                 deadlines.forget_some(self.slicer.size.items)
                 yield
 
-        old, self._deadlines = self._deadlines, Deadlines()
+        old, self._deadlines = self._deadlines, LeaseDeadlines()
         if len(old) > self.slicer.size.items:
             self._run(free(old)).addErrback(self.halt)
 
-    def _end_s(self, lease: GrantedLease) -> float:
+    def _end_s(self, lease: StoredLease) -> float:
         end_s = self._deadlines.end_s(lease.id)
         return self._restarted_s + lease.initial_s if end_s is None else end_s
 
@@ -179,13 +179,13 @@ class LeaseClock:
 
     # --- called by the Lessor ----------------------------------------------------------------------------
 
-    def _granted(self, lease: GrantedLease) -> None:
+    def _granted(self, lease: StoredLease) -> None:
         """Set the deadline of a new lease."""
         self.ttls.observe(lease.ttl_s)
         if self.leading:
             self._deadlines.set(lease.id, self.now_s() + lease.ttl_s)
 
-    def _revoked(self, lease: GrantedLease) -> None:
+    def _revoked(self, lease: StoredLease) -> None:
         """Remove the deadline, and continue the requests that wait for the revocation."""
         self._deadlines.forget(lease.id)
         if requests := self._waiting.pop(lease.id, None):

@@ -37,7 +37,7 @@ from twistedkv.pb.encode import varint, varint_of_id
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.pb.rpc_pb2 import PutRequest
-from twistedkv.protocols.peer.interfaces import Transport
+from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ProposalDropped, Role
 from twistedkv.raft.node import RaftNode
@@ -46,7 +46,7 @@ from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.writequeues import WriteQueues
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sizelimit import ALWAYS_FITS_BYTES, SizeLimit
-from twistedkv.server.persistence.sweeper import PhysicalCompaction, Sweeper
+from twistedkv.server.persistence.sweeper import CompactionSweeper, PhysicalCompaction
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.waiters import DecodedRequest, DeferredWaiter, RequestWaiters, Waiter
 from twistedkv.state.apply import Applier
@@ -65,7 +65,7 @@ _HEADER_STARTS: Final = tuple(_HEADER_TAG + bytes((size + 1, 0x08)) for size in 
 
 
 @dataclass(kw_only=True, eq=False)
-class Proposals:
+class ProposalQueue:
     """The client requests and membership changes that this member proposes.
 
     Args:
@@ -75,7 +75,7 @@ class Proposals:
     """
 
     node: RaftNode
-    peers: Transport
+    peers: PeerTransport
     membership: Membership
     waiting: RequestWaiters
     new_id: Callable[[], int]
@@ -344,11 +344,11 @@ class Proposals:
 class Proposer:
     """Accepts requests, unless the member is stopped, overloaded or out of disk space."""
 
-    proposals: Proposals
+    proposals: ProposalQueue
     write_queues: WriteQueues
     raft_log: RaftLog
     applier: Applier
-    sweeper: Sweeper
+    sweeper: CompactionSweeper
     writer: WALWriter
     life: Lifecycle
 
@@ -360,7 +360,7 @@ class Proposer:
         leading: bool = False,
         decoded: PutRequest | Transaction | None = None,
     ) -> None:
-        """Propose a request, in its client's turn; see :meth:`Proposals.add`."""
+        """Propose a request, in its client's turn; see :meth:`ProposalQueue.add`."""
         queues = self.write_queues
         if (queues.contention.was_shared or queues.held_bytes) and queues.takes(waiter):
             queues.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
@@ -383,7 +383,7 @@ class Proposer:
     def propose_v2(
         self, fields: bytes, waiter: Waiter[Any], *, leading: bool = False, decoded: ValueSet | None = None
     ) -> None:
-        """Propose a request of the v2 API; see :meth:`Proposals.add_v2`."""
+        """Propose a request of the v2 API; see :meth:`ProposalQueue.add_v2`."""
         queues = self.write_queues
         if (queues.contention.was_shared or queues.held_bytes) and queues.takes(waiter):
             queues.add(waiter, len(fields), partial(self.propose_v2, fields, leading=leading, decoded=decoded))
@@ -397,7 +397,7 @@ class Proposer:
         self.propose(body, PhysicalCompaction(self.sweeper, request.revision, waiter) if request.physical else waiter)
 
     def change_members(self, change: ConfChange) -> Deferred[None]:
-        """Propose a membership change; see :meth:`Proposals.change_members`."""
+        """Propose a membership change; see :meth:`ProposalQueue.change_members`."""
         if self.life.stopped:
             return fail(StoppedError())
         done = self.proposals.change_members(change)

@@ -27,10 +27,10 @@ from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.clients import ClientActivity
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.lifecycle import Lifecycle
-from twistedkv.server.core.proposals import Proposals
-from twistedkv.server.core.reactions import Reactions
+from twistedkv.server.core.proposals import ProposalQueue
+from twistedkv.server.core.reactions import MemberEvents
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.server.core.replication import Replication
+from twistedkv.server.core.replication import Replicator
 from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.storage.backend import BackendError
@@ -46,12 +46,12 @@ class RaftDriver:
 
     node: RaftNode
     writer: WALWriter
-    replication: Replication
-    proposals: Proposals
+    replication: Replicator
+    proposals: ProposalQueue
     reads: ReadIndexQueue
     apply_queue: ApplyQueue
     installer: SnapshotInstaller
-    reactions: Reactions
+    reactions: MemberEvents
     watchdog: Watchdog
     clients: ClientActivity
     write_batch: WriteBatch

@@ -13,16 +13,16 @@ from twisted.python.failure import Failure
 from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError, StoppedError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
-from twistedkv.protocols.peer.interfaces import Transport
+from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.messages import Role, SoftState
 from twistedkv.raft.node import RaftNode
-from twistedkv.raft.state import Stuck
+from twistedkv.raft.state import StuckReason
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
-from twistedkv.server.core.proposals import Proposals
+from twistedkv.server.core.proposals import ProposalQueue
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.walcompaction import WALCompactor
@@ -30,7 +30,7 @@ from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.versions.reported import OtherVersions
 from twistedkv.server.waiters import ApplyWait
 from twistedkv.server.watch.hub import WatchHub
-from twistedkv.state.apply import Applier, Loaded
+from twistedkv.state.apply import Applier, LoadedState
 
 _REMOVED_DELAY_S: Final = 1.0  # time to send the removal to the others; etcd server.go, stopWithDelay
 _PEERS_WAIT_S: Final = 5.0  # for peers to connect after the start; etcd rafthttp/peer.go, ConnReadTimeout
@@ -38,16 +38,16 @@ _PEERS_CHECK_S: Final = 0.05  # interval of the check for them; etcd server.go, 
 
 
 @dataclass(kw_only=True, eq=False)
-class Reactions:
+class MemberEvents:
     """Receives events from the drive loop and the apply queue, and notifies the parts that depend on them."""
 
     node: RaftNode
     applier: Applier
     wal_writer: WALWriter
     wal_compactor: WALCompactor
-    peers: Transport
+    peers: PeerTransport
     other_versions: OtherVersions
-    proposals: Proposals
+    proposals: ProposalQueue
     reads: ReadIndexQueue
     apply_wait: ApplyWait
     hub: WatchHub
@@ -64,7 +64,7 @@ class Reactions:
         self.leader_changes: list[Callable[[], None]] = []
         self._batch_observers: list[Callable[[], None]] = []
         self._was_unavailable = False
-        self._was_stuck = Stuck.NO
+        self._was_stuck = StuckReason.NO
         self._is_emptying = False
         self._ticked_s = self.clock.seconds()
 
@@ -168,7 +168,7 @@ class Reactions:
         self.metrics.leader_changes += state.leader != 0
         self._notify_of_change()
 
-    def restored(self, loaded: Loaded) -> None:
+    def restored(self, loaded: LoadedState) -> None:
         """Replace the state in memory with that of an installed snapshot."""
         with self.write_batch:
             self.applier.restore(loaded)

@@ -31,7 +31,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.errors import Code, KVError, RPCError, StoppedError
-from twistedkv.protocols.rpc import Call, Peer
+from twistedkv.protocols.rpc import Call, CallPeer
 from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.slices import Steps
 
@@ -65,7 +65,7 @@ _log = Logger()
 class ReadCall(Protocol):
     """What the limits need of a read: a :class:`~twistedkv.protocols.rpc.Call`, or a request that looks like one."""
 
-    peer: Peer
+    peer: CallPeer
     message: bytes
 
     @property
@@ -80,7 +80,7 @@ class ReadCall(Protocol):
         """Discard what the client has not read."""
 
 
-class Ledger(Generic[K]):
+class MemoryAccount(Generic[K]):
     """The sizes of some items in bytes, in the order in which the items were added."""
 
     def __init__(self) -> None:
@@ -123,7 +123,7 @@ class _Phase(Enum):
 
 
 @dataclass(eq=False, slots=True)
-class Reservation:
+class ReadReservation:
     """The memory of one read.
 
     Attributes:
@@ -160,16 +160,16 @@ class _Connection:
 
     key: int
     client: Client
-    waiting: OrderedDict[Reservation, None] = field(default_factory=OrderedDict)
+    waiting: OrderedDict[ReadReservation, None] = field(default_factory=OrderedDict)
     waiting_bytes: int = 0
     running: int = 0
-    unread: dict[ReadCall, Reservation] = field(default_factory=dict)
-    held: Ledger[Reservation] = field(default_factory=Ledger)  # by the running and the unread ones
+    unread: dict[ReadCall, ReadReservation] = field(default_factory=dict)
+    held: MemoryAccount[ReadReservation] = field(default_factory=MemoryAccount)  # by the running and the unread ones
     polls: int = 0  # since the pace of the client was last judged
     read_bytes: int = 0  # by the client, in that time
     is_too_slow: bool = False
 
-    def has_room(self, reservation: Reservation) -> bool:
+    def has_room(self, reservation: ReadReservation) -> bool:
         if self.running >= CONNECTION_READS:
             return False
         return self.held.has_room(reservation, reservation.running_bytes, CONNECTION_BYTES // 2)
@@ -189,10 +189,10 @@ class ReadPool:
         self.waiting_bytes = 0
         self._clock = clock
         self._limit = limit
-        self._held = Ledger[Reservation]()
+        self._held = MemoryAccount[ReadReservation]()
         self._connections: dict[int, _Connection] = {}
         self._queue: dict[Client, dict[_Connection, None]] = {}  # those with waiting reads, in the order of turns
-        self._growing: dict[Reservation, None] = {}  # running reads that wait for more memory
+        self._growing: dict[ReadReservation, None] = {}  # running reads that wait for more memory
         self._is_full = False  # a read waits for the limit of the pool, not only for that of its connection
         self._is_granting = False
         self._timer: IDelayedCall | None = None  # runs while a response is unread
@@ -208,13 +208,13 @@ class ReadPool:
         """What running reads have reserved and what clients have not read, without the largest read."""
         return self._held.counted_bytes
 
-    def reserve(self, call: ReadCall, size_bytes: int) -> Reservation:
+    def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:
         """Ask for the memory of a read. The caller must wait for its ``turn``, and must call :meth:`release`."""
         key = id(call.peer)  # each connection has its own, but those of a Unix socket are equal
         connection = self._connections.get(key)
         if connection is None:
             connection = self._connections[key] = _Connection(key, call.peer.sender.client)
-        reservation = Reservation(self, connection, call, size_bytes)
+        reservation = ReadReservation(self, connection, call, size_bytes)
         is_next = not (self._is_full or connection.waiting)
         if is_next and connection.has_room(reservation) and self._has_room(reservation):
             self._begin(reservation)
@@ -222,7 +222,7 @@ class ReadPool:
             self._enqueue(reservation)
         return reservation
 
-    def grow(self, reservation: Reservation, size_bytes: int) -> None:
+    def grow(self, reservation: ReadReservation, size_bytes: int) -> None:
         """Ask for ``size_bytes`` in all for a running read, which must then wait for its ``turn``.
 
         The share of the connection does not apply: a running read must not wait until its own client reads.
@@ -237,7 +237,7 @@ class ReadPool:
             self._growing[reservation] = None
             self._is_full = True
 
-    def release(self, reservation: Reservation) -> None:
+    def release(self, reservation: ReadReservation) -> None:
         """The read has ended, in whatever way. What its client has not read still counts."""
         connection = reservation.connection
         if reservation.phase is _Phase.WAITING:
@@ -266,7 +266,7 @@ class ReadPool:
 
     # --- waiting -----------------------------------------------------------------------------------
 
-    def _enqueue(self, reservation: Reservation) -> None:
+    def _enqueue(self, reservation: ReadReservation) -> None:
         connection = reservation.connection
         reservation.turn = Deferred()
         connection.waiting[reservation] = None
@@ -281,7 +281,7 @@ class ReadPool:
             self._refuse(next(reversed(busiest.waiting)), error)
         self._grant()
 
-    def _dequeue(self, reservation: Reservation) -> None:
+    def _dequeue(self, reservation: ReadReservation) -> None:
         connection = reservation.connection
         del connection.waiting[reservation]
         connection.waiting_bytes -= reservation.request_bytes
@@ -297,7 +297,7 @@ class ReadPool:
         for queue in self._queue.values():
             yield from queue
 
-    def _refuse(self, reservation: Reservation, error: KVError) -> None:
+    def _refuse(self, reservation: ReadReservation, error: KVError) -> None:
         if reservation.phase is _Phase.WAITING and reservation.turn is not None:
             self._dequeue(reservation)
             self._end(reservation)
@@ -342,19 +342,19 @@ class ReadPool:
 
     # --- running -----------------------------------------------------------------------------------
 
-    def _has_room(self, reservation: Reservation) -> bool:
+    def _has_room(self, reservation: ReadReservation) -> bool:
         return self._held.has_room(reservation, reservation.running_bytes, self._limit())
 
-    def _begin(self, reservation: Reservation) -> None:
+    def _begin(self, reservation: ReadReservation) -> None:
         reservation.phase = _Phase.RUNNING
         reservation.connection.running += 1
         self._hold(reservation, reservation.running_bytes)
 
-    def _hold(self, reservation: Reservation, size_bytes: int) -> None:
+    def _hold(self, reservation: ReadReservation, size_bytes: int) -> None:
         self._held.set(reservation, size_bytes)
         reservation.connection.held.set(reservation, size_bytes)
 
-    def _end(self, reservation: Reservation) -> None:
+    def _end(self, reservation: ReadReservation) -> None:
         connection = reservation.connection
         reservation.phase = _Phase.ENDED
         self._held.discard(reservation)
@@ -364,7 +364,7 @@ class ReadPool:
 
     # --- unread ------------------------------------------------------------------------------------
 
-    def _keep_unread(self, reservation: Reservation) -> None:
+    def _keep_unread(self, reservation: ReadReservation) -> None:
         call, connection = reservation.call, reservation.connection
         earlier_part = connection.unread.get(call)
         if earlier_part is not None:  # of a stream, which goes on only when its client has read that part
@@ -439,14 +439,14 @@ class ReadMemory:
     def __init__(self, clock: IReactorTime) -> None:
         self.small = ReadPool(clock, lambda: SMALL_READS_BYTES)
         self.large = ReadPool(clock, lambda: LARGE_READS_BYTES)
-        self.views = Ledger[Call]()
+        self.views = MemoryAccount[Call]()
 
-    def reserve(self, call: ReadCall, size_bytes: int) -> Reservation:
+    def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:
         """See :meth:`ReadPool.reserve`."""
         pool = self.small if size_bytes <= SMALL_READ_BYTES else self.large
         return pool.reserve(call, size_bytes)
 
-    def run(self, call: ReadCall, estimate: Callable[[], int], read: Callable[[Reservation], Steps[T]]) -> Steps[T]:
+    def run(self, call: ReadCall, estimate: Callable[[], int], read: Callable[[ReadReservation], Steps[T]]) -> Steps[T]:
         """Run a read when it has its turn.
 
         Args:
@@ -468,7 +468,7 @@ class ReadMemory:
         self.large.stop()
 
 
-def _wake(reservation: Reservation, error: KVError | None = None) -> None:
+def _wake(reservation: ReadReservation, error: KVError | None = None) -> None:
     """End the wait of a read, which may run before this returns."""
     turn, reservation.turn = reservation.turn, None
     if turn is None:

@@ -25,7 +25,7 @@ RETRY_S = 0.5  # after this time the request is sent again; etcd readIndexRetryT
 MAX_READERS = 100_000  # waiting reads; above this, new ones are refused
 
 
-class Reader(NamedTuple):
+class PendingRead(NamedTuple):
     """A waiting read."""
 
     deadline_s: float
@@ -57,13 +57,13 @@ class ReadIndexQueue:
         self.is_alone = self.at_once = False
         self.count = 0  # of waiting reads
         self._is_current: Callable[[], bool] | None = None
-        self._next_round: list[Reader] = []  # wait for the next round
-        self._round: list[Reader] = []  # wait for the current round
+        self._next_round: list[PendingRead] = []  # wait for the next round
+        self._round: list[PendingRead] = []  # wait for the current round
         self._context = b""
         self._sent_s = 0.0
         self.retries = 0  # number of retries
         self.lost_rounds = 0  # rounds interrupted by a change of leader
-        self._confirmed: deque[tuple[int, list[Reader]]] = deque()  # wait until this index is applied; ascending
+        self._confirmed: deque[tuple[int, list[PendingRead]]] = deque()  # wait until this index is applied; ascending
 
     @property
     def waiting(self) -> bool:
@@ -91,16 +91,16 @@ class ReadIndexQueue:
         elif self.life.stopped:
             fail(StoppedError())
         else:
-            self._add(Reader(self.clock.seconds() + self.timeout_s, ready, fail))
+            self._add(PendingRead(self.clock.seconds() + self.timeout_s, ready, fail))
 
     def when_confirmed(self, ready: Callable[[], None], fail: Callable[[KVError], None]) -> None:
         """Like :meth:`when_readable`, but without waiting until the entries that are committed now are applied."""
         if self.life.stopped or (self.is_alone and self._is_current is None):
             self.when_readable(ready, fail)
         else:
-            self._add(Reader(self.clock.seconds() + self.timeout_s, ready, fail, needs_state=False))
+            self._add(PendingRead(self.clock.seconds() + self.timeout_s, ready, fail, needs_state=False))
 
-    def _add(self, reader: Reader) -> None:
+    def _add(self, reader: PendingRead) -> None:
         if reader.needs_state and self.count >= MAX_READERS:  # the others are the member's own, for its leases
             reader.fail(TooManyRequestsError())
             return
@@ -184,7 +184,7 @@ class ReadIndexQueue:
         for reader in self._take_all():
             reader.fail(error)
 
-    def _take_all(self) -> list[Reader]:
+    def _take_all(self) -> list[PendingRead]:
         taken = [reader for _, readers in self._confirmed for reader in readers]
         taken += self._round + self._next_round
         self._confirmed.clear()

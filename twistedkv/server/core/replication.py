@@ -1,6 +1,6 @@
 """Exchanges Raft messages and snapshots with the other members, and keeps track of who they are.
 
-The transport calls this object for incoming messages (see :class:`twistedkv.protocols.peer.receiver.Receiver`), the
+The transport calls this object for incoming messages (see :class:`twistedkv.protocols.peer.receiver.PeerReceiver`), the
 drive loop for outgoing ones. There are two member lists: ``committed`` changes as soon as an entry is committed, and
 Raft and the transport use it; the one in the replicated state changes when the entry is applied. Both accept and refuse
 the same changes in the same order.
@@ -16,14 +16,14 @@ from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError, RemovedError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeV2
-from twistedkv.protocols.peer.interfaces import Transport
+from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft import confchange, sharing
 from twistedkv.raft.messages import Entry, Message, MessageType
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.persistence.walownership import WALOwnership
-from twistedkv.server.snapshot.receiver import IncomingSnapshots, Receiving
+from twistedkv.server.snapshot.receiver import IncomingSnapshot, IncomingSnapshots
 from twistedkv.server.snapshot.sender import SNAPSHOT_RETRY_S, OutgoingSnapshots
 from twistedkv.server.versions.reported import ReportedRelease
 from twistedkv.state.apply import Applier
@@ -34,7 +34,7 @@ _log = Logger()
 
 
 @dataclass(eq=False)
-class Replication:
+class Replicator:
     """Connects the Raft node with the transport."""
 
     me: int
@@ -49,7 +49,7 @@ class Replication:
         self._recently_served: set[int] = set()  # voters that have asked this learner for its state
 
     def connect(
-        self, peers: Transport, forwarded: ForwardedProposals, release: ReportedRelease, outgoing: OutgoingSnapshots
+        self, peers: PeerTransport, forwarded: ForwardedProposals, release: ReportedRelease, outgoing: OutgoingSnapshots
     ) -> None:
         """Set the remaining parts, which can only be created after this object. Call this before :meth:`start`."""
         self.forwarded = forwarded
@@ -149,7 +149,7 @@ class Replication:
         except Exception:
             self.life.halt(Failure())
 
-    def snapshot_begin(self, message: Message, crc32c: int | None) -> Receiving:
+    def snapshot_begin(self, message: Message, crc32c: int | None) -> IncomingSnapshot:
         return self.incoming.begin(message, crc32c, self.received)
 
     def unreachable(self, member_id: int) -> None:

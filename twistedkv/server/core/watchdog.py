@@ -27,7 +27,7 @@ from twisted.logger import Logger
 
 from twistedkv.errors import INSTALLS_SNAPSHOT
 from twistedkv.raft.node import RaftNode
-from twistedkv.raft.state import NO_MEMBER, Stuck
+from twistedkv.raft.state import NO_MEMBER, StuckReason
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.installer import SnapshotInstaller
@@ -84,27 +84,31 @@ class Watchdog:
     # --- what it has found ---------------------------------------------------------------------------
 
     @property
-    def stuck(self) -> Stuck:
+    def stuck(self) -> StuckReason:
         """What this member cannot do, as of the last tick."""
         return self.node.stuck
 
     @property
     def is_stuck(self) -> bool:
         """Whether this member cannot write or cannot apply."""
-        return self.stuck is not Stuck.NO
+        return self.stuck is not StuckReason.NO
 
     @property
     def stuck_s(self) -> float:
         """For how long this member has made no progress; 0 unless it is stuck."""
-        ticks = {Stuck.NO: 0, Stuck.APPLYING: self._applying.ticks, Stuck.WRITING: max(self._writing.ticks, 1)}
+        ticks = {
+            StuckReason.NO: 0,
+            StuckReason.APPLYING: self._applying.ticks,
+            StuckReason.WRITING: max(self._writing.ticks, 1),
+        }
         return round(ticks[self.stuck] * self.tick_s, 3)
 
     @property
     def reason(self) -> str:
         """Why this member is stuck; empty if it is not. It may name files and servers."""
-        if self.stuck is Stuck.NO:
+        if self.stuck is StuckReason.NO:
             return ""
-        if self.stuck is Stuck.WRITING:
+        if self.stuck is StuckReason.WRITING:
             return str(self.writer.failure or f"no answer for {self.stuck_s:.0f} s")
         if self.installer.busy:
             return INSTALLS_SNAPSHOT
@@ -167,17 +171,17 @@ class Watchdog:
         election_s = self.node.config.election_ticks * self.tick_s
         return max(STUCK_TIMEOUTS * election_s, MIN_STUCK_S) + SYNCS_PER_OPERATION * self.writer.average_sync_s
 
-    def _judge(self) -> Stuck:
+    def _judge(self) -> StuckReason:
         write_limit_s = self._limit_s + self.writer.writing_bytes / SLOWEST_BYTES_PER_S
         if self.writer.failure is not None or self._writing.ticks * self.tick_s >= write_limit_s:
-            return Stuck.WRITING
+            return StuckReason.WRITING
         if self._applying.ticks * self.tick_s >= self._limit_s:
-            return Stuck.APPLYING
-        return Stuck.NO
+            return StuckReason.APPLYING
+        return StuckReason.NO
 
-    def _change_to(self, stuck: Stuck) -> None:
+    def _change_to(self, stuck: StuckReason) -> None:
         self.node.report_stuck(stuck)
-        if stuck is Stuck.NO:
+        if stuck is StuckReason.NO:
             _log.info("this member makes progress again")
         else:
             _log.warn("this member is stuck and {what}: {reason}", what=stuck.value, reason=self.reason)

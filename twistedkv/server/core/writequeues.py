@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
-from twistedkv.scheduling.fairness import MEMBER, Client, Contention
+from twistedkv.scheduling.fairness import MEMBER, Client, ContentionDetector
 from twistedkv.server.waiters import RequestWaiters, Waiter
 
 SHARED_LOG_BYTES = 2 << 20  # of writes that are proposed and not applied; clients that wait share this equally
@@ -53,7 +53,7 @@ class WriteQueues:
         timeout_s: for the wait in a queue.
     """
 
-    contention: Contention
+    contention: ContentionDetector
     waiting: RequestWaiters
     is_backlog_high: Callable[[], bool]
     clock: IReactorTime

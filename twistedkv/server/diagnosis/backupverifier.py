@@ -19,7 +19,7 @@ from twistedkv.config.options import Config
 from twistedkv.errors import StoppedError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseResponse
 from twistedkv.scheduling.deferreds import DeferredGroup
-from twistedkv.server.persistence.quota import Quota
+from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Applier
 
@@ -33,7 +33,7 @@ DIRECTORY_NAME: Final = "twistedkv.rehearsal"  # in the data directory
 _log = Logger()
 
 
-class Job(NamedTuple):
+class VerifyJob(NamedTuple):
     """What :mod:`twistedkv.app.restore.verifyworker` is to restore."""
 
     place: str
@@ -61,10 +61,10 @@ class BackupVerifier(Service):
 
     config: Config
     applier: Applier
-    quota: Quota
+    quota: DatabaseQuota
     clock: IReactorTime
     worker: StorageWorker
-    run_verify_worker: Callable[[Job, Event], Rehearsal]
+    run_verify_worker: Callable[[VerifyJob, Event], Rehearsal]
 
     def __post_init__(self) -> None:
         self._directory = self.config.data_dir.absolute() / DIRECTORY_NAME
@@ -138,7 +138,7 @@ class BackupVerifier(Service):
         config = self.config
         if not self.applier.series:  # without one, the backups of another cluster could be restored
             return not_tested("the cluster has not begun its backups yet")
-        job = Job(
+        job = VerifyJob(
             place=config.backup_dir,
             series=self.applier.series,
             key_file=config.encryption_key_file,

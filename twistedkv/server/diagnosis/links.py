@@ -16,11 +16,11 @@ from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.python.failure import Failure
 
 from twistedkv.pb.diagnosis_pb2 import Link
-from twistedkv.protocols.http import NO_FIELDS, Answer
+from twistedkv.protocols.http import NO_FIELDS, CompleteResponse
 from twistedkv.protocols.peer.identity import MEMBERS_PATH, parse_id
 from twistedkv.protocols.peer.streams import loss_reason
 from twistedkv.scheduling.deferreds import DeferredGroup, all_of
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 from twistedkv.server.peersite import PeerRequest
 
 MEMBER_ID_PATH: Final = "/twistedkv/member-id"
@@ -28,15 +28,15 @@ MEMBER_ID_PATH: Final = "/twistedkv/member-id"
 _CLOSED: Final = "it closed the connection without a response, as it does if it refuses a certificate; see its log"
 
 
-async def answer_member_id(request: PeerRequest, *, member_id: int) -> Answer:
+async def answer_member_id(request: PeerRequest, *, member_id: int) -> CompleteResponse:
     """Tell another member which member it has reached."""
-    return Answer(200, NO_FIELDS, b"%x" % member_id)
+    return CompleteResponse(200, NO_FIELDS, b"%x" % member_id)
 
 
 class LinkTester:
     """Tests the links from this member. Concurrent callers share one round, which limits the number of connections."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: ClusterParts) -> None:
         self._cluster = cluster
         self._callers = DeferredGroup[list[Link]]()
         self._is_testing = False

@@ -222,7 +222,7 @@ def _fnv1a(data: bytes) -> int:
     return value
 
 
-class Bytes(Protocol):
+class ByteSource(Protocol):
     """The data to read: ``bytes``, or a file with the same interface."""
 
     def __len__(self) -> int: ...
@@ -247,7 +247,7 @@ class BoltReader:
         BoltError: both meta pages are damaged, or the file is incomplete.
     """
 
-    def __init__(self, data: Bytes) -> None:
+    def __init__(self, data: ByteSource) -> None:
         self._data = data
         metas = sorted(filter(None, (self._meta(size * number) for size, number in _META_PLACES)))
         if not metas:
@@ -308,7 +308,7 @@ class BoltReader:
             raise BoltError(f"page {number} extends beyond the end of the file")
         return _Page(flags, elements, offset + _HEADER.size, end)
 
-    def _leaves(self, page: _Page, depth: int, kind: int, data: Bytes | None = None) -> Iterator[Leaf]:
+    def _leaves(self, page: _Page, depth: int, kind: int, data: ByteSource | None = None) -> Iterator[Leaf]:
         """Yield the leaves below ``page`` in order: their buckets if ``kind`` is ``_IS_BUCKET``, else their pairs."""
         if depth > _MAX_DEPTH:
             raise BoltError("a tree has a cycle")

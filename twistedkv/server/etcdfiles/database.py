@@ -24,7 +24,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.lease_pb2 import Lease
 from twistedkv.pb.rpc_pb2 import AlarmMember
 from twistedkv.raft.messages import SnapshotMeta
-from twistedkv.server.etcdfiles.bbolt import BoltError, BoltReader, Bytes, Leaf, ascend
+from twistedkv.server.etcdfiles.bbolt import BoltError, BoltReader, ByteSource, Leaf, ascend
 from twistedkv.server.integrity.records import DECODERS
 from twistedkv.state.apply import (
     CLUSTER_VERSION,
@@ -122,7 +122,7 @@ class EtcdFile:
         SnapshotDamagedError: it is damaged or not an etcd database. All methods may raise this.
     """
 
-    def __init__(self, data: Bytes) -> None:
+    def __init__(self, data: ByteSource) -> None:
         try:
             self._bolt = BoltReader(data)
         except BoltError as error:

@@ -19,7 +19,7 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, Snapshot
 from twistedkv.raft.messages import Entry, EntryType, HardState
-from twistedkv.server.bootstrap.founding import Founding
+from twistedkv.server.bootstrap.founding import BootstrapPlan
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.wal import read_wal
 from twistedkv.state.apply import Alarms, Applier
@@ -34,7 +34,7 @@ from twistedkv.storage.mvcc.store import Store
 _OF_THE_CLUSTER = ("cluster_version_set", "cluster_member_attr_set")
 
 
-def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Founding, ClusterPart]:
+def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[BootstrapPlan, ClusterPart]:
     """Read the member's identity, the end of its log, and the cluster's state as of its database.
 
     Args:
@@ -62,7 +62,7 @@ def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Foundin
     for entry in wal.entries[:count]:
         _apply(applier, entry)
     term, vote, commit = wal.hard_state
-    founding = Founding(
+    founding = BootstrapPlan(
         wal.metadata.NodeID,
         wal.metadata.ClusterID,
         wal.entries[count:],

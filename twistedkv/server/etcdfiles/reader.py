@@ -18,7 +18,7 @@ from dataclasses import replace
 
 from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.etcdfiles.bbolt import Bytes
+from twistedkv.server.etcdfiles.bbolt import ByteSource
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.state.apply import META_SERIES
 from twistedkv.state.cluster.members import Membership
@@ -41,7 +41,7 @@ class SnapshotReader:
         SnapshotDamagedError: the snapshot is damaged.
     """
 
-    def __init__(self, data: Bytes, meta: SnapshotMeta, v2_text: bytes) -> None:
+    def __init__(self, data: ByteSource, meta: SnapshotMeta, v2_text: bytes) -> None:
         self._file = EtcdFile(data)
         self._check_place(meta)
         if not v2_text:

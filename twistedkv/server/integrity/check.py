@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.server.ids import META_CLUSTER, META_HISTORY, META_MEMBER
-from twistedkv.server.integrity.faults import Faults, Repair
+from twistedkv.server.integrity.faults import FaultCollector, RepairAction
 from twistedkv.server.integrity.history import HistoryCheck
 from twistedkv.server.integrity.records import check_records, number
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED
@@ -32,7 +32,7 @@ from twistedkv.storage.mvcc.store import META_COMPACTED, META_REVISION
 from twistedkv.storage.paging import scan_page
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.reader import SQLReader
-from twistedkv.storage.wal.format import Recovered, WALDamagedError
+from twistedkv.storage.wal.format import RecoveredLog, WALDamagedError
 
 OnRevision = Callable[[int, int], None]  # called with the revision reached so far, and the last one
 
@@ -40,7 +40,7 @@ _ROWS_AT_A_TIME: Final = 1_000
 _TIMES_AT_A_TIME: Final = 10_000
 
 
-class Content(NamedTuple):
+class DatabaseSummary(NamedTuple):
     """What a database holds."""
 
     keys: int
@@ -50,8 +50,8 @@ class Content(NamedTuple):
 
 
 def check_database(
-    name: str, backend: Backend, faults: Faults, progress: OnRevision, keyring: Keyring | None
-) -> Content | None:
+    name: str, backend: Backend, faults: FaultCollector, progress: OnRevision, keyring: Keyring | None
+) -> DatabaseSummary | None:
     """Check everything that a member relies on. Changes nothing.
 
     An SQL database is read in one transaction, so its member may be running. Others are locked meanwhile.
@@ -69,23 +69,23 @@ def check_database(
     try:
         return _check_database(name, backend, faults, progress, keyring)
     except DamagedError as error:
-        faults.add(Repair.REPLACE, str(error))
+        faults.add(RepairAction.REPLACE, str(error))
         return None
 
 
 def _check_database(
-    name: str, backend: Backend, faults: Faults, progress: OnRevision, keyring: Keyring | None
-) -> Content | None:
+    name: str, backend: Backend, faults: FaultCollector, progress: OnRevision, keyring: Keyring | None
+) -> DatabaseSummary | None:
     if not isinstance(backend, SQLBackend):
         with closing(backend):
             backend.open()
             return _check_content(name, _decrypted(backend, keyring), backend.size().total, faults, progress)
     with backend.reading() as reader:
         for table in reader.missing_tables():
-            faults.add(Repair.REPLACE, f"the table {table} is missing")
+            faults.add(RepairAction.REPLACE, f"the table {table} is missing")
         if not faults.count:
             for line in reader.damage():
-                faults.add(Repair.REPLACE, line)
+                faults.add(RepairAction.REPLACE, line)
         if faults.count:
             return None
         _check_wal(name, reader, faults, keyring)
@@ -107,8 +107,8 @@ def _decrypted(source: Backend | SQLReader, keyring: Keyring | None) -> Backend 
 
 
 def _check_content(
-    name: str, source: Backend | SQLReader, size_bytes: int, faults: Faults, progress: OnRevision
-) -> Content:
+    name: str, source: Backend | SQLReader, size_bytes: int, faults: FaultCollector, progress: OnRevision
+) -> DatabaseSummary:
     records = {bucket: source.records(bucket) for bucket in Bucket}
     meta = records[Bucket.META]
     rows = scan_page(source, 0, last_of(MAX_MAIN), _ROWS_AT_A_TIME).rows
@@ -127,21 +127,21 @@ def _check_content(
     if not faults.count:  # else the cause is known already
         check_live_keys(meta, revision, history.revision_sum)
         check_last_row(cast(Backend, source), meta)
-    return Content(history.keys, history.rows, revision, size_bytes)
+    return DatabaseSummary(history.keys, history.rows, revision, size_bytes)
 
 
-def _check_index(reader: SQLReader, faults: Faults) -> None:
+def _check_index(reader: SQLReader, faults: FaultCollector) -> None:
     gaps = reader.index_gaps()
     if gaps.missing:
         first = main_of(gaps.first_missing)
-        faults.add(Repair.INDEX, f"key_revisions: missing rows: {gaps.missing:,}, the first for revision {first}")
+        faults.add(RepairAction.INDEX, f"key_revisions: missing rows: {gaps.missing:,}, the first for revision {first}")
     if gaps.surplus:
-        faults.add(Repair.INDEX, f"key_revisions: rows that are not in revisions: {gaps.surplus:,}")
+        faults.add(RepairAction.INDEX, f"key_revisions: rows that are not in revisions: {gaps.surplus:,}")
     if not faults.count and (wrong := reader.wrong_entries()):  # otherwise the rows may be the ones that are wrong
-        faults.add(Repair.INDEX, f"key_revisions: rows that differ from those in revisions: {wrong:,}")
+        faults.add(RepairAction.INDEX, f"key_revisions: rows that differ from those in revisions: {wrong:,}")
 
 
-def _check_wal(name: str, reader: SQLReader, faults: Faults, keyring: Keyring | None) -> None:
+def _check_wal(name: str, reader: SQLReader, faults: FaultCollector, keyring: Keyring | None) -> None:
     """Check the Raft log, if it is in the database: it must have all entries after the state in the other tables.
 
     Raises:
@@ -150,12 +150,12 @@ def _check_wal(name: str, reader: SQLReader, faults: Faults, keyring: Keyring | 
     try:
         wal = reader.wal(keyring)
     except WALDamagedError as error:
-        faults.add(Repair.REPLACE, f"raft_log: row {error.offset}: {error.reason}")
+        faults.add(RepairAction.REPLACE, f"raft_log: row {error.offset}: {error.reason}")
         return
     if wal is None:
         if reader.has_lost_wal():
             faults.add(
-                Repair.REPLACE,
+                RepairAction.REPLACE,
                 "raft_log: it is empty, although a member has used it; if that member has its log in files now, only "
                 "drop this table and raft_log_owner",
             )
@@ -165,10 +165,10 @@ def _check_wal(name: str, reader: SQLReader, faults: Faults, keyring: Keyring | 
         raise BackendError(f"{name}: the member's data is only in its Raft log so far; start it, and check again")
     mismatch = log_mismatch(meta, wal)
     if mismatch is not None:
-        faults.add(Repair.REPLACE, f"raft_log: {mismatch}")
+        faults.add(RepairAction.REPLACE, f"raft_log: {mismatch}")
 
 
-def log_mismatch(meta: Mapping[bytes, bytes], wal: Recovered) -> str | None:
+def log_mismatch(meta: Mapping[bytes, bytes], wal: RecoveredLog) -> str | None:
     """Why a log does not continue the tables that have these records; None if it does."""
     applied, installed = (number(meta, mark, 0) for mark in (META_APPLIED_INDEX, META_INSTALLED))
     try:
@@ -191,14 +191,14 @@ def log_mismatch(meta: Mapping[bytes, bytes], wal: Recovered) -> str | None:
     return None
 
 
-def _check_times(source: SQLReader | TimedBackend, meta: Mapping[bytes, bytes], faults: Faults) -> None:
+def _check_times(source: SQLReader | TimedBackend, meta: Mapping[bytes, bytes], faults: FaultCollector) -> None:
     before = RevisionTime(0, 0)
     while times := source.scan_times(before.revision + 1, MAX_MAIN, _TIMES_AT_A_TIME):
         for time in times:
             if time.second <= before.second:
                 text = f"revision_times: revision {time.revision} is not later than revision {before.revision}"
-                faults.add(Repair.TIMES, text)
+                faults.add(RepairAction.TIMES, text)
             before = time
     repair = times_repair(meta, before if before.revision else None)
     if repair is not None:
-        faults.add(Repair.TIMES, f"revision_times: {repair.reason}")
+        faults.add(RepairAction.TIMES, f"revision_times: {repair.reason}")

@@ -9,7 +9,7 @@ _SHOWN: Final = 5  # faults with the same repair
 _KEY_BYTES: Final = 100
 
 
-class Repair(Enum):
+class RepairAction(Enum):
     """How to repair a fault."""
 
     REPLACE = (
@@ -26,18 +26,22 @@ class Repair(Enum):
     LEASES = "These keys will never expire. Delete them, or put them again with a new lease."
 
 
-_LESSER: Final = (Repair.INDEX, Repair.TIMES, Repair.LEASES)  # such faults may follow from damage, and end with it
+_LESSER: Final = (
+    RepairAction.INDEX,
+    RepairAction.TIMES,
+    RepairAction.LEASES,
+)  # such faults may follow from damage, and end with it
 
 
-class Faults:
+class FaultCollector:
     """Collects faults. Only the first ones of each repair are kept, because there can be one for each row."""
 
     def __init__(self) -> None:
         self.count = 0
-        self._counts: dict[Repair, int] = {}
-        self._texts: dict[Repair, list[str]] = {}
+        self._counts: dict[RepairAction, int] = {}
+        self._texts: dict[RepairAction, list[str]] = {}
 
-    def add(self, repair: Repair, text: str) -> None:
+    def add(self, repair: RepairAction, text: str) -> None:
         """Add a fault, described in one line."""
         self.count += 1
         self._counts[repair] = self._counts.get(repair, 0) + 1
@@ -47,10 +51,10 @@ class Faults:
 
     def lines(self) -> list[str]:
         """The text for the operator: the faults, each group followed by its repair."""
-        is_damaged = Repair.REPLACE in self._texts
-        groups: dict[Repair, list[str]] = {}
+        is_damaged = RepairAction.REPLACE in self._texts
+        groups: dict[RepairAction, list[str]] = {}
         for repair, texts in self._texts.items():
-            advised = Repair.REPLACE if is_damaged and repair in _LESSER else repair
+            advised = RepairAction.REPLACE if is_damaged and repair in _LESSER else repair
             group = groups.setdefault(advised, [])
             group += [f"- {text}" for text in texts]
             more = self._counts[repair] - len(texts)

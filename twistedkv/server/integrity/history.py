@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from twistedkv.server.integrity.faults import Faults, Repair, shown
+from twistedkv.server.integrity.faults import FaultCollector, RepairAction, shown
 from twistedkv.storage.backend import SUB_BITS, RevisionRow, last_of, main_of
 
 
@@ -26,7 +26,7 @@ class HistoryCheck:
         compacted: the compact revision; -1 if there was no compaction.
     """
 
-    def __init__(self, revision: int, compacted: int, faults: Faults) -> None:
+    def __init__(self, revision: int, compacted: int, faults: FaultCollector) -> None:
         self.rows = 0  # checked so far
         self._revision = revision
         self._faults = faults
@@ -88,33 +88,35 @@ class HistoryCheck:
             self._missing(last + 1, self._revision)
         elif main_of(self._last) > self._revision:
             self._faults.add(
-                Repair.REPLACE,
+                RepairAction.REPLACE,
                 f"revisions: there are rows up to revision {main_of(self._last)}, but the last write ended at "
                 f"{self._revision}",
             )
         granted = {int.from_bytes(key, "big", signed=True) for key in leases}
         for key, (_, _, lease, _) in self._live.items():
             if lease and lease not in granted:
-                self._faults.add(Repair.LEASES, f"key {shown(key)} has lease {lease:x}, which does not exist")
+                self._faults.add(RepairAction.LEASES, f"key {shown(key)} has lease {lease:x}, which does not exist")
 
     def _check_order(self, packed: int) -> None:
         main = packed >> SUB_BITS
         if packed <= self._last:
-            self._faults.add(Repair.REPLACE, f"revisions: revision {main} comes after {main_of(self._last)}")
+            self._faults.add(RepairAction.REPLACE, f"revisions: revision {main} comes after {main_of(self._last)}")
         elif packed > self._border:
             last = max(self._last, self._border)
             expected = (last >> SUB_BITS) + 1
             if main > expected:
                 self._missing(expected, main - 1)
             if packed not in (last + 1, main << SUB_BITS):
-                self._faults.add(Repair.REPLACE, f"revisions: revision {main} lacks some of its changes")
+                self._faults.add(RepairAction.REPLACE, f"revisions: revision {main} lacks some of its changes")
 
     def _missing(self, first: int, last: int) -> None:
         what = f"revision {first} is" if first == last else f"revisions {first} to {last} are"
-        self._faults.add(Repair.REPLACE, f"revisions: {what} missing")
+        self._faults.add(RepairAction.REPLACE, f"revisions: {what} missing")
 
     def _damaged(self, row: RevisionRow, what: str) -> None:
-        self._faults.add(Repair.REPLACE, f"revisions: revision {main_of(row.revision)} of key {shown(row.key)} {what}")
+        self._faults.add(
+            RepairAction.REPLACE, f"revisions: revision {main_of(row.revision)} of key {shown(row.key)} {what}"
+        )
 
 
 def _is_well_formed(row: RevisionRow) -> bool:

@@ -11,7 +11,7 @@ from twistedkv.pb.auth_pb2 import Role, User
 from twistedkv.pb.lease_pb2 import Lease
 from twistedkv.pb.rpc_pb2 import AlarmMember
 from twistedkv.server.ids import META_CLUSTER, META_MEMBER
-from twistedkv.server.integrity.faults import Faults, Repair, shown
+from twistedkv.server.integrity.faults import FaultCollector, RepairAction, shown
 from twistedkv.state.apply import (
     CLUSTER_VERSION,
     DOWNGRADE,
@@ -24,8 +24,8 @@ from twistedkv.state.auth.store import ENABLED, REVISION
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.state.cluster.quotas import Quotas
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.quotas import QuotaStore
+from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.state.lease import record_key
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.storage.backend import MAX_MAIN, Bucket
@@ -45,7 +45,7 @@ _NUMBERS: Final = {  # in Bucket.META, decimal, with their maximum
 }
 
 
-def check_records(records: Records, faults: Faults) -> None:
+def check_records(records: Records, faults: FaultCollector) -> None:
     """Check all buckets, each by itself and against the others."""
     damaged = set()
     for bucket, decode in DECODERS.items():
@@ -55,7 +55,7 @@ def check_records(records: Records, faults: Faults) -> None:
             except (DecodeError, ValueError, RecursionError) as error:
                 damaged.add(bucket)
                 reason = " ".join(str(error).split())
-                faults.add(Repair.REPLACE, f"{bucket.value}: the record {shown(key)} cannot be read: {reason}")
+                faults.add(RepairAction.REPLACE, f"{bucket.value}: the record {shown(key)} cannot be read: {reason}")
     if Bucket.META not in damaged:
         _check_marks(records[Bucket.META], faults)
     if not damaged & {Bucket.META, Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER}:
@@ -68,11 +68,11 @@ def number(meta: Mapping[bytes, bytes], name: bytes, default: int) -> int:
     return int(text) if text.isdigit() else default
 
 
-def _check_marks(meta: Mapping[bytes, bytes], faults: Faults) -> None:
+def _check_marks(meta: Mapping[bytes, bytes], faults: FaultCollector) -> None:
     """Check the numbers that say up to where the database is complete."""
     for name in (META_APPLIED_INDEX, META_APPLIED_TERM, META_REVISION):
         if name not in meta:
-            faults.add(Repair.REPLACE, f"meta: the record {shown(name)} is missing")
+            faults.add(RepairAction.REPLACE, f"meta: the record {shown(name)} is missing")
     for lower, upper in (
         (META_INSTALLED, META_APPLIED_INDEX),
         (META_COMPACTION_DONE, META_COMPACTED),
@@ -80,25 +80,27 @@ def _check_marks(meta: Mapping[bytes, bytes], faults: Faults) -> None:
     ):
         low, high = number(meta, lower, -1), number(meta, upper, -1)
         if low > high:
-            faults.add(Repair.REPLACE, f"meta: {lower.decode()} is {low}, but {upper.decode()} is only {high}")
+            faults.add(RepairAction.REPLACE, f"meta: {lower.decode()} is {low}, but {upper.decode()} is only {high}")
 
 
-def _check_cluster(records: Records, faults: Faults) -> None:
+def _check_cluster(records: Records, faults: FaultCollector) -> None:
     members, removed, meta = records[Bucket.MEMBERS], records[Bucket.MEMBERS_REMOVED], records[Bucket.META]
     for key in sorted(members.keys() & removed.keys()):
-        faults.add(Repair.REPLACE, f"members: member {key.decode()} is also in members_removed")
+        faults.add(RepairAction.REPLACE, f"members: member {key.decode()} is also in members_removed")
     membership = Membership.from_records(members, removed)
     if number(meta, META_APPLIED_INDEX, 0) and not membership.voters():
-        faults.add(Repair.REPLACE, "members: there is no voting member")
+        faults.add(RepairAction.REPLACE, "members: there is no voting member")
     level = int(records[Bucket.CLUSTER].get(FEATURE_LEVEL, b"0"))
     if level > OWN_LEVEL:
-        faults.add(Repair.UPGRADE, f"cluster: it has feature level {level}, and this release supports {OWN_LEVEL}")
+        faults.add(
+            RepairAction.UPGRADE, f"cluster: it has feature level {level}, and this release supports {OWN_LEVEL}"
+        )
     version = records[Bucket.CLUSTER].get(CLUSTER_VERSION, b"").decode()
     nodes, events = records[Bucket.DIRECTORY], records[Bucket.DIRECTORY_EVENTS]
     try:
         load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
     except ValueError as error:
-        faults.add(Repair.REPLACE, f"directory: {error}")
+        faults.add(RepairAction.REPLACE, f"directory: {error}")
 
 
 def _decode_mark(key: bytes, value: bytes) -> None:
@@ -152,8 +154,8 @@ def _decode_cluster(key: bytes, value: bytes) -> None:
     elif key == CLUSTER_VERSION:
         value.decode()
     else:
-        Register({key: value})
-        Quotas({key: value})
+        CertificateRegistry({key: value})
+        QuotaStore({key: value})
 
 
 DECODERS: Final[Mapping[Bucket, Callable[[bytes, bytes], object]]] = {  # each raises an error for a damaged record

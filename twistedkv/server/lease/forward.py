@@ -32,7 +32,7 @@ from twistedkv.pb.rpc_pb2 import (
     LeaseTimeToLiveRequest,
 )
 from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
-from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
 from twistedkv.server.lease.timetolive import TimeToLive, decode_internal
@@ -127,13 +127,13 @@ class LeaseForward:
                 await deferLater(self._clock, RETRY_S)
         raise StoppedError
 
-    def _ask(self, leader: int, path: str, body: bytes) -> Deferred[Reply | None]:
+    def _ask(self, leader: int, path: str, body: bytes) -> Deferred[PeerReply | None]:
         """Send a request to the leader. Fires with None if there is no response, or if the leader changes first."""
         asked = self._peers.ask(leader, "POST", path, body, (("Content-Type", PROTOBUF),), self._timeout_s)
         changed = self._until_leader(lambda now: now != leader)
         changed.addCallbacks(lambda _: asked.cancel(), lambda _: None)
 
-        def ended(reply: Reply | Failure) -> Reply | Failure | None:
+        def ended(reply: PeerReply | Failure) -> PeerReply | Failure | None:
             changed.cancel()
             if not isinstance(reply, Failure) or (reply.check(CancelledError) and self._node.leader == leader):
                 return reply
@@ -195,7 +195,7 @@ class RequestLimit:
         self._admitting = False
 
 
-async def _content(reply: Reply, read: Callable[[bytes], Awaitable[T]]) -> T:
+async def _content(reply: PeerReply, read: Callable[[bytes], Awaitable[T]]) -> T:
     """Decode a response.
 
     Raises:

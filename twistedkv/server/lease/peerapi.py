@@ -16,7 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from twistedkv.errors import KVError, LeaseNotFoundError
 from twistedkv.pb.lease_pb2 import LeaseInternalRequest
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse
-from twistedkv.protocols.http import MEASURED_BYTES, Answer, Fields, error_text
+from twistedkv.protocols.http import MEASURED_BYTES, CompleteResponse, HeaderFields, error_text
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.lease.forward import NOT_FOUND, PROTOBUF
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
@@ -25,7 +25,7 @@ from twistedkv.server.peersite import PeerRequest
 APPLY_TIMEOUT_S: Final = 1.0  # for applying committed entries; etcd http.go, applyTimeout
 ENDED_TIMEOUT_S: Final = 10.0  # for revoking an expired lease; the other member gives up earlier
 
-_PROTOBUF: Final = Fields([(b"Content-Type", PROTOBUF.encode())])
+_PROTOBUF: Final = HeaderFields([(b"Content-Type", PROTOBUF.encode())])
 _NO_MESSAGE: Final = error_text(400, "error unmarshalling request")
 _BEHIND: Final = error_text(408, "waiting for node to catch up its applied index has timed out")
 _UNKNOWN: Final = error_text(404, NOT_FOUND.decode())
@@ -39,11 +39,11 @@ class LeaseSite:
         self._reactor = reactor
         self._slicer = slicer
 
-    def renew(self, request: PeerRequest) -> Deferred[Answer]:
+    def renew(self, request: PeerRequest) -> Deferred[CompleteResponse]:
         """Renew a lease: takes a LeaseKeepAliveRequest, returns a LeaseKeepAliveResponse without header."""
         return Deferred.fromCoroutine(_answer(self._renew, request.body))
 
-    def time_to_live(self, request: PeerRequest) -> Deferred[Answer]:
+    def time_to_live(self, request: PeerRequest) -> Deferred[CompleteResponse]:
         """Return a lease's remaining TTL: takes a LeaseInternalRequest, returns a LeaseInternalResponse."""
         return Deferred.fromCoroutine(_answer(self._time_to_live, request.body))
 
@@ -67,7 +67,7 @@ class LeaseSite:
         return Deferred.fromCoroutine(self._primary.up_to_date(renewed)).addTimeout(APPLY_TIMEOUT_S, self._reactor)
 
 
-async def _answer(handle: Callable[[bytes], Coroutine[Any, Any, list[bytes]]], body: bytes) -> Answer:
+async def _answer(handle: Callable[[bytes], Coroutine[Any, Any, list[bytes]]], body: bytes) -> CompleteResponse:
     """Handle one request, and turn errors into responses."""
     try:
         parts = await handle(body)
@@ -80,5 +80,5 @@ async def _answer(handle: Callable[[bytes], Coroutine[Any, Any, list[bytes]]], b
     except (NotPrimaryError, KVError) as error:
         return error_text(400, str(error))
     if sum(map(len, parts)) <= MEASURED_BYTES:
-        return Answer(200, _PROTOBUF, b"".join(parts))
-    return Answer(200, _PROTOBUF, b"", parts=parts)
+        return CompleteResponse(200, _PROTOBUF, b"".join(parts))
+    return CompleteResponse(200, _PROTOBUF, b"", parts=parts)

@@ -19,7 +19,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from twistedkv.config.addresses import is_local, is_wildcard, reachable
-from twistedkv.config.urls import Url, is_address, parse_url
+from twistedkv.config.urls import MemberURL, is_address, parse_url
 from twistedkv.errors import KVError, PeerURLExistsError
 from twistedkv.protocols.tls.certificates import is_good_for
 from twistedkv.scheduling.repeatederror import RepeatedError
@@ -88,7 +88,7 @@ class PeerAddress:
                 f"with the --address or peer URLs that it had, or run `{self._command()}` if they are right"
             )
 
-    def _recorded(self) -> list[Url]:
+    def _recorded(self) -> list[MemberURL]:
         me = self._membership.members.get(self._member_id)
         try:
             return [parse_url(url) for url in me.peer_urls] if me else []
@@ -125,7 +125,7 @@ class PeerAddress:
             await deferLater(clock, _POLL_S)
         return False
 
-    def _listens_at(self, url: Url) -> bool:
+    def _listens_at(self, url: MemberURL) -> bool:
         listened = self._config.listen_peer_urls
         if _comparable(url) in map(_comparable, listened):
             return True
@@ -174,11 +174,11 @@ class PeerAddress:
         return f"tkv member update {self._member_id:x} --peer-urls={_text(self._advertised)}"
 
 
-def _comparable(url: Url) -> Url:
+def _comparable(url: MemberURL) -> MemberURL:
     return url._replace(host="127.0.0.1") if url.host == "localhost" else url
 
 
-def _text(urls: Sequence[Url]) -> str:
+def _text(urls: Sequence[MemberURL]) -> str:
     return ",".join(map(str, urls))
 
 

@@ -14,7 +14,7 @@ from twistedkv.errors import Code, RPCError
 from twistedkv.pb.certificates_pb2 import Issued, Record
 from twistedkv.server.membership.reconfiguration import parse_peer_urls
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.state.cluster.register import Register, revocation
+from twistedkv.state.cluster.register import CertificateRegistry, revocation
 
 
 def members_named(membership: Membership, name: str) -> list[MemberInfo]:
@@ -25,7 +25,7 @@ def members_named(membership: Membership, name: str) -> list[MemberInfo]:
 class InvitedNames:
     """The names that invitations promise. Propose the records that a method returns without waiting in between."""
 
-    def __init__(self, *, membership: Membership, register: Register) -> None:
+    def __init__(self, *, membership: Membership, register: CertificateRegistry) -> None:
         self._membership = membership
         self._register = register
 

@@ -21,7 +21,7 @@ from twistedkv.errors import (
     ReplicaPromotionError,
     RequestTimeoutError,
 )
-from twistedkv.protocols.http import ERROR_TEXT, JSON, Answer, Fields, error_text
+from twistedkv.protocols.http import ERROR_TEXT, JSON, CompleteResponse, HeaderFields, error_text
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.membership.reconfiguration import PROMOTE_PATH, Reconfiguration, inner_text
 from twistedkv.server.peersite import PeerRequest
@@ -54,11 +54,11 @@ class ClusterSite:
 
     def __post_init__(self) -> None:
         cluster = (b"X-Etcd-Cluster-Id", b"%x" % self.cluster_id)
-        self._json = Fields([*JSON.pairs, cluster])
-        self._error = Fields([*ERROR_TEXT.pairs, cluster])
-        self._plain = Fields([(b"Content-Type", b"text/plain"), cluster])
+        self._json = HeaderFields([*JSON.pairs, cluster])
+        self._error = HeaderFields([*ERROR_TEXT.pairs, cluster])
+        self._plain = HeaderFields([(b"Content-Type", b"text/plain"), cluster])
 
-    async def promote(self, request: PeerRequest) -> Answer:
+    async def promote(self, request: PeerRequest) -> CompleteResponse:
         """Promote a learner; returns all members as JSON."""
         text = request.path.removeprefix(PROMOTE_PATH)
         if not (text.isascii() and text.isdigit() and len(text) <= _ID_DIGITS) or int(text) >= 1 << 64:
@@ -72,13 +72,13 @@ class ClusterSite:
                 _log.failure("promoting a member failed")
             elif type(error) in _STATUSES:
                 return error_text(_STATUSES[type(error)], inner_text(error), self._error)
-            return Answer(500, self._json, _INTERNAL)
-        return Answer(200, self._json, members_json(members))
+            return CompleteResponse(500, self._json, _INTERNAL)
+        return CompleteResponse(200, self._json, members_json(members))
 
-    async def downgrade_enabled(self, _: PeerRequest) -> Answer:
+    async def downgrade_enabled(self, _: PeerRequest) -> CompleteResponse:
         """Whether a downgrade is in progress: ``true`` or ``false``."""
         try:
             await self.reads.until_readable()
         except KVError as error:
             return error_text(500, f"failed linearized read: {error}", self._error)
-        return Answer(200, self._plain, b"true" if self.applier.downgrade.enabled else b"false")
+        return CompleteResponse(200, self._plain, b"true" if self.applier.downgrade.enabled else b"false")

@@ -43,7 +43,7 @@ from twistedkv.pb.raft_pb2 import (
     ConfChangeType,
     ConfChangeUpdateNode,
 )
-from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.raft.messages import Role
 from twistedkv.server.bootstrap.founding import parse_members
 from twistedkv.server.member import Member
@@ -64,7 +64,7 @@ _REPLICA_TEXT: Final = f"{NOT_LEARNER_TEXT} that is not a replica"
 _log = Logger()
 
 
-class Added(NamedTuple):
+class AddedMember(NamedTuple):
     """A new member, and all members including it."""
 
     member: MemberInfo
@@ -93,7 +93,7 @@ class Reconfiguration:
         self._clock = member.reactor
         self._wall_s = wall_s
 
-    async def add(self, urls: Iterable[str], is_learner: bool) -> Added:
+    async def add(self, urls: Iterable[str], is_learner: bool) -> AddedMember:
         """Add a member. Start it afterwards.
 
         Raises:
@@ -107,7 +107,7 @@ class Reconfiguration:
         kind = ConfChangeAddLearnerNode if is_learner else ConfChangeAddNode
         if is_learner:
             await self._check_learner_limit(ConfChange(type=kind, node_id=member.id, context=member.to_json()))
-        return Added(member, await self._change(kind, member.id, member.to_json()))
+        return AddedMember(member, await self._change(kind, member.id, member.to_json()))
 
     async def remove(self, member_id: int) -> Sequence[MemberInfo]:
         """Remove a member permanently.
@@ -331,7 +331,7 @@ def inner_text(error: KVError) -> str:
     return error.text
 
 
-def promoted_by(reply: Reply) -> Sequence[MemberInfo] | None:
+def promoted_by(reply: PeerReply) -> Sequence[MemberInfo] | None:
     """Decode the leader's answer to a promotion. Returns the new members, or None if the request should be retried.
 
     Raises:

@@ -38,7 +38,7 @@ from twistedkv.pb.methods import (
     PUT,
     RANGE,
     TXN,
-    Kind,
+    StreamingKind,
 )
 from twistedkv.protocols.rpc import Call, ServerMethod
 
@@ -77,10 +77,10 @@ _CODE_NAMES: Final = (  # by number, as grpc-go prints them
     "DataLoss", "Unauthenticated",
 )  # fmt: skip
 _KIND_NAMES: Final = {
-    Kind.UNARY: "unary",
-    Kind.SERVER_STREAM: "server_stream",
-    Kind.CLIENT_STREAM: "client_stream",
-    Kind.BIDI: "bidi_stream",
+    StreamingKind.UNARY: "unary",
+    StreamingKind.SERVER_STREAM: "server_stream",
+    StreamingKind.CLIENT_STREAM: "client_stream",
+    StreamingKind.BIDI: "bidi_stream",
 }
 
 _COUNTED: Final = {  # attribute: (name, help); all are counters
@@ -117,7 +117,7 @@ _DISTRIBUTIONS: Final = {  # attribute: (name, help); all are histograms
 }
 
 
-class Applied(NamedTuple):
+class ApplyLabels(NamedTuple):
     """Labels of the metric for applied requests."""
 
     version: str  # of the API, ``v2`` or ``v3``
@@ -125,7 +125,7 @@ class Applied(NamedTuple):
     success: bool
 
 
-class Distribution:
+class Histogram:
     """A histogram.
 
     Args:
@@ -162,12 +162,12 @@ class Distribution:
         metric.add_sample(f"{metric.name}_count", labels, total)
 
 
-class Durations:
+class OutcomeHistograms:
     """Histograms of operations that succeed or fail."""
 
     def __init__(self, bounds: Sequence[float]) -> None:
-        self.succeeded = Distribution(bounds)
-        self.failed = Distribution(bounds)
+        self.succeeded = Histogram(bounds)
+        self.failed = Histogram(bounds)
 
     def add_to(self, metric: Metric, labels: dict[str, str]) -> None:
         """Add the samples to ``metric``. Like in etcd, there are none for what never happened."""
@@ -182,12 +182,12 @@ class _Calls:
     def __init__(self, method: ServerMethod, clients: dict[str, int]) -> None:
         service, _, name = method.path.lstrip("/").partition("/")
         self.labels = {"grpc_method": name, "grpc_service": service, "grpc_type": _KIND_NAMES[method.kind]}
-        self.unary = method.kind is Kind.UNARY
-        self.one_request = self.unary or method.kind is Kind.SERVER_STREAM
+        self.unary = method.kind is StreamingKind.UNARY
+        self.one_request = self.unary or method.kind is StreamingKind.SERVER_STREAM
         self.clients = clients  # calls by client version; shared by all methods of this kind
         self.type = _request_type(method.path)
-        self.requests = Durations(DISK_SECONDS)  # etcd's histogram, for requests with a type
-        self.seconds = Distribution(CALL_SECONDS)  # gRPC's histogram
+        self.requests = OutcomeHistograms(DISK_SECONDS)  # etcd's histogram, for requests with a type
+        self.seconds = Histogram(CALL_SECONDS)  # gRPC's histogram
         self.observed = 0  # successful calls in the histograms; the others took less than QUICK_S each
         self.quick_s = 0.0  # total duration of the others
         self.started = 0
@@ -222,24 +222,24 @@ class Metrics:
         self.received_bytes = 0
         self.sent_bytes = 0
         self.defragmenting = 0
-        self.wal_write = Distribution(DISK_SECONDS)
-        self.wal_fsync = Distribution(DISK_SECONDS)
-        self.backend_commit = Distribution(DISK_SECONDS)
-        self.backend_snapshot = Distribution(SNAPSHOT_SECONDS)
-        self.backend_defrag = Distribution(DEFRAG_SECONDS)
-        self.snapshot_fsync = Distribution(DISK_SECONDS)
-        self.received_fsync = Distribution(DISK_SECONDS)
-        self.received_save = Distribution(SAVE_SECONDS)
-        self.hash = Distribution(HASH_SECONDS)
-        self.hash_rev = Distribution(HASH_SECONDS)
-        self.compaction_ms = Distribution(COMPACTION_MS)
-        self.compaction_pause_ms = Distribution(PAUSE_MS)
-        self.lease_ttl = Distribution(LEASE_SECONDS)
+        self.wal_write = Histogram(DISK_SECONDS)
+        self.wal_fsync = Histogram(DISK_SECONDS)
+        self.backend_commit = Histogram(DISK_SECONDS)
+        self.backend_snapshot = Histogram(SNAPSHOT_SECONDS)
+        self.backend_defrag = Histogram(DEFRAG_SECONDS)
+        self.snapshot_fsync = Histogram(DISK_SECONDS)
+        self.received_fsync = Histogram(DISK_SECONDS)
+        self.received_save = Histogram(SAVE_SECONDS)
+        self.hash = Histogram(HASH_SECONDS)
+        self.hash_rev = Histogram(HASH_SECONDS)
+        self.compaction_ms = Histogram(COMPACTION_MS)
+        self.compaction_pause_ms = Histogram(PAUSE_MS)
+        self.lease_ttl = Histogram(LEASE_SECONDS)
         self._clock_s = clock_s
         self._extensive = extensive
-        self._ranges = Durations(APPLY_SECONDS)
-        self._readonly_txns = Durations(DISK_SECONDS)
-        self._applies: defaultdict[Applied, Distribution] = defaultdict(lambda: Distribution(APPLY_SECONDS))
+        self._ranges = OutcomeHistograms(APPLY_SECONDS)
+        self._readonly_txns = OutcomeHistograms(DISK_SECONDS)
+        self._applies: defaultdict[ApplyLabels, Histogram] = defaultdict(lambda: Histogram(APPLY_SECONDS))
         self._checks: Counter[tuple[str, str, bool]] = Counter()
         self._last_checks: dict[tuple[str, str], bool] = {}
         self._calls: dict[str, _Calls] = {}
@@ -256,7 +256,7 @@ class Metrics:
     def count_calls_of(self, methods: Iterable[ServerMethod]) -> None:
         """Count calls of these methods. Calls of other methods are ignored."""
         for method in methods:
-            clients = self._unary_clients if method.kind is Kind.UNARY else self._stream_clients
+            clients = self._unary_clients if method.kind is StreamingKind.UNARY else self._stream_clients
             self._calls[method.path] = _Calls(method, clients)
 
     # --- events reported by transports (see CallObserver), endpoints and the member ----------------------
@@ -331,7 +331,7 @@ class Metrics:
         """``size`` bytes are about to be sent to gRPC clients."""
         self.sent_bytes += size
 
-    def applied(self, kind: Applied, count: int, seconds: float) -> None:
+    def applied(self, kind: ApplyLabels, count: int, seconds: float) -> None:
         """``count`` requests of one kind were applied, each in ``seconds``."""
         self._applies[kind].observe_equal(seconds, count)
 
@@ -447,7 +447,7 @@ def single(name: str, kind: str, text: str, value: float, labels: dict[str, str]
     return metric
 
 
-def histogram(name: str, text: str, distribution: Distribution) -> Metric:
+def histogram(name: str, text: str, distribution: Histogram) -> Metric:
     """A metric with one histogram."""
     metric = Metric(name, text, "histogram")
     distribution.add_to(metric, {})

@@ -18,7 +18,7 @@ from prometheus_client.registry import Collector
 
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.protocols.peer.receiver import PeerObserver
-from twistedkv.server.metrics.metrics import Distribution
+from twistedkv.server.metrics.metrics import Histogram
 from twistedkv.server.metrics.peerstats import PeerStats
 
 ROUND_TRIP_SECONDS: Final = tuple(0.0001 * 2**n for n in range(16))
@@ -42,7 +42,7 @@ class PeerMetrics(PeerObserver, Collector):
         self._receive_failures: Counter[int] = Counter()
         self._disconnected: Counter[int] = Counter()
         self._streams: dict[int, set[StreamKind]] = {}  # open streams from each peer
-        self._round_trips: defaultdict[int, Distribution] = defaultdict(lambda: Distribution(ROUND_TRIP_SECONDS))
+        self._round_trips: defaultdict[int, Histogram] = defaultdict(lambda: Histogram(ROUND_TRIP_SECONDS))
         self._clock_offsets_s: dict[int, float] = {}  # at the last probe of each peer
         self._sending = _Snapshots(clock_s)
         self._receiving = _Snapshots(clock_s)
@@ -148,7 +148,7 @@ class _Snapshots:
         self._began_s: dict[int, list[float]] = {}  # of snapshots in progress
         self._done: Counter[int] = Counter()
         self._failed: Counter[int] = Counter()
-        self._seconds: defaultdict[int, Distribution] = defaultdict(lambda: Distribution(SNAPSHOT_SECONDS))
+        self._seconds: defaultdict[int, Histogram] = defaultdict(lambda: Histogram(SNAPSHOT_SECONDS))
 
     def begin(self, member_id: int) -> None:
         """A transfer has started."""

@@ -21,14 +21,14 @@ STALE_S: Final = 1.0  # rates are 0 after this time without an append
 NO_MINIMUM_MS: Final = float(1 << 63)  # initial minimum of a follower; etcd v2stats/leader.go, Follower
 
 
-class Rates(NamedTuple):
+class AppendRates(NamedTuple):
     """The rate of appends; zeros if there are none."""
 
     appends_per_s: float
     bytes_per_s: float
 
 
-class Latency(NamedTuple):
+class AppendLatency(NamedTuple):
     """How long appends took, in milliseconds."""
 
     current: float  # per append in the last write
@@ -38,7 +38,7 @@ class Latency(NamedTuple):
     maximum: float
 
 
-class Appends:
+class AppendStats:
     """The appends in one direction.
 
     Args:
@@ -55,15 +55,15 @@ class Appends:
         self.count += count
         self._writes.append((self._clock_s(), count, size))
 
-    def rates(self) -> Rates:
+    def rates(self) -> AppendRates:
         """The rates over the last :data:`CAPACITY` appends; zeros after :data:`STALE_S` without any."""
         writes = self._writes
         if not writes:
-            return Rates(0.0, 0.0)
+            return AppendRates(0.0, 0.0)
         end_s = writes[-1][0]
         if self._clock_s() - end_s > STALE_S:
             writes.clear()
-            return Rates(0.0, 0.0)
+            return AppendRates(0.0, 0.0)
         appends = size = 0
         start_s = end_s
         for noted_s, count, size_of_one in reversed(writes):
@@ -74,8 +74,8 @@ class Appends:
                 break
         duration_s = end_s - start_s
         if duration_s <= 0:
-            return Rates(0.0, 0.0)
-        return Rates(appends / duration_s, size / duration_s)
+            return AppendRates(0.0, 0.0)
+        return AppendRates(appends / duration_s, size / duration_s)
 
 
 class FollowerStats:
@@ -103,20 +103,20 @@ class FollowerStats:
         if each_ms > self._maximum_ms:
             self._maximum_ms = each_ms
 
-    def latency(self) -> Latency:
+    def latency(self) -> AppendLatency:
         """The latency of all successful appends, rounded to nanoseconds."""
         average_ms = deviation_ms = 0.0
         if self.succeeded:
             average_ms = self._sum_ms / self.succeeded
             deviation_ms = sqrt(max(0.0, self._square_sum / self.succeeded - average_ms * average_ms))
         current, minimum, maximum = (round(ms, 6) for ms in (self._current_ms, self._minimum_ms, self._maximum_ms))
-        return Latency(current, average_ms, deviation_ms, minimum, maximum)
+        return AppendLatency(current, average_ms, deviation_ms, minimum, maximum)
 
 
 class PeerStats:
     """The statistics of one member since it started."""
 
     def __init__(self, clock_s: Callable[[], float]) -> None:
-        self.sent = Appends(clock_s)
-        self.received = Appends(clock_s)
+        self.sent = AppendStats(clock_s)
+        self.received = AppendStats(clock_s)
         self.followers: defaultdict[int, FollowerStats] = defaultdict(FollowerStats)  # by member id

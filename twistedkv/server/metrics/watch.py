@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from prometheus_client.metrics_core import Metric
 
-from twistedkv.server.metrics.metrics import DISK_SECONDS, Distribution, histogram
+from twistedkv.server.metrics.metrics import DISK_SECONDS, Histogram, histogram
 
 _PREFIX = "etcd_debugging_server_watch_send_loop_"
 
@@ -19,10 +19,10 @@ class WatchMetrics:
     """The durations of one member, measured by its :class:`~twistedkv.server.watch.hub.WatchHub`."""
 
     def __init__(self) -> None:
-        self.control = Distribution(DISK_SECONDS)
-        self.progress = Distribution(DISK_SECONDS)
-        self._events = Distribution(DISK_SECONDS)
-        self._each_event = Distribution(DISK_SECONDS)
+        self.control = Histogram(DISK_SECONDS)
+        self.progress = Histogram(DISK_SECONDS)
+        self._events = Histogram(DISK_SECONDS)
+        self._each_event = Histogram(DISK_SECONDS)
 
     def events_sent(self, seconds: float, responses: int, events: int) -> None:
         """Count responses with events that took ``seconds`` together."""

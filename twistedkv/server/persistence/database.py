@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.errors import MustStopError, NoDatabaseError
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.persistence.sweeper import Sweeper
+from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.persistence.writebehind import WriteBehind
@@ -38,7 +38,7 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.mvcc.fetching import Query, read_unless_compacted
+from twistedkv.storage.mvcc.fetching import StorageQuery, read_unless_compacted
 from twistedkv.storage.mvcc.moment import META_LAST_VALUE, add_marks
 from twistedkv.storage.mvcc.store import META_LIVE
 
@@ -152,18 +152,18 @@ class MemberDatabase:
         """Fires when everything applied so far is written to the database, though not necessarily synced."""
         return self._write_behind.flush()
 
-    def ask(self, query: Query) -> Deferred[Any]:
+    def ask(self, query: StorageQuery) -> Deferred[Any]:
         """Read data that the store does not have in memory. Waits for a write only if the query needs its changes."""
         if self.needs_write(query):
             return self._after_flush(query.run)
         self.open_reads += 1
         return self.run(query.run).addBoth(self._ended)
 
-    def needs_write(self, query: Query) -> bool:
+    def needs_write(self, query: StorageQuery) -> bool:
         """Whether a query needs changes that are not in the database yet."""
         return query.revision > (self._before_write if self._write_behind.is_writing else self._after_write)
 
-    def ask_for_client(self, query: Query) -> Deferred[Any]:
+    def ask_for_client(self, query: StorageQuery) -> Deferred[Any]:
         """Like :meth:`ask`, but fails with NoDatabaseError if the database hangs, so that the client can move on."""
         if self.silent_s >= SILENT_S:
             return fail(NoDatabaseError())  # also keeps queries from piling up behind the call that hangs
@@ -189,7 +189,7 @@ class MemberDatabase:
 
     def fetch(self, revisions: Collection[int]) -> Deferred[dict[int, bytes]]:
         """Read encoded pairs by their packed revisions. Those that are compacted are left out."""
-        return self.ask(Query(partial(read_unless_compacted, dict.fromkeys(revisions)), main_of(max(revisions))))
+        return self.ask(StorageQuery(partial(read_unless_compacted, dict.fromkeys(revisions)), main_of(max(revisions))))
 
     def run_after_flush(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
         """Run ``function(backend, *arguments)`` on the storage thread, after everything applied so far was written.
@@ -330,5 +330,5 @@ class MemberState:
 
     applier: Applier
     database: MemberDatabase
-    sweeper: Sweeper
+    sweeper: CompactionSweeper
     wall_s: Callable[[], float]  # the time of day in seconds since 1970

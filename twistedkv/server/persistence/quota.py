@@ -31,7 +31,7 @@ _log = Logger()
 
 
 @dataclass(eq=False)
-class Quota:
+class DatabaseQuota:
     """Estimates the size of the database, and rejects writes that would exceed the quota.
 
     Args:

@@ -40,7 +40,7 @@ _log = Logger()
 class PhysicalCompaction:
     """The waiter of a compaction whose client gets the reply only after the compacted rows are deleted."""
 
-    def __init__(self, sweeper: Sweeper, revision: int, client: Waiter[bytes]) -> None:
+    def __init__(self, sweeper: CompactionSweeper, revision: int, client: Waiter[bytes]) -> None:
         self._sweeper = sweeper
         self._revision = revision
         self._client = client
@@ -54,7 +54,7 @@ class PhysicalCompaction:
 
 
 @dataclass(eq=False)
-class Sweeper:
+class CompactionSweeper:
     """Deletes compacted rows in batches, with pauses so that other database calls can run in between.
 
     Before deleting, it may compute a hash like etcd does. The last hashes are kept, so that members can compare them.

@@ -39,7 +39,7 @@ _log = Logger()
 
 
 @dataclass(eq=False)
-class Hold:
+class LogHold:
     """Keeps entries in memory for a follower that gets a snapshot."""
 
     index: int  # the entries after it are kept; the holder may raise it
@@ -69,7 +69,7 @@ class WALCompactor:
     def __post_init__(self) -> None:
         # At the start, the log in memory has the same entries as the WAL.
         entries = self.raft_log.slice(self.raft_log.compacted + 1, self.raft_log.last_index)
-        self._holds: list[Hold] = []
+        self._holds: list[LogHold] = []
         self._previous = self._find_previous(entries)  # the WAL still has what this snapshot replaces
         self._snapshot_index = self.raft_log.compacted  # the WAL starts after it
         self._snapshot_bytes = -payload_bytes(entries)  # WALWriter.bytes_written at the last snapshot
@@ -99,13 +99,13 @@ class WALCompactor:
         raft_log = self.raft_log
         return raft_log.applied - index <= self.catch_up_entries and raft_log.bytes_after(index) <= CATCH_UP_BYTES
 
-    def hold(self) -> Hold:
+    def hold(self) -> LogHold:
         """Keep the entries in memory until :meth:`release_hold`, or until they exceed the limit: see ``HELD_BYTES``."""
-        hold = Hold(self.raft_log.compacted)
+        hold = LogHold(self.raft_log.compacted)
         self._holds.append(hold)
         return hold
 
-    def release_hold(self, hold: Hold) -> None:
+    def release_hold(self, hold: LogHold) -> None:
         """End a hold, unless it has ended."""
         if hold in self._holds:
             self._holds.remove(hold)

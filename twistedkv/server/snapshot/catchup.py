@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.raft.progress import ProgressState
-from twistedkv.server.persistence.walcompaction import Hold, WALCompactor
+from twistedkv.server.persistence.walcompaction import LogHold, WALCompactor
 
 CHECK_S: Final = 1.0
 # A member has caught up when it has kept up for this long. At first it may still have many entries to apply.
@@ -33,7 +33,7 @@ _log = Logger()
 class _CatchUp:
     """One member's way from a snapshot to the end of the log."""
 
-    hold: Hold
+    hold: LogHold
     settled_s: float = 0.0  # for how long it has needed only entries that the log keeps anyway
     stalled_s: float = 0.0  # for how long it has acknowledged nothing
 

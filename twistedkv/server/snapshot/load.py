@@ -20,13 +20,13 @@ from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.server.etcdfiles.writer import crc32c_of
-from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, FEATURE_LEVEL, Alarms, Loaded
+from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, FEATURE_LEVEL, Alarms, LoadedState
 from twistedkv.state.auth.store import AuthStore
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import FIRST_LEVEL, check_known
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.cluster.quotas import Quotas
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.quotas import QuotaStore
+from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.state.lease import Lessor, load_leases, min_ttl_s
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.storage.backend import Backend, Batch, Bucket, DamagedError, TimedBackend
@@ -40,7 +40,7 @@ from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 TAKEOVER_CHECK_ROWS: Final = 50_000  # a standby must take over at once, so it leaves a larger database to the scan
 
 
-def load_state(backend: Backend, config: Config, keys: Store | None = None) -> Loaded:
+def load_state(backend: Backend, config: Config, keys: Store | None = None) -> LoadedState:
     """Load the whole state from an open database.
 
     Args:
@@ -69,11 +69,11 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     last_time = backend.last_time() if isinstance(backend, TimedBackend) else None
     try:
         directory = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
-        register = Register(cluster)
-        quotas = Quotas(cluster)
+        register = CertificateRegistry(cluster)
+        quotas = QuotaStore(cluster)
     except (ValueError, DecodeError) as error:
         raise DamagedError(f"the database is damaged: {error}") from error
-    return Loaded(
+    return LoadedState(
         store,
         lessor,
         Alarms(backend.records(Bucket.ALARMS)),

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.server.bootstrap.firststart import create_wal
-from twistedkv.server.bootstrap.founding import Founding
+from twistedkv.server.bootstrap.founding import BootstrapPlan
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import new_history, owner_records
@@ -33,7 +33,7 @@ ROW_BYTES: Final = 50  # approximate size of a row in the file without key and v
 _MAX_V2_INDEX: Final = 1 << 63  # it is stored in 64 bits, and has to grow
 
 
-class Source(Protocol):
+class MemberDataSource(Protocol):
     """The data that a member is created from. :class:`EtcdFile` describes the methods."""
 
     @property
@@ -45,9 +45,9 @@ class Source(Protocol):
 
 
 class WithRecords:
-    """A :class:`Source` with changed records of ``Bucket.CLUSTER``. The value None deletes a record."""
+    """A :class:`MemberDataSource` with changed records of ``Bucket.CLUSTER``. The value None deletes a record."""
 
-    def __init__(self, source: Source, changes: Mapping[bytes, bytes | None]) -> None:
+    def __init__(self, source: MemberDataSource, changes: Mapping[bytes, bytes | None]) -> None:
         self._source = source
         self._changes = changes
 
@@ -69,7 +69,9 @@ class WithRecords:
             yield batch
 
 
-def begin_anew(founding: Founding, file: Source, bump_revision: int) -> tuple[Founding, ClusterPart]:
+def begin_anew(
+    founding: BootstrapPlan, file: MemberDataSource, bump_revision: int
+) -> tuple[BootstrapPlan, ClusterPart]:
     """Move the effect of a new cluster's first entries, which add its members, from the log to the database.
 
     Args:
@@ -96,15 +98,15 @@ def try_restore(file: EtcdFile, progress: OnProgress) -> None:
     Raises:
         SnapshotDamagedError: a restore would reject it.
     """
-    _, cluster = begin_anew(Founding(0, 0, (), HardState(), {}), file, 0)
+    _, cluster = begin_anew(BootstrapPlan(0, 0, (), HardState(), {}), file, 0)
     for _batch in observed(file.batches(cluster, {}), file.size_bytes, progress):
         pass
 
 
 def write_member(
-    file: Source,
+    file: MemberDataSource,
     cluster: ClusterPart,
-    founding: Founding,
+    founding: BootstrapPlan,
     backend: Backend,
     wal: WALLocation,
     bump_revision: int,

@@ -11,13 +11,13 @@ from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import Entry, EntryType
 from twistedkv.scheduling.slices import Steps, asking, at_once
 from twistedkv.server.persistence.timerecorder import TimeRecorder
-from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier, Loaded
+from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, Applier, LoadedState
 from twistedkv.state.responses import ApplyResult
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.records import record_changes
 from twistedkv.state.v2.requests import decode_entry
 from twistedkv.storage.backend import Backend, Bucket
-from twistedkv.storage.mvcc.fetching import Query
+from twistedkv.storage.mvcc.fetching import StorageQuery
 
 _BATCH_BYTES: Final = 4 << 20
 
@@ -30,7 +30,7 @@ class OfflineApplier:
         times: records when revisions were reached, if that is known.
     """
 
-    def __init__(self, backend: Backend, loaded: Loaded, times: TimeRecorder | None) -> None:
+    def __init__(self, backend: Backend, loaded: LoadedState, times: TimeRecorder | None) -> None:
         self.applier = Applier.of(loaded)
         self._backend = backend
         self._times = times
@@ -72,7 +72,7 @@ class OfflineApplier:
             if not isinstance(steps, ApplyResult):
                 at_once(asking(steps, self._ask))
 
-    def _ask(self, query: Query) -> Steps[Any]:
+    def _ask(self, query: StorageQuery) -> Steps[Any]:
         yield
         self.flush()
         return query.run(self._backend)

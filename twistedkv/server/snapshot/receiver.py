@@ -59,11 +59,11 @@ class IncomingSnapshots:
             lambda failure: _log.warn("cannot clear {path}: {error}", path=str(self._directory), error=failure.value)
         )
 
-    def begin(self, message: Message, crc32c: int | None, arrived: Callable[[Message], None]) -> Receiving:
+    def begin(self, message: Message, crc32c: int | None, arrived: Callable[[Message], None]) -> IncomingSnapshot:
         """Start receiving a snapshot. ``arrived`` is called with its message when the file is complete and checked."""
         self._files += 1
         path = self._directory / f"{self._files}.db"
-        return Receiving(self, path, message, crc32c, arrived)
+        return IncomingSnapshot(self, path, message, crc32c, arrived)
 
     def take(self, index: int) -> Path | None:
         """Take the file of the snapshot at ``index``; ``None`` if there is none. The caller must :meth:`delete` it."""
@@ -87,7 +87,7 @@ class IncomingSnapshots:
 
 
 @dataclass(eq=False)
-class Receiving:
+class IncomingSnapshot:
     """One snapshot that is being received; see :class:`twistedkv.protocols.peer.receiver.SnapshotSink`."""
 
     incoming: IncomingSnapshots

@@ -20,7 +20,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.errors import KVError
-from twistedkv.protocols.peer.interfaces import Transport
+from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.raft.messages import Message, Snapshot
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
 from twistedkv.server.persistence.database import MemberState
@@ -51,7 +51,7 @@ class OutgoingSnapshots:
     state: MemberState
     directory: Path
     catch_ups: CatchUps
-    peers: Transport
+    peers: PeerTransport
     has_v2: Callable[[int], bool]
     wanted: Callable[[Message], bool]
     failed: Callable[[int], None]

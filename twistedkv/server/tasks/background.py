@@ -12,11 +12,11 @@ from twisted.internet.defer import Deferred, succeed
 from twistedkv.config.options import CompactionMode, Config
 from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
 from twistedkv.scheduling.periodic import PeriodicTask
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.automatic import AutoBackup
 from twistedkv.server.backup.changes import options_of
-from twistedkv.server.backup.place import Place
-from twistedkv.server.backup.shipping import Shipper
+from twistedkv.server.backup.place import BackupStore
+from twistedkv.server.backup.shipping import LogShipper
 from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.diagnosis.links import MEMBER_ID_PATH, answer_member_id
 from twistedkv.server.lease.peerapi import LeaseSite
@@ -32,7 +32,7 @@ from twistedkv.server.tasks.corruption import HASHKV_PATH, CompactionHashCheck, 
 from twistedkv.server.tasks.encryption import COMMAND_S, FILE_S, KeyChanger
 from twistedkv.server.tasks.publish import publish
 from twistedkv.server.tasks.revisiontimes import TimeCorrection
-from twistedkv.server.tasks.scrub import Scrub
+from twistedkv.server.tasks.scrub import DatabaseScrubber
 from twistedkv.server.tasks.v2expiry import V2Expiry
 from twistedkv.storage.encryption.database import EncryptedBackend
 from twistedkv.storage.encryption.sources import keyring_of
@@ -97,7 +97,7 @@ class BackgroundTasks(MultiService):
         self._add("corruption-check", self._check)
         self._add("compaction-hash-check", hash_check)
         self._add("v2-expiry", expiry)
-        self._add("scrub", Scrub(state.database, clock))
+        self._add("scrub", DatabaseScrubber(state.database, clock))
         self._add("time-correction", TimeCorrection(state.database, clock))
         retention = config.auto_compaction_retention
         if retention:
@@ -136,13 +136,13 @@ class DataTasks(NamedTuple):
     """
 
     encryption: KeyChanger | None
-    shipping: Shipper | None
+    shipping: LogShipper | None
     backup: AutoBackup | None
     trust: TrustBackup | None
 
 
 def data_tasks(
-    member: Member, *, new_worker: Callable[[str], StorageWorker], new_place: Callable[[Config], Place]
+    member: Member, *, new_worker: Callable[[str], StorageWorker], new_place: Callable[[Config], BackupStore]
 ) -> DataTasks:
     """Create the tasks for encryption and backups. Each gets its own thread, and its own connection to the place."""
     config = member.config
@@ -158,10 +158,10 @@ def data_tasks(
     return DataTasks(encryption, shipping, backup, trust)
 
 
-def _auto_backup(member: Member, place: Place, worker: StorageWorker) -> AutoBackup:
+def _auto_backup(member: Member, place: BackupStore, worker: StorageWorker) -> AutoBackup:
     config, state, requests = member.config, member.state, member.requests
     return AutoBackup(
-        archive=Archive(place, state.database.keyring, config.own_certificates_directory),
+        archive=BackupArchive(place, state.database.keyring, config.own_certificates_directory),
         worker=worker,
         every_s=config.backup_every_s,
         keep=config.backup_keep,
@@ -177,10 +177,12 @@ def _auto_backup(member: Member, place: Place, worker: StorageWorker) -> AutoBac
     )
 
 
-def _shipper(member: Member, place: Place, worker: StorageWorker, check_snapshot: Callable[[], None]) -> Shipper:
+def _shipper(
+    member: Member, place: BackupStore, worker: StorageWorker, check_snapshot: Callable[[], None]
+) -> LogShipper:
     state, requests, random = member.state, member.requests, member.host.random
-    return Shipper(
-        archive=Archive(place, state.database.keyring),
+    return LogShipper(
+        archive=BackupArchive(place, state.database.keyring),
         worker=worker,
         options=options_of(member.config),
         applier=state.applier,
@@ -195,9 +197,9 @@ def _shipper(member: Member, place: Place, worker: StorageWorker, check_snapshot
     )
 
 
-def _trust_backup(member: Member, place: Place, worker: StorageWorker) -> TrustBackup:
+def _trust_backup(member: Member, place: BackupStore, worker: StorageWorker) -> TrustBackup:
     return TrustBackup(
-        archive=Archive(place, member.state.database.keyring),
+        archive=BackupArchive(place, member.state.database.keyring),
         worker=worker,
         directory=member.config.own_certificates_directory,
         applier=member.state.applier,

@@ -29,14 +29,14 @@ from twistedkv.errors import KVError, UnsupportedDowngradeError
 from twistedkv.pb.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.protocols.peer.identity import VERSION_PATH
-from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.periodic import PeriodicTask
-from twistedkv.server.bootstrap.founding import Versions, parse_versions
+from twistedkv.server.bootstrap.founding import VersionResponse, parse_versions
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 from twistedkv.server.peersite import ask_others
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of
@@ -58,7 +58,7 @@ class ClusterVersion(PeriodicTask):
     """Updates the cluster version while this member is the leader."""
 
     applier: Applier  # not its version or downgrade, because entries and snapshots replace those
-    cluster: Cluster
+    cluster: ClusterParts
     node: RaftNode
     observe_leader: Callable[[Callable[[], None]], Callable[[], None]]  # Reactions.observe_leader
     proposer: Proposer
@@ -99,9 +99,9 @@ class ClusterVersion(PeriodicTask):
         if self.node.role is not Role.LEADER:
             return
         cluster, node, term = self.cluster, self.node, self.node.term
-        versions: dict[int, Versions | None] = dict.fromkeys(cluster.other_ids())
+        versions: dict[int, VersionResponse | None] = dict.fromkeys(cluster.other_ids())
         current = self.applier.cluster_version or "not_decided"
-        versions[cluster.member_id] = Versions(cluster.release.server, current, OWN_LEVEL)
+        versions[cluster.member_id] = VersionResponse(cluster.release.server, current, OWN_LEVEL)
         versions |= await ask_others(cluster, VERSION_PATH, _decode)
         if node.role is not Role.LEADER or node.term != term or cluster.other_ids() - versions.keys():
             return  # another member may lead now, or a new one may be older
@@ -134,7 +134,7 @@ class ClusterVersion(PeriodicTask):
         await propose_level(applier, self.proposer, level, random=self.random, leading=True)
         self._level_term = term
 
-    def _common_level(self, versions: Mapping[int, Versions | None]) -> int:
+    def _common_level(self, versions: Mapping[int, VersionResponse | None]) -> int:
         """The highest feature level of all members. For a member that does not answer, its last known level."""
         self._levels = {
             member_id: self._levels.get(member_id, FIRST_LEVEL) if reported is None else reported.feature_level
@@ -142,7 +142,7 @@ class ClusterVersion(PeriodicTask):
         }
         return min(AUTOMATIC_LEVEL, *self._levels.values())
 
-    def _warn_of_newer(self, versions: Mapping[int, Versions | None]) -> None:
+    def _warn_of_newer(self, versions: Mapping[int, VersionResponse | None]) -> None:
         ours = major_minor(SERVER_VERSION)
         for member_id, reported in versions.items():
             if reported is None or self._warned.get(member_id) == reported.server:
@@ -222,7 +222,7 @@ async def propose_level(
     await proposer.propose_request(request, leading=leading)
 
 
-def decide(current: str, versions: Mapping[int, Versions | None], downgrade: Downgrade) -> str:
+def decide(current: str, versions: Mapping[int, VersionResponse | None], downgrade: Downgrade) -> str:
     """The new cluster version; empty if it should not change.
 
     Args:
@@ -249,7 +249,7 @@ def decide(current: str, versions: Mapping[int, Versions | None], downgrade: Dow
     return wanted if lowest[0] == now[0] and lowest > now else ""
 
 
-def is_over(downgrade: Downgrade, versions: Mapping[int, Versions | None]) -> bool:
+def is_over(downgrade: Downgrade, versions: Mapping[int, VersionResponse | None]) -> bool:
     """Whether a downgrade is in progress and all members run its target version."""
     target = major_minor(downgrade.target)
     return downgrade.enabled and all(
@@ -257,7 +257,7 @@ def is_over(downgrade: Downgrade, versions: Mapping[int, Versions | None]) -> bo
     )
 
 
-def _decode(reply: Reply) -> Versions:
+def _decode(reply: PeerReply) -> VersionResponse:
     """Decode another member's answer.
 
     Raises:

@@ -23,17 +23,17 @@ from twisted.logger import Logger
 from twistedkv.errors import CompactedError, FutureRevisionError, InconsistentDataError, KVError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import CORRUPT, AlarmRequest
-from twistedkv.protocols.http import JSON, Answer, Fields, error_text
-from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.protocols.http import JSON, CompleteResponse, HeaderFields, error_text
+from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.member import Member
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 from twistedkv.server.peersite import PeerRequest, ask_others
-from twistedkv.server.persistence.sweeper import HASHED_ROWS, Sweeper, installed_in
+from twistedkv.server.persistence.sweeper import HASHED_ROWS, CompactionSweeper, installed_in
 from twistedkv.state.apply import Alarms
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mvcc.hashkv import KVHash
@@ -49,7 +49,7 @@ _NO_MESSAGE: Final = error_text(400, "error unmarshalling request")
 _log = Logger()
 
 
-class Hash(NamedTuple):
+class MemberHash(NamedTuple):
     """The hash of a member's data. Hashes are comparable if they are for the same revision and compact revision."""
 
     revision: int  # the member's current revision
@@ -57,10 +57,10 @@ class Hash(NamedTuple):
     compact_revision: int  # -1 if there was never a compaction
 
 
-HashAt = Callable[[int], Awaitable[Hash]]  # hash_at() for one member
+HashAt = Callable[[int], Awaitable[MemberHash]]  # hash_at() for one member
 
 
-async def hash_at(member: Member, revision: int) -> Hash:
+async def hash_at(member: Member, revision: int) -> MemberHash:
     """Hash a member's data at a revision; 0 means the current one.
 
     If a hash was stored at a recent compaction to that revision, this returns it. So members can be compared even if
@@ -74,7 +74,7 @@ async def hash_at(member: Member, revision: int) -> Hash:
     state, metrics = member.state, member.metrics
     store, kept = state.applier.store, state.sweeper.hashes.get(revision)
     if revision and kept is not None:  # unlike in etcd, 0 always means the current revision
-        return Hash(store.revision, kept.value, kept.compacted)
+        return MemberHash(store.revision, kept.value, kept.compacted)
     while True:
         current, compacted = store.revision, store.compacted
         if 0 < revision < compacted:
@@ -94,12 +94,12 @@ async def hash_at(member: Member, revision: int) -> Hash:
         metrics.hash_rev.observe(member.reactor.seconds() - began_s)
         installed = await state.database.run(installed_in)
         if installed <= applied_index:  # otherwise, a snapshot has replaced the rows during the hashing
-            return Hash(current, hashing.value, compacted)
+            return MemberHash(current, hashing.value, compacted)
         if installed > state.applier.applied_index:
             raise BackendError("a snapshot is replacing the state")
 
 
-async def answer_hash(request: PeerRequest, *, own_hash: HashAt, cluster_id: int) -> Answer:
+async def answer_hash(request: PeerRequest, *, own_hash: HashAt, cluster_id: int) -> CompleteResponse:
     """Answer a GET request for :data:`HASHKV_PATH` on the peer port: the hash at the revision in its JSON body."""
     try:
         revision = _asked_revision(request.body)
@@ -110,11 +110,11 @@ async def answer_hash(request: PeerRequest, *, own_hash: HashAt, cluster_id: int
     except (KVError, BackendError) as error:
         _log.warn("cannot hash revision {revision} for a member: {error}", revision=revision, error=error)
         return error_text(400, str(error).removeprefix(_PREFIX))
-    fields = Fields([(b"X-Etcd-Cluster-Id", b"%x" % cluster_id), *JSON.pairs])
-    return Answer(200, fields, _encode(found, revision or found.revision))
+    fields = HeaderFields([(b"X-Etcd-Cluster-Id", b"%x" % cluster_id), *JSON.pairs])
+    return CompleteResponse(200, fields, _encode(found, revision or found.revision))
 
 
-async def ask_hashes(cluster: Cluster, revision: int) -> dict[int, Hash]:
+async def ask_hashes(cluster: ClusterParts, revision: int) -> dict[int, MemberHash]:
     """Ask all other members for their hash at a revision. Returns the hashes that arrive, by member id."""
     body = orjson.dumps({"revision": revision})
     content_type = (("Content-Type", "application/json"),)
@@ -129,7 +129,7 @@ class MemberComparison(PeriodicTask):
         interval_s: 0 turns the periodic comparison off.
     """
 
-    cluster: Cluster
+    cluster: ClusterParts
     node: RaftNode
     alarms: Alarms
     proposer: Proposer
@@ -237,7 +237,7 @@ class CompactionHashCheck(MemberComparison):
     If one member has this check (``CompactHashCheck``), all hash their data at every compaction. It reads no data.
     """
 
-    sweeper: Sweeper
+    sweeper: CompactionSweeper
 
     _checked = 0  # all members had the same hash at this revision
 
@@ -282,7 +282,7 @@ class CompactionHashCheck(MemberComparison):
         return True
 
 
-def _difference(theirs: Hash, ours: Hash, now: Hash) -> str:
+def _difference(theirs: MemberHash, ours: MemberHash, now: MemberHash) -> str:
     """Describe how a member's data differ from the leader's; empty if no difference is proven.
 
     Args:
@@ -312,7 +312,7 @@ def _asked_revision(body: bytes) -> int:
     return revision
 
 
-def _encode(found: Hash, hash_revision: int) -> bytes:
+def _encode(found: MemberHash, hash_revision: int) -> bytes:
     """Encode a HashKVResponse like Go's ``encoding/json``, which omits fields that are zero."""
     fields: dict[str, Any] = {"header": {"revision": found.revision}}
     if found.hash:
@@ -323,7 +323,7 @@ def _encode(found: Hash, hash_revision: int) -> bytes:
     return orjson.dumps(fields)
 
 
-def _decode(reply: Reply) -> Hash:
+def _decode(reply: PeerReply) -> MemberHash:
     """Decode another member's answer.
 
     Raises:
@@ -338,7 +338,7 @@ def _decode(reply: Reply) -> Hash:
         raise ValueError(f"status {reply.status} {reply.text}")
     fields = orjson.loads(reply.body)
     try:
-        found = Hash(fields["header"]["revision"], fields.get("hash", 0), fields.get("compact_revision", 0))
+        found = MemberHash(fields["header"]["revision"], fields.get("hash", 0), fields.get("compact_revision", 0))
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError("invalid answer") from error
     if not all(isinstance(each, int) for each in found):

@@ -24,7 +24,7 @@ from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.membership.names import members_named
-from twistedkv.server.parts import Cluster
+from twistedkv.server.parts import ClusterParts
 from twistedkv.state.cluster.members import MemberInfo, Membership
 
 RETRY_S: Final = 0.5
@@ -34,7 +34,7 @@ _log = Logger()
 
 
 async def publish(
-    *, config: Config, cluster: Cluster, node: RaftNode, reads: ReadIndexQueue, proposer: Proposer, life: Lifecycle
+    *, config: Config, cluster: ClusterParts, node: RaftNode, reads: ReadIndexQueue, proposer: Proposer, life: Lifecycle
 ) -> None:
     """Wait until this member has caught up with the log and its attributes are published. Cancelling ends the attempts.
 

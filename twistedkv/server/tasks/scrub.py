@@ -36,7 +36,7 @@ RETRY_S: Final = 10.0  # after an error
 _log = Logger()
 
 
-class Scrub(PeriodicTask):
+class DatabaseScrubber(PeriodicTask):
     """Takes one step of the scan in each interval. The database stops the member if a step finds damage."""
 
     def __init__(self, database: MemberDatabase, clock: IReactorTime) -> None:

@@ -14,14 +14,14 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
-from twistedkv.protocols.peer.interfaces import Transport, Version
+from twistedkv.protocols.peer.interfaces import PeerTransport, PeerVersion
 from twistedkv.raft.messages import Entry, EntryType
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.versions import MIN_CLUSTER_VERSION, SERVER_VERSION, major_minor, release_of
 from twistedkv.state.v2.requests import decode_entry
 from twistedkv.storage.backend import Bucket
 
-WITHOUT_KEYS: Final = Version(3, 6)  # from here on, etcd has no keys of the v2 API
+WITHOUT_KEYS: Final = PeerVersion(3, 6)  # from here on, etcd has no keys of the v2 API
 META_LATER_MEMBERS: Final = b"later_members"  # in Bucket.META: members of these releases, such as ``9:3.7 1f:3.6``
 
 _VERSION_FIELD: Final = b"\xa2\x51"  # the tag of InternalRaftRequest.cluster_version_set
@@ -38,12 +38,13 @@ class OtherVersions:
         recorded: the record :data:`META_LATER_MEMBERS`; empty if there is none.
     """
 
-    def __init__(self, applier: Applier, peers: Transport, recorded: bytes = b"") -> None:
+    def __init__(self, applier: Applier, peers: PeerTransport, recorded: bytes = b"") -> None:
         self._applier = applier
         self._peers = peers
         self._recorded = recorded
         self._last = {
-            int(member, 16): Version(int(major), int(minor)) for member, major, minor in _LATER_MEMBER.findall(recorded)
+            int(member, 16): PeerVersion(int(major), int(minor))
+            for member, major, minor in _LATER_MEMBER.findall(recorded)
         }
 
     def note(self) -> None:
@@ -75,7 +76,7 @@ class OtherVersions:
             self._recorded = later
             self._applier.store.record(Bucket.META, META_LATER_MEMBERS, later or None)
 
-    def known(self) -> Mapping[int, Version]:
+    def known(self) -> Mapping[int, PeerVersion]:
         """The version of each member that has been connected."""
         self.note()
         return self._last
@@ -85,7 +86,7 @@ class OtherVersions:
 
         etcd stops at an entry that sets a cluster version above its own. The log has such entries after a downgrade.
         """
-        version = self._peers.version(member_id) or Version(0, 0)  # it is still connecting
+        version = self._peers.version(member_id) or PeerVersion(0, 0)  # it is still connecting
         return version.is_ours or all(_cluster_version_in(each) <= version[:2] for each in entries)
 
 

@@ -24,7 +24,7 @@ from twisted.logger import Logger
 
 from twistedkv.errors import MEMBER_WAITS, Code, RPCError
 from twistedkv.pb.etcdserver_pb2 import Request
-from twistedkv.protocols.peer.interfaces import Transport, Version
+from twistedkv.protocols.peer.interfaces import PeerTransport, PeerVersion
 from twistedkv.raft.messages import Entry, EntryType, Message
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.versions.reported import WITHOUT_KEYS, OtherVersions
@@ -33,7 +33,7 @@ from twistedkv.state.v2.auth import ROLES, USERS
 from twistedkv.state.v2.requests import decode_entry, is_v2_entry, upgrade_entry
 from twistedkv.state.v2.tree import KEYS, V2Store
 
-WITHOUT_OLD_FORM: Final = Version(3, 7)
+WITHOUT_OLD_FORM: Final = PeerVersion(3, 7)
 
 _WAITS: Final = (
     "it gets no data before all v2 keys and v2 users are deleted; copy the keys with `tkv v2 export`, and "
@@ -56,7 +56,7 @@ class V2Guard:
 
     node: RaftNode
     applier: Applier
-    peers: Transport
+    peers: PeerTransport
     others: OtherVersions
     has_api: bool
 
@@ -187,7 +187,7 @@ def _is_for_keys(entry: Entry) -> bool:
         return True
 
 
-def _unknown_to(version: Version | None, entries: Iterable[Entry]) -> Iterator[bool]:
+def _unknown_to(version: PeerVersion | None, entries: Iterable[Entry]) -> Iterator[bool]:
     """For each entry in the old form, whether it would crash a member of this version."""
     takes_members = version is not None and version < WITHOUT_OLD_FORM
     return (not takes_members or _is_for_keys(each) for each in entries if _is_old(each))

@@ -13,20 +13,20 @@ from collections.abc import Iterable
 from twisted.logger import Logger
 
 from twistedkv.protocols.rpc import Call
-from twistedkv.state.watch.events import Response
+from twistedkv.state.watch.events import EncodedResponse
 
 BACKLOG_BYTES = 512 << 20  # of unread events; beyond it, the stream that has been full longest ends
 
 _log = Logger()
 
 
-class Backlog:
+class WatchBacklog:
     """The responses that full streams hold. A response counts once, however many streams hold it."""
 
     def __init__(self) -> None:
-        self._responses: dict[Call, dict[Response, None]] = {}  # in the order in which the streams became full
+        self._responses: dict[Call, dict[EncodedResponse, None]] = {}  # in the order in which the streams became full
         self._stream_bytes: dict[Call, int] = {}
-        self._holders = Counter[Response]()
+        self._holders = Counter[EncodedResponse]()
         self._total_bytes = 0
 
     @property
@@ -34,7 +34,7 @@ class Backlog:
         """At most :data:`BACKLOG_BYTES`. The largest stream does not count, because a revision may have any size."""
         return self._total_bytes - max(self._stream_bytes.values(), default=0)
 
-    def add(self, call: Call, responses: Iterable[Response]) -> None:
+    def add(self, call: Call, responses: Iterable[EncodedResponse]) -> None:
         """A stream holds these responses until its client reads. This may end any stream, even this one."""
         if call.done:
             return

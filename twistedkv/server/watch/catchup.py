@@ -11,9 +11,9 @@ from twisted.logger import Logger
 from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.watch.delivery import Delivery
-from twistedkv.server.watch.history import Batch, History
-from twistedkv.state.watch.events import Events
+from twistedkv.server.watch.delivery import EventDelivery
+from twistedkv.server.watch.history import HistoryBatch, HistoryReader
+from twistedkv.state.watch.events import EventList
 from twistedkv.state.watch.groups import Watch, WatchGroup, WatchGroups
 from twistedkv.state.watch.recent import RecentChanges, release
 from twistedkv.storage.backend import BackendError
@@ -23,9 +23,9 @@ RETRY_S = 1.0  # after reading the database failed
 
 # When clients reconnect, each round would read the same rows for the watches that came during the last one. So while
 # this many keep arriving, the next read waits for more, but only a few times.
-CROWD = 50
-CROWD_WAIT_S = 0.1  # etcd watchable_store.go, watchResyncPeriod
-_CROWD_WAITS = 10
+LARGE_GROUP = 50
+LARGE_GROUP_WAIT_S = 0.1  # etcd watchable_store.go, watchResyncPeriod
+_LARGE_GROUP_WAITS = 10
 
 # Rounds serve the watches that are furthest behind, so that they join the others. Each nth round serves the foremost
 # ones, or they would wait for as long as new watches arrive.
@@ -34,35 +34,35 @@ _FOREMOST_EVERY = 8
 _log = Logger()
 
 
-class Feed(Protocol):
-    """See :class:`twistedkv.server.watch.feed.Feed`."""
+class CatchUpFeed(Protocol):
+    """See :class:`twistedkv.server.watch.feed.WatchFeed`."""
 
     store: Store
     reactor: IReactorTime
-    delivery: Delivery
+    delivery: EventDelivery
     recent: RecentChanges
     client: Client
     synced_revision: int
-    held_by: Lane | None
+    held_by: CatchUpGroup | None
 
     def dispatch(self) -> None:
         """Deliver what is pending, and answer progress requests."""
 
-    def lane_for(self, watch: Watch) -> Lane | None:
+    def lane_for(self, watch: Watch) -> CatchUpGroup | None:
         """The lane that the watch belongs in; None if it is up to date."""
 
     def place(self, watch: Watch) -> None:
         """Move the watch to where it belongs."""
 
 
-class Lane:
+class CatchUpGroup:
     """Watches that catch up from the same source, in rounds. A round delivers one batch to all that need it.
 
     Args:
         from_memory: whether the source is the feed's recent changes, or else the database.
     """
 
-    def __init__(self, feed: Feed, history: History, *, from_memory: bool) -> None:
+    def __init__(self, feed: CatchUpFeed, history: HistoryReader, *, from_memory: bool) -> None:
         self._feed = feed
         self._history = history
         self._from_memory = from_memory
@@ -107,9 +107,9 @@ class Lane:
         feed = self._feed
         last: int | None = 0
         while last is not None and (self._watches or self._arrived):
-            is_crowd = not self._from_memory and len(self._arrived) >= CROWD
+            is_crowd = not self._from_memory and len(self._arrived) >= LARGE_GROUP
             yield from self._admit()
-            if is_crowd and self.crowd_waits < _CROWD_WAITS:
+            if is_crowd and self.crowd_waits < _LARGE_GROUP_WAITS:
                 self.crowd_waits += 1
                 break
             self.crowd_waits = 0
@@ -126,7 +126,7 @@ class Lane:
                 yield
         self._running = False
         if self._watches or self._arrived:
-            self._schedule(RETRY_S if last is None else CROWD_WAIT_S)
+            self._schedule(RETRY_S if last is None else LARGE_GROUP_WAIT_S)
 
     def _let_go(self) -> None:
         if self._feed.held_by is self:
@@ -146,7 +146,7 @@ class Lane:
         first = yield from self._choose_first()
         if not first or self._was_dropped(first):
             return 0
-        found: dict[WatchGroup, Events] = {}
+        found: dict[WatchGroup, EventList] = {}
         try:
             batch = yield from self._read(first)
             found = yield from self._watches.match(batch.change_sets, self._budget)
@@ -161,16 +161,16 @@ class Lane:
             yield from found.popitem()[1].release(self._budget)
         return last
 
-    def _read(self, first: int) -> Steps[Batch]:
+    def _read(self, first: int) -> Steps[HistoryBatch]:
         if self._from_memory:
             change_sets = self._feed.recent.since(first)
-            return Batch(change_sets, first + len(change_sets) - 1)
+            return HistoryBatch(change_sets, first + len(change_sets) - 1)
         return (yield from self._history.read(first, self._feed.synced_revision, self._watches))
 
     def _was_dropped(self, revision: int) -> bool:
         return self._from_memory and revision < self._feed.recent.first
 
-    def _deliver(self, first: int, batch: Batch, found: dict[WatchGroup, Events]) -> Steps[int | None]:
+    def _deliver(self, first: int, batch: HistoryBatch, found: dict[WatchGroup, EventList]) -> Steps[int | None]:
         feed, compacted = self._feed, batch.compacted
         if not self._from_memory:
             yield from release(batch.change_sets, self._budget)

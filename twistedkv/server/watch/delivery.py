@@ -14,9 +14,9 @@ from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.metrics.watch import WatchMetrics
-from twistedkv.server.watch.backlog import Backlog
-from twistedkv.state.watch.budget import Budget
-from twistedkv.state.watch.events import SHARED_BYTES, Events, Response, ResponseEncoder
+from twistedkv.server.watch.backlog import WatchBacklog
+from twistedkv.state.watch.budget import SliceBudget
+from twistedkv.state.watch.events import SHARED_BYTES, EncodedResponse, EventList, ResponseEncoder
 from twistedkv.state.watch.groups import Watch, WatchGroup
 
 _OBSERVER_ITEMS = 50  # the member's own watches wake locks and elections, which then read keys
@@ -25,7 +25,7 @@ _DONE: Any = object()
 
 
 @dataclass(eq=False)
-class Delivery:
+class EventDelivery:
     """What the feeds, their catch-up lanes and the streams share.
 
     Args:
@@ -39,11 +39,11 @@ class Delivery:
     halt: Callable[[Failure], None]
 
     def __post_init__(self) -> None:
-        self.budget = Budget(self.slicer.size)
+        self.budget = SliceBudget(self.slicer.size)
         self.after_slice: list[Callable[[], None]] = []  # called once, so that streams send what they have collected
         self.events = 0  # number of events sent to clients
         self.metrics = WatchMetrics()
-        self.backlog = Backlog()
+        self.backlog = WatchBacklog()
         self.stopped = False  # no further slice runs
         self._batches = 0
         self._unmeasured_responses = self._measured_events = 0
@@ -60,7 +60,7 @@ class Delivery:
 
     def send(
         self,
-        found: dict[WatchGroup, Events],
+        found: dict[WatchGroup, EventList],
         revision: int,
         refused: Callable[[Watch], None],
         first: int = 0,
@@ -81,8 +81,8 @@ class Delivery:
             events = found.pop(group)
             options, revisions = group.options, events.revisions
             oldest, after, count = revisions[0], revisions[-1] + 1, len(revisions)
-            whole: list[Response] = []
-            responses: list[Response] = []
+            whole: list[EncodedResponse] = []
+            responses: list[EncodedResponse] = []
             prepared = -1  # the place at which ``responses`` begin
             items, copied_bytes = 1, 0  # their cost for each watch
             for watch in list(group.watches):
@@ -159,12 +159,12 @@ class Delivery:
             self.halt(failure)
 
 
-def _from_place(responses: list[Response], start: int) -> list[Response]:
+def _from_place(responses: list[EncodedResponse], start: int) -> list[EncodedResponse]:
     """The responses from the first one on that begins at place ``start`` or later."""
     return next((responses[number:] for number, each in enumerate(responses) if each.start >= start), [])
 
 
-def _cost(responses: list[Response]) -> tuple[int, int]:
+def _cost(responses: list[EncodedResponse]) -> tuple[int, int]:
     """The items and the bytes that it costs to send ``responses`` to one watch."""
     items = copied_bytes = 0
     for response in responses:

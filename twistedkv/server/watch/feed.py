@@ -29,39 +29,39 @@ from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.scheduling.fairness import Client
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.watch.catchup import Lane
-from twistedkv.server.watch.delivery import Delivery
-from twistedkv.server.watch.history import History
+from twistedkv.server.watch.catchup import CatchUpGroup
+from twistedkv.server.watch.delivery import EventDelivery
+from twistedkv.server.watch.history import HistoryReader
 from twistedkv.state.watch.groups import Watch, WatchGroups
 from twistedkv.state.watch.recent import RecentChanges, release
 from twistedkv.storage.mvcc.store import ChangeSet, Store
 
 # Answers a stream's progress requests. Returns whether it must be called again when synced_revision has risen.
-AnswerProgress = Callable[["Feed"], Steps[bool]]
+AnswerProgress = Callable[["WatchFeed"], Steps[bool]]
 
 
 class Subscriber(Protocol):
     """A stream or an observation. All its watches are in one feed."""
 
-    def move_to(self, feed: Feed) -> None:
-        """Move all watches to ``feed``, with :meth:`Feed.hand_over`."""
+    def move_to(self, feed: WatchFeed) -> None:
+        """Move all watches to ``feed``, with :meth:`WatchFeed.hand_over`."""
 
     def check_permissions(self) -> Steps[None]:
         """End the watches whose range the client may no longer read."""
 
 
-class Subscriptions:
+class FeedSubscriptions:
     """The feeds that get the store's changes. They share the changes, so a further feed needs next to no memory."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self.feeds: tuple[Feed, ...] = ()
+        self.feeds: tuple[WatchFeed, ...] = ()
 
-    def add(self, feed: Feed) -> None:
+    def add(self, feed: WatchFeed) -> None:
         """Append the changes of each later revision to the pending ones of ``feed``."""
         self._set((*self.feeds, feed))
 
-    def discard(self, feed: Feed) -> None:
+    def discard(self, feed: WatchFeed) -> None:
         """Undo :meth:`add`."""
         self._set(tuple(each for each in self.feeds if each is not feed))
 
@@ -69,7 +69,7 @@ class Subscriptions:
         """Whether any feed still has the changes of ``revision``."""
         return any(feed.recent.holds(revision) for feed in self.feeds)
 
-    def _set(self, feeds: tuple[Feed, ...]) -> None:
+    def _set(self, feeds: tuple[WatchFeed, ...]) -> None:
         self.feeds = feeds
         if feeds:
             self.store.subscribe(*(feed.pending for feed in feeds))
@@ -77,7 +77,7 @@ class Subscriptions:
             self.store.unsubscribe()
 
 
-class Feed:
+class WatchFeed:
     """Watches that get the same batches of changes at the same pace. It is subscribed only while it has watches.
 
     Args:
@@ -92,9 +92,9 @@ class Feed:
     def __init__(
         self,
         *,
-        subscriptions: Subscriptions,
-        delivery: Delivery,
-        history: History,
+        subscriptions: FeedSubscriptions,
+        delivery: EventDelivery,
+        history: HistoryReader,
         reactor: IReactorTime,
         recent: RecentChanges,
         client: Client,
@@ -107,16 +107,18 @@ class Feed:
         self.client = client
         self.pending = recent.pending  # not yet delivered to synced watches; the store appends to it
         self.synced_revision = self.store.revision
-        self.held_by: Lane | None = None  # this lane is about to sync its watches, so no further batch is taken
+        self.held_by: CatchUpGroup | None = None  # this lane is about to sync its watches, so no further batch is taken
         self.behind = 0  # number of watches that are behind
         self.subscribers: dict[Subscriber, None] = {}
         self._subscriptions = subscriptions
         self._is_urgent = is_urgent
         self._budget = delivery.budget
         self._synced = WatchGroups()
-        self._from_memory = Lane(self, history, from_memory=True)
-        self._with_previous = Lane(self, history, from_memory=True)  # apart, because it may wait for the database
-        self._from_database = Lane(self, history, from_memory=False)
+        self._from_memory = CatchUpGroup(self, history, from_memory=True)
+        self._with_previous = CatchUpGroup(
+            self, history, from_memory=True
+        )  # apart, because it may wait for the database
+        self._from_database = CatchUpGroup(self, history, from_memory=False)
         self._lanes = (self._from_memory, self._with_previous, self._from_database)
         self._working = False
         self._delivered = self.synced_revision  # all synced watches have received this one, also in mid-batch
@@ -167,7 +169,7 @@ class Feed:
         else:
             watch.park()
 
-    def lane_for(self, watch: Watch) -> Lane | None:
+    def lane_for(self, watch: Watch) -> CatchUpGroup | None:
         """The lane that serves ``watch`` at its position; None if it can be synced."""
         position = watch.position
         if position < self.store.compacted:
@@ -192,7 +194,7 @@ class Feed:
         if not (self._synced or self.behind or self._working):
             self.unsubscribe()
 
-    def hand_over(self, watch: Watch, other: Feed) -> None:
+    def hand_over(self, watch: Watch, other: WatchFeed) -> None:
         """Let ``other`` deliver what ``watch`` has not received yet. Call it between slices, also in mid-batch."""
         if not other.is_subscribed:
             other._continue_from(self)
@@ -205,7 +207,7 @@ class Feed:
         else:
             other.place(watch)
 
-    def _continue_from(self, other: Feed) -> None:
+    def _continue_from(self, other: WatchFeed) -> None:
         """Subscribe with the changes that ``other`` has, so that its watches need not read them from the database."""
         self.synced_revision = self._delivered = other.synced_revision
         self._missed = other._missed

@@ -12,12 +12,12 @@ from twisted.internet.defer import Deferred
 
 from twistedkv.pb.encode import varint
 from twistedkv.scheduling.slices import SliceSize, Steps
-from twistedkv.state.watch.budget import Budget
-from twistedkv.state.watch.events import Events
+from twistedkv.state.watch.budget import SliceBudget
+from twistedkv.state.watch.events import EventList
 from twistedkv.state.watch.groups import WatchGroups
 from twistedkv.state.watch.recent import BATCH_BYTES, CHANGE_BYTES
 from twistedkv.storage.backend import SUB_BITS, Backend, DamagedError, RevisionRow, last_of, main_of, pack
-from twistedkv.storage.mvcc.chunks import Evicted
+from twistedkv.storage.mvcc.chunks import EvictedValue
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.mvcc.fetching import compacted_in
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
@@ -27,7 +27,7 @@ from twistedkv.storage.previous import previous_rows
 _MOD_REVISION = b"\x18"  # field of KeyValue
 
 
-class Database(Protocol):
+class HistoryDatabase(Protocol):
     """See :class:`twistedkv.server.persistence.database.MemberDatabase`."""
 
     def flush(self) -> Deferred[None]:
@@ -40,7 +40,7 @@ class Database(Protocol):
         """Fires with the encoded pairs of these packed revisions, except those that a compaction has deleted."""
 
 
-class Batch(NamedTuple):
+class HistoryBatch(NamedTuple):
     """Past revisions that are delivered together."""
 
     change_sets: list[ChangeSet]  # may lack the changes that no watch wants
@@ -48,18 +48,18 @@ class Batch(NamedTuple):
     compacted: int = -1  # the database's compact revision; changes before it may be missing
 
 
-class History:
+class HistoryReader:
     """The past changes in one member's database. The methods raise BackendError if it cannot be read."""
 
-    def __init__(self, database: Database, budget: Budget) -> None:
+    def __init__(self, database: HistoryDatabase, budget: SliceBudget) -> None:
         self._database = database
         self._budget = budget
         self._written = 0  # the database is known to have all revisions up to this one
 
-    def read(self, first: int, last: int, wanted: WatchGroups) -> Steps[Batch]:
+    def read(self, first: int, last: int, wanted: WatchGroups) -> Steps[HistoryBatch]:
         """Read a batch of whole revisions from ``first`` on, at most up to ``last``, which must be applied.
 
-        Previous pairs are only looked up: they are :class:`Evicted`, like those of recent changes.
+        Previous pairs are only looked up: they are :class:`EvictedValue`, like those of recent changes.
         """
         change_sets: list[ChangeSet] = []
         changes: list[KeyChange] = []
@@ -93,9 +93,9 @@ class History:
             start = (page.rows[-1].revision if page.more else end) + 1
             if size >= BATCH_BYTES:
                 last = min(last, main_of(start - 1))
-        return Batch(change_sets, last, (yield self._database.run(compacted_in)))
+        return HistoryBatch(change_sets, last, (yield self._database.run(compacted_in)))
 
-    def fetch_previous(self, lacking: Iterable[Events]) -> Steps[int]:
+    def fetch_previous(self, lacking: Iterable[EventList]) -> Steps[int]:
         """Replace the evicted previous pairs of events, with one query for each slice of them.
 
         Returns:
@@ -103,11 +103,11 @@ class History:
             there; -1 if there is none.
         """
         budget, compacted = self._budget, -1
-        places: list[tuple[Events, int, int]] = []  # each with the packed revision of its previous pair
+        places: list[tuple[EventList, int, int]] = []  # each with the packed revision of its previous pair
         size = 0
         for events in lacking:
             for place, change in enumerate(events.changes):
-                if isinstance(change.previous, Evicted):
+                if isinstance(change.previous, EvictedValue):
                     places.append((events, place, change.previous.revision))
                     size += change.previous.value_bytes
                     if len(places) >= budget.size.items or size >= budget.size.bytes:
@@ -131,7 +131,7 @@ class History:
                 yield
         return keys
 
-    def _fetch(self, places: list[tuple[Events, int, int]]) -> Steps[int]:
+    def _fetch(self, places: list[tuple[EventList, int, int]]) -> Steps[int]:
         pairs: dict[int, bytes] = yield self._database.fetch(list({revision for _, _, revision in places}))
         compacted = -1
         for events, place, revision in places:
@@ -154,6 +154,6 @@ def _check_compacted(backend: Backend, revision: int) -> None:
         raise DamagedError("the database is damaged: the row of a key is missing")
 
 
-def _previous(backend: Backend, rows: list[RevisionRow]) -> dict[int, Evicted]:
+def _previous(backend: Backend, rows: list[RevisionRow]) -> dict[int, EvictedValue]:
     """The pairs as of the revision before each row (etcd ``api/v3rpc/watch.go``), by the row's packed revision."""
-    return {later: Evicted(row.revision, row.value_bytes) for later, row in previous_rows(backend, rows).items()}
+    return {later: EvictedValue(row.revision, row.value_bytes) for later, row in previous_rows(backend, rows).items()}

@@ -1,4 +1,4 @@
-"""All watches of a member, and which :class:`~twistedkv.server.watch.feed.Feed` serves which client.
+"""All watches of a member, and which :class:`~twistedkv.server.watch.feed.WatchFeed` serves which client.
 
 A feed delivers a batch to all its watches before it takes the next one. So a client with thousands of busy watches
 would delay every other client of its feed. It gets a feed of its own, whose slices take that client's turns. All other
@@ -19,10 +19,10 @@ from twistedkv.errors import CompactedError
 from twistedkv.scheduling.fairness import MEMBER, Client
 from twistedkv.scheduling.slices import Steps, at_once
 from twistedkv.server.metrics.watch import WatchMetrics
-from twistedkv.server.watch.delivery import Delivery
-from twistedkv.server.watch.feed import Feed, Subscriber, Subscriptions
-from twistedkv.server.watch.history import Database, History
-from twistedkv.state.watch.events import Events, Response, WatchOptions
+from twistedkv.server.watch.delivery import EventDelivery
+from twistedkv.server.watch.feed import FeedSubscriptions, Subscriber, WatchFeed
+from twistedkv.server.watch.history import HistoryDatabase, HistoryReader
+from twistedkv.state.watch.events import EncodedResponse, EventList, WatchOptions
 from twistedkv.state.watch.groups import Watch
 from twistedkv.state.watch.recent import RecentChanges
 from twistedkv.storage.mvcc.store import KeyChange, Store
@@ -40,7 +40,7 @@ _OBSERVATION_WATCHES = 5  # an observation counts as so many watches, because it
 class _Account:
     """The watches of one client."""
 
-    feed: Feed
+    feed: WatchFeed
     subscribers: Counter[Subscriber] = field(default_factory=Counter)  # each with its number of watches
     watches: int = 0  # their sum
 
@@ -56,8 +56,8 @@ class WatchHub:
     """
 
     store: Store
-    delivery: Delivery
-    database: Database
+    delivery: EventDelivery
+    database: HistoryDatabase
     reactor: IReactorTime
     random: Random
     new_recent: Callable[[], RecentChanges] = RecentChanges
@@ -67,8 +67,8 @@ class WatchHub:
         self.watchers = 0  # number of watches of clients
         self.watch_bytes = 0  # their approximate memory
         self.streams = 0
-        self.subscriptions = Subscriptions(self.store)
-        self._history = History(self.database, self.delivery.budget)
+        self.subscriptions = FeedSubscriptions(self.store)
+        self._history = HistoryReader(self.database, self.delivery.budget)
         self.shared = self._new_feed(SHARED_CLIENT)
         self._overflow = self._new_feed(_OVERFLOW_LINE)
         self._accounts: dict[Client, _Account] = {}  # of the clients that have watches
@@ -144,7 +144,7 @@ class WatchHub:
         start_revision: int,
         on_change: Callable[[int, list[KeyChange]], None],
         client: Client = MEMBER,
-    ) -> Observation:
+    ) -> InternalWatch:
         """Call ``on_change`` for every revision from ``start_revision`` on (0: the next one) that changes the range.
 
         ``on_change`` receives the revision and its changes inside the range. A call without changes means that some
@@ -160,9 +160,9 @@ class WatchHub:
         if 0 < start_revision < self.store.compacted:
             raise CompactedError
         options = WatchOptions(key, range_end, encoded=False)
-        return Observation(self, client, options, start_revision or self.revision + 1, on_change)
+        return InternalWatch(self, client, options, start_revision or self.revision + 1, on_change)
 
-    def join(self, client: Client, subscriber: Subscriber, watches: int = 1) -> Feed:
+    def join(self, client: Client, subscriber: Subscriber, watches: int = 1) -> WatchFeed:
         """Count further watches of a subscriber. Returns the feed to which it must add them."""
         account = self._accounts.get(client)
         if account is None:
@@ -215,7 +215,7 @@ class WatchHub:
             if account is not None and account.watches and self._is_misplaced(account):
                 self._move(account, self._next_feed(client, account))
 
-    def _next_feed(self, client: Client, account: _Account) -> Feed:
+    def _next_feed(self, client: Client, account: _Account) -> WatchFeed:
         if account.feed is not self.shared:
             self._with_own_feed.discard(client)
             return self.shared
@@ -224,7 +224,7 @@ class WatchHub:
         self._with_own_feed.add(client)
         return self._new_feed(client)
 
-    def _move(self, account: _Account, feed: Feed) -> None:
+    def _move(self, account: _Account, feed: WatchFeed) -> None:
         previous, account.feed = account.feed, feed
         for subscriber in account.subscribers:
             del previous.subscribers[subscriber]
@@ -232,8 +232,8 @@ class WatchHub:
             subscriber.move_to(feed)
         feed.dispatch()
 
-    def _new_feed(self, client: Client) -> Feed:
-        return Feed(
+    def _new_feed(self, client: Client) -> WatchFeed:
+        return WatchFeed(
             subscriptions=self.subscriptions,
             delivery=self.delivery,
             history=self._history,
@@ -244,7 +244,7 @@ class WatchHub:
         )
 
 
-class Observation(Watch):
+class InternalWatch(Watch):
     """A watch by the member itself; accepts everything. See :meth:`WatchHub.observe`."""
 
     def __init__(
@@ -269,7 +269,7 @@ class Observation(Watch):
             self._hub.leave(self._client, self, _OBSERVATION_WATCHES)
             self._feed.remove(self)
 
-    def move_to(self, feed: Feed) -> None:
+    def move_to(self, feed: WatchFeed) -> None:
         """See :class:`~twistedkv.server.watch.feed.Subscriber`."""
         self._feed.hand_over(self, feed)
         self._feed = feed
@@ -278,7 +278,7 @@ class Observation(Watch):
         """Does nothing: the request that is woken reads the keys with its own permissions."""
         yield from ()
 
-    def deliver(self, batch: int, events: Events, start: int, responses: list[Response]) -> bool:
+    def deliver(self, batch: int, events: EventList, start: int, responses: list[EncodedResponse]) -> bool:
         revisions = events.revisions
         while start < len(revisions) and not self.closed:
             end = bisect_right(revisions, revisions[start], start)

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.rpc import Call
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.watch.delivery import Delivery
-from twistedkv.state.watch.events import SHARED_BYTES, Response
+from twistedkv.server.watch.delivery import EventDelivery
+from twistedkv.state.watch.events import SHARED_BYTES, EncodedResponse
 from twistedkv.state.watch.recent import BATCH_BYTES
 
 HELD_BYTES = 2 * BATCH_BYTES  # when different responses of this size are held, further watches fall behind
@@ -23,23 +23,23 @@ MAX_RESPONSE_BYTES = 2**31 - 100  # no client parses a message of 2 GiB; etcd v3
 _COLLECT_BYTES = 8 << 10  # of events sent together; more would save little
 
 
-class Outbox:
+class StreamOutbox:
     """Sends messages as fast as the client reads them.
 
     Args:
         has_room: called when nothing is held any more, and the call is writable again.
     """
 
-    def __init__(self, call: Call, delivery: Delivery, has_room: Callable[[], None]) -> None:
+    def __init__(self, call: Call, delivery: EventDelivery, has_room: Callable[[], None]) -> None:
         self._call = call
         self._delivery = delivery
         self._has_room = has_room
         self._collected: list[bytes] = []  # messages of several watches, to be sent together
         self._collected_bytes = 0
         # They follow the collected ones: a watch's id field and a response, or a whole message and None.
-        self._held: deque[tuple[bytes, Response | None]] | None = None
+        self._held: deque[tuple[bytes, EncodedResponse | None]] | None = None
         self._held_bytes = 0
-        self._last_held: list[Response] | None = None  # holding these for another watch needs next to no memory
+        self._last_held: list[EncodedResponse] | None = None  # holding these for another watch needs next to no memory
         self._batch = 0  # the last one that found room
         self._resuming = False
         self._closed = False
@@ -50,7 +50,7 @@ class Outbox:
             return False
         return (self._held is None and self._call.writable) or (batch == self._batch and self._held_bytes < HELD_BYTES)
 
-    def send_events(self, batch: int, id_field: bytes, responses: list[Response]) -> bool:
+    def send_events(self, batch: int, id_field: bytes, responses: list[EncodedResponse]) -> bool:
         """Send or hold all ``responses``, or none. Returns False if there is no room. Call it within a slice."""
         if self._held is None and not self._closed and self._call.writable:
             self._batch = batch
@@ -97,7 +97,7 @@ class Outbox:
         self._held = self._last_held = None
         self._delivery.backlog.discard(self._call)
 
-    def _hold(self, id_field: bytes, responses: list[Response]) -> None:
+    def _hold(self, id_field: bytes, responses: list[EncodedResponse]) -> None:
         if self._held is None:
             self._held = deque()
         self._held += [(id_field, response) for response in responses]
@@ -106,7 +106,7 @@ class Outbox:
             self._held_bytes += sum(response.size for response in responses)
             self._delivery.backlog.add(self._call, responses)
 
-    def _send_held(self, held: deque[tuple[bytes, Response | None]]) -> Steps[None]:
+    def _send_held(self, held: deque[tuple[bytes, EncodedResponse | None]]) -> Steps[None]:
         budget = self._delivery.budget
         while held and not self._closed and self._call.writable:
             first, response = held.popleft()
@@ -124,7 +124,7 @@ class Outbox:
             if self._call.writable:
                 self.resume()
 
-    def _send_response(self, id_field: bytes, response: Response) -> None:
+    def _send_response(self, id_field: bytes, response: EncodedResponse) -> None:
         if response.size > MAX_RESPONSE_BYTES:
             self._flush()
             text = f"twistedkv: the events of one revision have {response.size} bytes; watch with fragment"

@@ -16,10 +16,10 @@ from twistedkv.errors import CompactedError
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
 from twistedkv.protocols.rpc import Call
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.watch.feed import Feed
+from twistedkv.server.watch.feed import WatchFeed
 from twistedkv.server.watch.hub import WatchHub
-from twistedkv.server.watch.outbox import Outbox
-from twistedkv.state.watch.events import Events, Response, WatchOptions, id_field
+from twistedkv.server.watch.outbox import StreamOutbox
+from twistedkv.state.watch.events import EncodedResponse, EventList, WatchOptions, id_field
 from twistedkv.state.watch.groups import Watch
 from twistedkv.storage.backend import FROM_KEY
 
@@ -59,7 +59,7 @@ class StreamWatch(Watch):
     def park(self) -> None:
         self.stream.parked[self] = None
 
-    def deliver(self, batch: int, events: Events, start: int, responses: list[Response]) -> bool:
+    def deliver(self, batch: int, events: EventList, start: int, responses: list[EncodedResponse]) -> bool:
         if self._outbox.send_events(batch, self._id_field, responses):
             self.quiet = False
             return True
@@ -98,7 +98,7 @@ class WatchStream:
         self._client = call.client
         self._denial = denial
         self._notify_from = 0  # an earlier feed may have sent events up to this revision, so no notice may be lower
-        self.outbox = Outbox(call, hub.delivery, self._has_room)
+        self.outbox = StreamOutbox(call, hub.delivery, self._has_room)
         self.parked: dict[StreamWatch, None] = {}  # watches that are behind and wait for room in the outbox
         # By id. A watch cancelled by a compaction keeps its id, as in etcd.
         self._watches: dict[int, StreamWatch] = {}
@@ -201,7 +201,7 @@ class WatchStream:
         elif self._watches:
             self.hub.delivery.start(self._remove_all(), self._client)
 
-    def move_to(self, feed: Feed) -> None:
+    def move_to(self, feed: WatchFeed) -> None:
         """See :class:`~twistedkv.server.watch.feed.Subscriber`."""
         previous, self._feed = self._feed, feed
         self._notify_from = max(self._notify_from, previous.synced_revision)
@@ -277,7 +277,7 @@ class WatchStream:
         self.outbox.send(delivery.encoder.without_events(notice, self._feed.synced_revision, delivery.term()))
         delivery.metrics.progress.observe(monotonic() - began_s)
 
-    def _answer_progress(self, feed: Feed) -> Steps[bool]:
+    def _answer_progress(self, feed: WatchFeed) -> Steps[bool]:
         """Answer progress requests while a notice with the feed's revision is correct for every watch."""
         for _ in range(sum(each.count for each in self._progress)):  # later requests must not keep the feed here
             if not self._progress or self._behind or feed is not self._feed:
@@ -296,7 +296,7 @@ class WatchStream:
     def _on_timer(self) -> None:
         self._feed.between_batches(self._notify_quiet(self._feed))
 
-    def _notify_quiet(self, feed: Feed) -> Steps[None]:
+    def _notify_quiet(self, feed: WatchFeed) -> Steps[None]:
         """Send a periodic notice for each watch that asked for it and had no event since the last one."""
         hub = self.hub
         self._timer = None

@@ -31,14 +31,14 @@ REVISION: Final = b"authRevision"
 Record = Callable[[Bucket, bytes, bytes | None], None]  # writes a record with the entry that is being applied
 
 
-class Permissions(NamedTuple):
+class UserPermissions(NamedTuple):
     """What a user without the root role may do."""
 
     read: KeySet
     write: KeySet
 
     @classmethod
-    def of(cls, roles: Iterable[Role]) -> Permissions:
+    def of(cls, roles: Iterable[Role]) -> UserPermissions:
         """The permissions of all ``roles`` together: [a, c) and [c, e) cover [a, e)."""
         granted = [each for role in roles for each in role.keyPermission]
         return cls(
@@ -54,7 +54,7 @@ class _AllKeys(KeySet):
         return True
 
 
-_EVERYTHING: Final = Permissions(_AllKeys(), _AllKeys())
+_EVERYTHING: Final = UserPermissions(_AllKeys(), _AllKeys())
 
 
 class AuthStore:
@@ -142,7 +142,7 @@ class AuthStore:
         if self.enabled and not self.permissions(caller).write.covers(key, range_end):
             raise errors.PermissionDeniedError
 
-    def _permissions_of(self, caller: Caller) -> Permissions:
+    def _permissions_of(self, caller: Caller) -> UserPermissions:
         if not caller.revision:
             raise errors.UserEmptyError
         if caller.revision < self.revision:
@@ -151,7 +151,7 @@ class AuthStore:
         roles = [] if user is None else user.roles
         if ROOT in roles:
             return _EVERYTHING
-        return Permissions.of(self._roles[name] for name in roles if name in self._roles)
+        return UserPermissions.of(self._roles[name] for name in roles if name in self._roles)
 
     @singledispatchmethod
     def apply(self, request: Message) -> Message | None:

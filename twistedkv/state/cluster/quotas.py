@@ -25,7 +25,7 @@ LIMITS: Final = PREFIX_LIMITS + USER_LIMITS
 _KEY: Final = b"\0twistedkv/quotas"  # of the range request; its end is this key followed by the change
 
 
-class Quotas:
+class QuotaStore:
     """All quotas. Do not change the messages.
 
     Args:
@@ -44,12 +44,12 @@ class Quotas:
     def __len__(self) -> int:
         return len(self._records)
 
-    def restore(self, other: Quotas) -> None:
+    def restore(self, other: QuotaStore) -> None:
         """Take over the quotas of ``other``; do not use ``other`` afterwards."""
         self._records = other._records
         self._changed()
 
-    def keep(self, other: Quotas, has_user: Callable[[str], bool], write: Write) -> None:
+    def keep(self, other: QuotaStore, has_user: Callable[[str], bool], write: Write) -> None:
         """Keep these quotas instead of those of a snapshot, ``other``, and write them to the new database."""
         self._records = {key: each for key, each in self._records.items() if _has_subject(each, has_user)}
         for key in sorted(other._records.keys() - self._records.keys()):

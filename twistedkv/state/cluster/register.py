@@ -24,13 +24,13 @@ _KEY: Final = b"\0twistedkv/certificates"  # of the range request; its end is th
 Write = Callable[[Bucket, bytes, bytes | None], None]
 
 
-class RegisterChangedError(KVError):
+class RegistryChangedError(KVError):
     """Another change of the same records came first."""
 
     code, text = Code.ABORTED, "twistedkv: the certificates were changed at the same time; try again"
 
 
-class Register:
+class CertificateRegistry:
     """The records. Do not change those that it returns.
 
     Args:
@@ -48,7 +48,7 @@ class Register:
         }
         self.revoked = {each.key for each in self.all_issued() if each.is_revoked}
 
-    def restore(self, other: Register) -> None:
+    def restore(self, other: CertificateRegistry) -> None:
         """Take over the records of ``other``; do not use ``other`` afterwards."""
         self._records = other._records
         self.revoked = other.revoked
@@ -97,7 +97,7 @@ class Register:
             return
         records = Change.FromString(request.range_end.removeprefix(_KEY)).records
         if any(record.version != self._current(record).version for record in records):
-            raise RegisterChangedError
+            raise RegistryChangedError
         for record in records:
             self._write(record, write)
 

@@ -25,7 +25,7 @@ from typing import Final
 from twistedkv.gocompat.jsonstruct import Parsed, Texts, fields, go_strings, parsed, text, texts
 from twistedkv.gocompat.jsontext import go_string
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.nodes import Node
+from twistedkv.state.v2.nodes import V2Node
 from twistedkv.state.v2.tree import V2Store
 
 AUTH: Final = "/2"  # path in the v2 store
@@ -264,7 +264,7 @@ def _value(store: V2Store, path: str, name: str) -> bytes | None:
     return None if node is None or node.children is not None else node.value.encode("utf-8", "surrogateescape")
 
 
-def _node(store: V2Store, path: str) -> Node | None:
+def _node(store: V2Store, path: str) -> V2Node | None:
     try:
         return store.find(path, recursive=False)
     except V2Error as error:

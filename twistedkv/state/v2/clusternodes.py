@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 
 from twistedkv.gocompat.jsontext import quoted
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.state.v2.nodes import Node
+from twistedkv.state.v2.nodes import V2Node
 from twistedkv.state.v2.tree import V2Store
 
 _MEMBERS: Final = "/0/members"
@@ -119,7 +119,7 @@ def _strings(texts: Iterable[str]) -> str:
     return f"[{','.join(map(quoted, texts))}]"
 
 
-def _children(node: Node | None) -> Mapping[str, Node]:
+def _children(node: V2Node | None) -> Mapping[str, V2Node]:
     if node is None:
         return {}
     if node.children is None:
@@ -127,13 +127,13 @@ def _children(node: Node | None) -> Mapping[str, Node]:
     return node.children
 
 
-def _value(node: Node) -> str:
+def _value(node: V2Node) -> str:
     if node.children is not None:
         raise ValueError(f"{node.path[:200]!r} is not a file")
     return node.value
 
 
-def _read_member(member_id: int, node: Node) -> MemberInfo:
+def _read_member(member_id: int, node: V2Node) -> MemberInfo:
     children = _children(node)
     if _RAFT not in children:
         raise ValueError(f"member {member_id:x} has no {_RAFT}")

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 PERMANENT: Final = 0  # value of expires_ns for nodes that do not expire
 
 
-class Action(StrEnum):
+class V2Action(StrEnum):
     """What a request did; the values are those of the API."""
 
     GET = "get"
@@ -41,7 +41,7 @@ class NodeView(NamedTuple):
 class V2Event:
     """A change, or the result of a read."""
 
-    action: Action
+    action: V2Action
     node: NodeView  # afterwards
     previous: NodeView | None  # before; None if it did not exist
     etcd_index: int  # the store's index at the time of the event
@@ -56,7 +56,7 @@ class V2Event:
     @property
     def is_created(self) -> bool:
         """Whether the event created the node."""
-        return self.action is Action.CREATE or (self.action is Action.SET and self.previous is None)
+        return self.action is V2Action.CREATE or (self.action is V2Action.SET and self.previous is None)
 
 
 class V2Counters:

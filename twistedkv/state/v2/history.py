@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.events import Action, V2Event
+from twistedkv.state.v2.events import V2Action, V2Event
 
 CAPACITY: Final = 1000  # events; etcd v2store/store.go, newWatchHub
 MAX_HISTORY_BYTES: Final = 32 << 20  # enough for a thousand changes of values with 16 KB
@@ -28,7 +28,7 @@ _EVENT_BYTES: Final = 100  # at most, of an event in the database without its st
 _MAX_CHARACTER_BYTES: Final = 4  # in UTF-8, and in the memory of a string
 
 
-class Chunk(NamedTuple):
+class HistoryChunk(NamedTuple):
     """A record of consecutive events in the database."""
 
     first: int  # the index of its first event
@@ -50,7 +50,7 @@ class V2History:
         fresh: how many of the last events are not in a chunk yet.
     """
 
-    def __init__(self, events: Iterable[V2Event] = (), chunks: Iterable[Chunk] = ()) -> None:
+    def __init__(self, events: Iterable[V2Event] = (), chunks: Iterable[HistoryChunk] = ()) -> None:
         self.events: deque[V2Event] = deque()
         self.size_bytes = 0
         self.limit_bytes = MAX_HISTORY_BYTES
@@ -148,7 +148,7 @@ class V2History:
                 continue
             if key == path or (recursive and key.startswith(below)):
                 return event
-            removed = event.previous if event.action in (Action.DELETE, Action.EXPIRE) else None
+            removed = event.previous if event.action in (V2Action.DELETE, V2Action.EXPIRE) else None
             if removed is not None and removed.is_dir and path.startswith(key):
                 return event
         return None

@@ -18,7 +18,7 @@ from twistedkv.state.v2.records import node_key, record_changes
 from twistedkv.state.v2.requests import ValueSet, text_of
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import Bucket
-from twistedkv.storage.mvcc.cleared import Cleared, Place
+from twistedkv.storage.mvcc.cleared import ClearedPrefix, Place
 from twistedkv.storage.mvcc.store import Store
 
 _SHARDS: Final = 256
@@ -51,7 +51,7 @@ def apply_in_slices(request: Request, tree: V2Store, store: Store, size: SliceSi
     else:
         event, removal = tree.delete_one_by_one(text_of(request.Path))
     records = _Removals(store.trash)
-    cleared: list[Cleared] = []
+    cleared: list[ClearedPrefix] = []
     keys: list[bytes] = []  # of this slice
     path_bytes = all_bytes = 0
     for path in removal:
@@ -70,7 +70,7 @@ def apply_in_slices(request: Request, tree: V2Store, store: Store, size: SliceSi
     return event
 
 
-def _divide(keys: list[bytes], directory: str, others: _Removals) -> list[Cleared]:
+def _divide(keys: list[bytes], directory: str, others: _Removals) -> list[ClearedPrefix]:
     """Those of the keys that the prefix of a removed directory covers, if there are any. Adds the rest to ``others``.
 
     The rest are the hashes of long paths, the directory itself, and nodes that have expired before it.
@@ -79,7 +79,7 @@ def _divide(keys: list[bytes], directory: str, others: _Removals) -> list[Cleare
     covered = [key for key in keys if key.startswith(prefix)]
     if len(covered) < len(keys):
         others.add(key for key in keys if not key.startswith(prefix))
-    return [Cleared(prefix, covered)] if covered else []
+    return [ClearedPrefix(prefix, covered)] if covered else []
 
 
 class _Removals(MutableMapping[Place, bytes | None]):

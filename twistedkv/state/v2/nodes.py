@@ -19,12 +19,12 @@ _NODE_BYTES: Final = 80  # of a listed node, without its path and value
 
 
 @dataclass(slots=True, eq=False)
-class Node:
+class V2Node:
     """A file (``children`` is None) or a directory (``value`` is empty)."""
 
     path: str
     value: str
-    children: dict[str, Node] | None  # by name, the last segment of the path
+    children: dict[str, V2Node] | None  # by name, the last segment of the path
     created: int
     modified: int
     expires_ns: int  # since 1970; PERMANENT: never
@@ -42,7 +42,7 @@ class Node:
         return tuple.__new__(NodeView, (self.path, value, is_dir, self.expires_ns, (), self.modified, self.created))
 
     def list_if_tiny(self, sort: bool, hidden: bool, size: SliceSize) -> list[tuple[int, NodeView]] | None:
-        """What :meth:`Listing.slices` finds, if this directory has only a few short files; otherwise None."""
+        """What :meth:`V2Listing.slices` finds, if this directory has only a few short files; otherwise None."""
         children = (self.children or {}).values()
         if len(children) > size.items // _TINY:
             return None
@@ -71,20 +71,20 @@ class _Preserved(NamedTuple):
     """A node as it was before its first change."""
 
     view: NodeView
-    children: tuple[Node, ...]
+    children: tuple[V2Node, ...]
 
 
-class Listing:
+class V2Listing:
     """A directory and its content at the time when this object was created.
 
     Args:
         listings: those that the store passes to :meth:`preserve`. This one is among them until it is closed.
     """
 
-    def __init__(self, top: Node, listings: set[Listing]) -> None:
+    def __init__(self, top: V2Node, listings: set[V2Listing]) -> None:
         self._top = top
         self._listings = listings
-        self._preserved: dict[Node, _Preserved | None] = {}  # None for a directory that is already listed
+        self._preserved: dict[V2Node, _Preserved | None] = {}  # None for a directory that is already listed
         listings.add(self)
 
     def close(self) -> None:
@@ -92,7 +92,7 @@ class Listing:
         self._listings.remove(self)
 
     @staticmethod
-    def preserve(listings: Iterable[Listing], node: Node) -> None:
+    def preserve(listings: Iterable[V2Listing], node: V2Node) -> None:
         """Let ``listings`` keep the state of a node, before it or its set of children changes."""
         before = None  # shared, so that a large directory is copied once
         for listing in listings:
@@ -150,5 +150,5 @@ def nested(listed: Iterable[tuple[int, NodeView]]) -> NodeView:
     return by_depth[0][0]
 
 
-def _path_bytes(node: Node) -> bytes:
+def _path_bytes(node: V2Node) -> bytes:
     return node.path.encode("utf-8", "surrogateescape")

@@ -22,9 +22,9 @@ from typing import Final
 from twistedkv.scheduling.slices import drained
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.v2.clusternodes import create_nodes
-from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Event
-from twistedkv.state.v2.history import Chunk, V2History
-from twistedkv.state.v2.nodes import Node
+from twistedkv.state.v2.events import PERMANENT, NodeView, V2Action, V2Event
+from twistedkv.state.v2.history import HistoryChunk, V2History
+from twistedkv.state.v2.nodes import V2Node
 from twistedkv.state.v2.tree import CLUSTER, KEYS, V2Store
 from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Bucket
@@ -47,7 +47,7 @@ _SHOWN: Final = 200  # bytes of a key shown in an error message
 # expires_ns of the node and of the previous node; then the three strings.
 _EVENT: Final = Struct(">BBIIIQQqQQq")
 _NOTHING: Final = NodeView("", None, False, PERMANENT, (), 0, 0)
-_ACTIONS: Final = tuple(Action)
+_ACTIONS: Final = tuple(V2Action)
 _CODES: Final = {action: code for code, action in enumerate(_ACTIONS)}
 
 Record = Callable[[Bucket, bytes, bytes | None], None]
@@ -155,12 +155,12 @@ def _is_first_chunk_wasteful(history: V2History) -> bool:
     return chunk.first < history.first and chunk.size_bytes > _max_chunk_bytes(history)
 
 
-def _write_chunks(history: V2History, events: Iterable[V2Event], record: Record) -> list[Chunk]:
+def _write_chunks(history: V2History, events: Iterable[V2Event], record: Record) -> list[HistoryChunk]:
     chunks = []
     for first, encoded in _event_records(events, _max_chunk_bytes(history)):
         record(Bucket.DIRECTORY_EVENTS, _events_key(first), encoded)
         history.stored_bytes += len(encoded)
-        chunks.append(Chunk(first, len(encoded)))
+        chunks.append(HistoryChunk(first, len(encoded)))
     return chunks
 
 
@@ -197,7 +197,7 @@ def node_key(path: str) -> bytes:
     return key if len(key) <= MAX_KEY_BYTES else b"#" + sha256(key).hexdigest().encode()
 
 
-def _encode_node(node: Node) -> tuple[bytes, bytes]:
+def _encode_node(node: V2Node) -> tuple[bytes, bytes]:
     """Returns the key and the record."""
     key, path = node.path.encode("utf-8", "surrogateescape"), b""
     if len(key) > MAX_KEY_BYTES:
@@ -249,7 +249,7 @@ def _event_records(events: Iterable[V2Event], max_bytes: int) -> Iterator[tuple[
 def _load_history(records: Mapping[bytes, bytes], index: int) -> V2History:
     """Earlier releases stored a thousand events of any size. Those beyond the limit are dropped while they are read."""
     keys = sorted(records)
-    chunks = [Chunk(_decimal(key), len(records[key])) for key in keys]
+    chunks = [HistoryChunk(_decimal(key), len(records[key])) for key in keys]
     history = V2History(_stored_events(keys, records), chunks)
     if history.events and history.last != index:
         raise ValueError(f"the last event of the v2 store is {history.last}, and the store is at {index}")

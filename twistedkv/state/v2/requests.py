@@ -20,7 +20,7 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.membership_pb2 import Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.events import Action, V2Event
+from twistedkv.state.v2.events import V2Action, V2Event
 from twistedkv.state.v2.tree import V2Store
 
 # etcd's pattern has no anchors, so a client's key that merely ends like this crashes an etcd member.
@@ -107,7 +107,7 @@ def apply_request(request: Request | ValueSet, store: V2Store) -> V2Event | None
                 return store.compare_and_delete(path, text_of(request.PrevValue), request.PrevIndex)
             return store.delete(path, request.Dir, request.Recursive)
         case "QGET":  # a linearizable read by an etcd member, which answers it; so a directory need not be listed
-            return V2Event(Action.GET, store.find(path, request.Recursive).view(), None, store.index)
+            return V2Event(V2Action.GET, store.find(path, request.Recursive).view(), None, store.index)
         case "SYNC":
             store.expire(request.Time)
             return None

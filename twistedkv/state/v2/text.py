@@ -26,7 +26,7 @@ from typing import Any, Final, NamedTuple
 from twistedkv.gocompat.jsontext import loads, quoted, timestamp
 from twistedkv.scheduling.slices import SLICE
 from twistedkv.state.v2.clusternodes import StoredCluster, read_cluster
-from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Event
+from twistedkv.state.v2.events import PERMANENT, NodeView, V2Action, V2Event
 from twistedkv.state.v2.history import CAPACITY, V2History
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
@@ -206,7 +206,7 @@ def _events(hub: object, index: int) -> list[V2Event]:
 
 def _event_in(fields: object) -> V2Event:
     try:
-        action = Action(str(_field(fields, "action")))
+        action = V2Action(str(_field(fields, "action")))
     except ValueError as error:
         raise ValueError(f"an event has an unknown action: {error}") from error
     node = _view_in(_field(fields, "node"))

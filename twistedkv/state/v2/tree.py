@@ -25,8 +25,8 @@ from sortedcontainers import SortedList
 
 from twistedkv.scheduling.slices import SLICE, SliceSize, Steps, at_once, sort_in_slices
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Counters, V2Event
-from twistedkv.state.v2.nodes import Listing, Node, nested
+from twistedkv.state.v2.events import PERMANENT, NodeView, V2Action, V2Counters, V2Event
+from twistedkv.state.v2.nodes import V2Listing, V2Node, nested
 from twistedkv.state.v2.watch import V2Hub
 
 CLUSTER: Final = "/0"  # the cluster's own nodes, such as its members
@@ -70,15 +70,15 @@ class V2Store:
         self.changed: set[str] = set()  # paths of nodes changed or removed since the last write to the database
         self.is_changing = False  # an entry is applied in slices; the database must get nothing of it yet
         self.removed_prefix = ""  # the path, with a slash, of a removed node whose clean-up has not ended
-        self._nodes: dict[str, Node] = {}  # all of them by path
-        self._listings: set[Listing] = set()  # that are being read
+        self._nodes: dict[str, V2Node] = {}  # all of them by path
+        self._listings: set[V2Listing] = set()  # that are being read
         self._expiries: SortedList[tuple[int, str]] = SortedList()  # expires_ns and path of all nodes that expire
-        root = self._nodes["/"] = Node("/", "", {}, 0, 0, PERMANENT)
+        root = self._nodes["/"] = V2Node("/", "", {}, 0, 0, PERMANENT)
         for path in (CLUSTER, KEYS):
-            self._attach(Node(path, "", {}, 0, 0, PERMANENT), root)
+            self._attach(V2Node(path, "", {}, 0, 0, PERMANENT), root)
 
     @property
-    def root(self) -> Node:
+    def root(self) -> V2Node:
         """The node ``/``."""
         return self._nodes["/"]
 
@@ -87,13 +87,13 @@ class V2Store:
         """When the next node expires, since 1970; None if no node does."""
         return self._expiries[0][0] if self._expiries else None
 
-    def node(self, path: str) -> Node | None:
+    def node(self, path: str) -> V2Node | None:
         """The node at ``path``, or None. Do not modify it."""
         if self.removed_prefix and f"{path}/".startswith(self.removed_prefix):
             return None
         return self._nodes.get(path)
 
-    def nodes(self) -> Iterator[Node]:
+    def nodes(self) -> Iterator[V2Node]:
         """All nodes, parents first and children sorted by name. Do not change the tree while iterating."""
         levels = [iter((self.root,))]
         while levels:
@@ -121,8 +121,8 @@ class V2Store:
         parent = self._nodes.get(path[: path.rfind("/")] or "/")
         if node is not None or path != _clean(path) or parent is None or parent.children is None:
             raise ValueError(f"the node {path[:200]!r} has no parent, has an invalid path, or already exists")
-        children: dict[str, Node] | None = {} if value is None else None
-        self._attach(Node(path, value or "", children, created, modified, expires_ns), parent)
+        children: dict[str, V2Node] | None = {} if value is None else None
+        self._attach(V2Node(path, value or "", children, created, modified, expires_ns), parent)
 
     def restore(self, other: V2Store) -> None:
         """Take over the content of ``other``, but keep hub and counters. ``other`` gets the old nodes, to discard."""
@@ -152,11 +152,11 @@ class V2Store:
         node = self.find(path, recursive)
         view = node.view()
         if node.children:
-            slices = Listing(node, set()).slices(recursive, sort, hidden, SLICE)
+            slices = V2Listing(node, set()).slices(recursive, sort, hidden, SLICE)
             view = nested(each for found in slices for each in found or ())
-        return V2Event(Action.GET, view, None, self.index)
+        return V2Event(V2Action.GET, view, None, self.index)
 
-    def find(self, path: str, recursive: bool) -> Node:
+    def find(self, path: str, recursive: bool) -> V2Node:
         """The node that a read asks for; counts the read. Do not modify the node."""
         counters = self.counters
         try:
@@ -169,9 +169,9 @@ class V2Store:
         counters.recursive_gets_succeeded += recursive
         return node
 
-    def open_listing(self, top: Node) -> Listing:
+    def open_listing(self, top: V2Node) -> V2Listing:
         """A listing that shows ``top`` as it is now, whatever changes until it is closed."""
-        return Listing(top, self._listings)
+        return V2Listing(top, self._listings)
 
     def set(
         self, path: str, is_dir: bool, value: str, expires_ns: int = PERMANENT, *, refresh: bool = False
@@ -181,7 +181,7 @@ class V2Store:
             path = self._writable(path)
             if refresh:
                 value = self._find(path).value
-            event = self._make(Action.SET, path, is_dir, value, expires_ns, refresh)
+            event = self._make(V2Action.SET, path, is_dir, value, expires_ns, refresh)
         except V2Error:
             self.counters.counts["setsFail"] += 1
             raise
@@ -199,7 +199,7 @@ class V2Store:
         """
         if unique:
             path = f"{path}/{self.index + 1:020d}"
-        return self._make(Action.CREATE, self._writable(path), is_dir, value, expires_ns)
+        return self._make(V2Action.CREATE, self._writable(path), is_dir, value, expires_ns)
 
     @_counted("update")
     def update(self, path: str, value: str, expires_ns: int = PERMANENT, *, refresh: bool = False) -> V2Event:
@@ -208,7 +208,7 @@ class V2Store:
         node = self._find(path)
         if node.children is not None and value:
             raise V2Error(V2Code.NOT_FILE, path, self.index)
-        return self._write(Action.UPDATE, node, value, expires_ns, refresh)
+        return self._write(V2Action.UPDATE, node, value, expires_ns, refresh)
 
     @_counted("compareAndSwap")
     def compare_and_swap(
@@ -216,7 +216,7 @@ class V2Store:
     ) -> V2Event:
         """Change a file if it has the value ``before`` (unless empty) and the modified index ``index`` (unless 0)."""
         node = self._compared(self._writable(path), before, index)
-        return self._write(Action.COMPARE_AND_SWAP, node, value, expires_ns, refresh)
+        return self._write(V2Action.COMPARE_AND_SWAP, node, value, expires_ns, refresh)
 
     @_counted("delete")
     def delete(self, path: str, is_dir: bool = False, recursive: bool = False) -> V2Event:
@@ -228,18 +228,18 @@ class V2Store:
                 raise V2Error(V2Code.NOT_FILE, path, self.index)
             if node.children and not recursive:
                 raise V2Error(V2Code.DIR_NOT_EMPTY, path, self.index)
-        return self._remove(Action.DELETE, node)
+        return self._remove(V2Action.DELETE, node)
 
     @_counted("compareAndDelete")
     def compare_and_delete(self, path: str, before: str, index: int) -> V2Event:
         """Remove a file; the conditions are those of :meth:`compare_and_swap`."""
-        return self._remove(Action.COMPARE_AND_DELETE, self._compared(_clean(path), before, index))
+        return self._remove(V2Action.COMPARE_AND_DELETE, self._compared(_clean(path), before, index))
 
     def expire(self, until_ns: int) -> int:
         """Remove the nodes that expire at or before ``until_ns``, earliest first; returns how many."""
         expired = 0
         while self._expiries and self._expiries[0][0] <= until_ns:
-            self._remove(Action.EXPIRE, self._nodes[self._expiries[0][1]])
+            self._remove(V2Action.EXPIRE, self._nodes[self._expiries[0][1]])
             expired += 1
         self.counters.counts["expireCount"] += expired
         return expired
@@ -269,15 +269,15 @@ class V2Store:
             it is exhausted.
         """
         self.counters.counts["deleteSuccess"] += 1
-        return self._remove_one_by_one(Action.DELETE, self._nodes[_clean(path)])
+        return self._remove_one_by_one(V2Action.DELETE, self._nodes[_clean(path)])
 
     def expire_one_by_one(self, until_ns: int) -> Iterator[str]:
         """Like :meth:`expire`; yields the path of each removed node. Change nothing else until it is exhausted."""
         while self._expiries and self._expiries[0][0] <= until_ns:
             self.counters.counts["expireCount"] += 1
-            yield from self._remove_one_by_one(Action.EXPIRE, self._nodes[self._expiries[0][1]])[1]
+            yield from self._remove_one_by_one(V2Action.EXPIRE, self._nodes[self._expiries[0][1]])[1]
 
-    def _remove_one_by_one(self, action: Action, node: Node) -> tuple[V2Event, Iterator[str]]:
+    def _remove_one_by_one(self, action: V2Action, node: V2Node) -> tuple[V2Event, Iterator[str]]:
         def clean_up() -> Iterator[str]:
             hub = self.hub
             for path in self._dismantle(node):
@@ -300,7 +300,7 @@ class V2Store:
             raise V2Error(V2Code.ROOT_READ_ONLY, "/", self.index)
         return path
 
-    def _find(self, path: str) -> Node:
+    def _find(self, path: str) -> V2Node:
         """The node at ``path``. If there is none, the error names the first missing node, or a file in its place."""
         node = self.node(path)
         if node is not None:
@@ -315,7 +315,7 @@ class V2Store:
             above, start = below, end + 1
         raise V2Error(V2Code.NOT_DIR, above.path, self.index)
 
-    def _compared(self, path: str, value: str, index: int) -> Node:
+    def _compared(self, path: str, value: str, index: int) -> V2Node:
         node = self._find(path)
         if node.children is not None:
             raise V2Error(V2Code.NOT_FILE, path, self.index)
@@ -326,7 +326,7 @@ class V2Store:
         return node
 
     def _make(
-        self, action: Action, path: str, is_dir: bool, value: str, expires_ns: int, refresh: bool = False
+        self, action: V2Action, path: str, is_dir: bool, value: str, expires_ns: int, refresh: bool = False
     ) -> V2Event:
         if expires_ns < _EARLIEST_NS:
             expires_ns = PERMANENT
@@ -334,16 +334,16 @@ class V2Store:
         previous = None
         if node is None:
             parent = self._directory_for(path)
-            node = Node(path, "", None, 0, 0, PERMANENT)
+            node = V2Node(path, "", None, 0, 0, PERMANENT)
             self._attach(node, parent)
-        elif action is Action.CREATE:
+        elif action is V2Action.CREATE:
             raise V2Error(V2Code.NODE_EXISTS, path, self.index)
         elif node.children is not None:
             raise V2Error(V2Code.NOT_FILE, path, self.index)
         else:
             previous = node.view()
             if self._listings:
-                Listing.preserve(self._listings, node)
+                V2Listing.preserve(self._listings, node)
         self.index += 1
         node.value, node.children = ("", {}) if is_dir else (value, None)
         node.created = node.modified = self.index
@@ -353,7 +353,7 @@ class V2Store:
         self.hub.notify(event)
         return event
 
-    def _directory_for(self, path: str) -> Node:
+    def _directory_for(self, path: str) -> V2Node:
         """The parent directory of ``path``; created if missing, with all its parents."""
         missing: list[str] = []
         end = path.rfind("/")
@@ -364,16 +364,16 @@ class V2Store:
         if parent.children is None:
             raise V2Error(V2Code.NOT_DIR, parent.path, self.index)
         for above in reversed(missing):
-            made = Node(above, "", {}, self.index + 1, self.index + 1, PERMANENT)
+            made = V2Node(above, "", {}, self.index + 1, self.index + 1, PERMANENT)
             self._attach(made, parent)
             self.changed.add(above)
             parent = made
         return parent
 
-    def _write(self, action: Action, node: Node, value: str, expires_ns: int, refresh: bool) -> V2Event:
+    def _write(self, action: V2Action, node: V2Node, value: str, expires_ns: int, refresh: bool) -> V2Event:
         previous = node.view()
         if self._listings:
-            Listing.preserve(self._listings, node)
+            V2Listing.preserve(self._listings, node)
         self.index += 1
         if node.children is None:
             if not refresh:
@@ -388,7 +388,7 @@ class V2Store:
         self.hub.notify(event)
         return event
 
-    def _remove(self, action: Action, node: Node) -> V2Event:
+    def _remove(self, action: V2Action, node: V2Node) -> V2Event:
         event = self._unlink(action, node)
         for path in self._dismantle(node):
             self.changed.add(path)
@@ -396,26 +396,26 @@ class V2Store:
         self.hub.notify(event)
         return event
 
-    def _unlink(self, action: Action, node: Node) -> V2Event:
+    def _unlink(self, action: V2Action, node: V2Node) -> V2Event:
         """Take a node out of its directory."""
         self.index += 1
         slash = node.path.rfind("/")
         parent = self._nodes[node.path[:slash] or "/"]
         assert parent.children is not None
         if self._listings:
-            Listing.preserve(self._listings, parent)
+            V2Listing.preserve(self._listings, parent)
         del parent.children[node.path[slash + 1 :]]
         gone = NodeView(node.path, None, node.children is not None, PERMANENT, (), self.index, node.created)
         return V2Event(action, gone, node.view(), self.index)
 
-    def _dismantle(self, top: Node) -> Iterator[str]:
+    def _dismantle(self, top: V2Node) -> Iterator[str]:
         """Forget ``top`` and the nodes below it, children before their directory; yields the path of each."""
         above = [top]  # the directories that are being emptied
         while above:
             children = above[-1].children
             if children:
                 if self._listings:
-                    Listing.preserve(self._listings, above[-1])
+                    V2Listing.preserve(self._listings, above[-1])
                 _, node = children.popitem()
                 if node.children:
                     above.append(node)
@@ -427,16 +427,16 @@ class V2Store:
                 self._expiries.remove((node.expires_ns, node.path))
             yield node.path
 
-    def _attach(self, node: Node, parent: Node) -> None:
+    def _attach(self, node: V2Node, parent: V2Node) -> None:
         assert parent.children is not None
         if self._listings:
-            Listing.preserve(self._listings, parent)
+            V2Listing.preserve(self._listings, parent)
         parent.children[node.path[node.path.rfind("/") + 1 :]] = node
         self._nodes[node.path] = node
         if node.expires_ns:
             self._expiries.add((node.expires_ns, node.path))
 
-    def _set_expiry(self, node: Node, expires_ns: int) -> None:
+    def _set_expiry(self, node: V2Node, expires_ns: int) -> None:
         if node.expires_ns != expires_ns:
             if node.expires_ns:
                 self._expiries.remove((node.expires_ns, node.path))
@@ -458,7 +458,7 @@ def _clean(path: str) -> str:
     return "/" + "/".join(kept)
 
 
-def _are_more_than(limit: int, tops: Iterable[Node]) -> bool:
+def _are_more_than(limit: int, tops: Iterable[V2Node]) -> bool:
     """Whether ``tops`` and the nodes below them are more than ``limit``; looks at no more than that."""
     stack = list(islice(tops, limit + 1))
     count = len(stack)

@@ -7,7 +7,7 @@ from typing import Any
 from twistedkv.scheduling.slices import SliceSize, Steps
 
 
-class Budget:
+class SliceBudget:
     """What is left of the current slice. Whoever runs the slices calls :meth:`refill` before each one."""
 
     __slots__ = ("_bytes", "_items", "size")

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from twistedkv.pb.encode import HeaderEncoder, varint
 from twistedkv.pb.rpc_pb2 import WatchResponse
 from twistedkv.scheduling.slices import Steps
-from twistedkv.state.watch.budget import Budget
+from twistedkv.state.watch.budget import SliceBudget
 from twistedkv.storage.mvcc.store import KeyChange
 
 # When a response has this many bytes of events, the next revision starts a new one. etcd has no such limit, but gRPC
@@ -38,7 +38,7 @@ class WatchOptions(NamedTuple):
     encoded: bool = True  # False for the member's own watches, which need no responses
 
 
-class Events:
+class EventList:
     """Changes in order, with the revision of each. Two lists need a tenth of the memory of an object for each event."""
 
     __slots__ = ("changes", "lacks_previous", "revisions")
@@ -48,18 +48,18 @@ class Events:
         self.changes = changes
         self.lacks_previous = False  # previous pairs are wanted, and some must first be read from the database
 
-    def release(self, budget: Budget) -> Steps[None]:
+    def release(self, budget: SliceBudget) -> Steps[None]:
         """Free the changes in slices."""
         yield from budget.empty(self.changes)
         yield from budget.empty(self.revisions)
 
 
-class Response:
+class EncodedResponse:
     """One message with events, shared by watches. It consists of ``header``, a watch's :func:`id_field`, and ``parts``.
 
     Attributes:
         size: of the parts. If it is below :data:`SHARED_BYTES`, there is only one part.
-        start: the place of the first event in its :class:`Events`; -1 if the message continues a fragment.
+        start: the place of the first event in its :class:`EventList`; -1 if the message continues a fragment.
         messages: a few that were joined by :meth:`join`, by id field. Most watches have one of the lowest ids.
     """
 
@@ -93,8 +93,14 @@ class ResponseEncoder:
         self._fragment_bytes = fragment_bytes
 
     def with_events(
-        self, events: Events, places: range, options: WatchOptions, header: bytes, compacted: int, budget: Budget
-    ) -> Steps[list[Response]]:
+        self,
+        events: EventList,
+        places: range,
+        options: WatchOptions,
+        header: bytes,
+        compacted: int,
+        budget: SliceBudget,
+    ) -> Steps[list[EncodedResponse]]:
         """Build the responses for the events at ``places``, at least one. Only fragments divide a revision.
 
         As in etcd, fragments stay below the limit where possible, and all but the last one are marked.
@@ -106,7 +112,7 @@ class ResponseEncoder:
             ValueError: a previous pair is wanted, and is not in memory.
         """
         revisions, changes, prev_kv, fragment = events.revisions, events.changes, options.prev_kv, options.fragment
-        responses: list[Response] = []
+        responses: list[EncodedResponse] = []
         parts: list[bytes] = []
         pieces: list[bytes] = []  # to be joined to the next part
         start, size, joined_size = places.start, 0, 0
@@ -132,11 +138,11 @@ class ResponseEncoder:
                 current = revision
                 revision_count += 1
                 if revision_count > RESPONSE_REVISIONS or (size >= RESPONSE_BYTES and not fragment):
-                    responses.append(Response(header, _joined(parts, pieces), size, start))
+                    responses.append(EncodedResponse(header, _joined(parts, pieces), size, start))
                     parts, start, size, joined_size, revision_count = [], place, 0, 0, 1
             if fragment and size and len(header) + _ID_AND_FRAGMENT_BYTES + size + length >= self._fragment_bytes:
                 pieces.append(_FRAGMENT)
-                responses.append(Response(header, _joined(parts, pieces), size + len(_FRAGMENT), start))
+                responses.append(EncodedResponse(header, _joined(parts, pieces), size + len(_FRAGMENT), start))
                 parts, start, size, joined_size = [], -1, 0, 0
 
             size += length
@@ -150,7 +156,7 @@ class ResponseEncoder:
                     joined_size = size
             if budget.spend(1, length):
                 yield
-        responses.append(Response(header, _joined(parts, pieces), size, start))
+        responses.append(EncodedResponse(header, _joined(parts, pieces), size, start))
         return responses
 
     def without_events(self, response: WatchResponse, revision: int, term: int) -> bytes:

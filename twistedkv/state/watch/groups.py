@@ -6,11 +6,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 
 from twistedkv.scheduling.slices import Steps
-from twistedkv.state.watch.budget import Budget
-from twistedkv.state.watch.events import Events, Response, WatchOptions
+from twistedkv.state.watch.budget import SliceBudget
+from twistedkv.state.watch.events import EncodedResponse, EventList, WatchOptions
 from twistedkv.state.watch.ranges import RangeIndex, places_in
-from twistedkv.storage.mvcc.chunks import Evicted
-from twistedkv.storage.mvcc.spliced import Insertion, Spliced
+from twistedkv.storage.mvcc.chunks import EvictedValue
+from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 
 _COPIES_PER_ITEM = 16  # adding so many changes to a group's events takes as long as one item of a slice
@@ -45,7 +45,7 @@ class Watch(ABC):
         """Called when the watch is behind and accepts nothing. It must call ``Feed.unpark`` when that changes."""
 
     @abstractmethod
-    def deliver(self, batch: int, events: Events, start: int, responses: list[Response]) -> bool:
+    def deliver(self, batch: int, events: EventList, start: int, responses: list[EncodedResponse]) -> bool:
         """Take all events from place ``start`` on, or none. Returns whether it has taken them."""
 
     @abstractmethod
@@ -105,8 +105,8 @@ class WatchGroups:
             self.by_range.discard(options.key, options.range_end, group)
 
     def match(
-        self, change_sets: Iterable[ChangeSet], budget: Budget, found: dict[WatchGroup, Events] | None = None
-    ) -> Steps[dict[WatchGroup, Events]]:
+        self, change_sets: Iterable[ChangeSet], budget: SliceBudget, found: dict[WatchGroup, EventList] | None = None
+    ) -> Steps[dict[WatchGroup, EventList]]:
         """The events for each group that gets any. A group that is created meanwhile lacks the earlier ones.
 
         Args:
@@ -115,7 +115,7 @@ class WatchGroups:
         found = {} if found is None else found
         index = self.by_range
         for revision, changes in change_sets:
-            if type(changes) is Spliced:
+            if type(changes) is SplicedSequence:
                 for part in changes.parts:
                     if part.deleted_keys:
                         yield from self._match_deletions(revision, part, budget, found)
@@ -129,11 +129,11 @@ class WatchGroups:
                     if options.deletes if change.deleted else options.puts:
                         events = found.get(group)
                         if events is None:
-                            events = found[group] = Events([revision], [change])
+                            events = found[group] = EventList([revision], [change])
                         else:
                             events.revisions.append(revision)
                             events.changes.append(change)
-                        if options.prev_kv and type(change.previous) is Evicted:
+                        if options.prev_kv and type(change.previous) is EvictedValue:
                             events.lacks_previous = True
                     if len(groups) > 1 and budget.spend(1):
                         yield
@@ -142,7 +142,7 @@ class WatchGroups:
         return found
 
     def _match_deletions(
-        self, revision: int, part: Insertion[KeyChange], budget: Budget, found: dict[WatchGroup, Events]
+        self, revision: int, part: Insertion[KeyChange], budget: SliceBudget, found: dict[WatchGroup, EventList]
     ) -> Steps[None]:
         """Like :meth:`match`, for ascending keys. A group gets a run of them, and unwatched ones get no changes."""
         changes: list[KeyChange] = []
@@ -156,10 +156,10 @@ class WatchGroups:
                 if places and options.deletes:
                     changes = changes or part.make()
                     run = changes[first + places.start : first + places.stop]
-                    events = found.setdefault(group, Events([], []))
+                    events = found.setdefault(group, EventList([], []))
                     events.revisions += [revision] * len(run)
                     events.changes += run
-                    if options.prev_kv and any(type(change.previous) is Evicted for change in run):
+                    if options.prev_kv and any(type(change.previous) is EvictedValue for change in run):
                         events.lacks_previous = True
                 if budget.spend(1 + len(places) // _COPIES_PER_ITEM):
                     yield

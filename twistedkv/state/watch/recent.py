@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from twistedkv.scheduling.slices import Steps
-from twistedkv.state.watch.budget import Budget
+from twistedkv.state.watch.budget import SliceBudget
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 
 RECENT_REVISIONS = 10_000
@@ -134,7 +134,7 @@ class RecentChanges:
 
 
 def release(
-    change_sets: list[ChangeSet], budget: Budget, is_held: Callable[[int], bool] = lambda _: False
+    change_sets: list[ChangeSet], budget: SliceBudget, is_held: Callable[[int], bool] = lambda _: False
 ) -> Steps[None]:
     """Free revisions in slices. Empties the list, and the changes of each large revision unless it ``is_held``."""
     while change_sets:

@@ -63,7 +63,7 @@ _Records = dict[tuple[Bucket, bytes], bytes | None]
 
 
 @runtime_checkable
-class Rewritable(Protocol):
+class RewritableBackend(Protocol):
     """A backend that can overwrite rows, so that the key is changed in short steps. Others are replaced as a whole."""
 
     @property
@@ -136,7 +136,7 @@ class EncryptedBackend:
         self.inner: Backend = inner
         self.keyring = keyring
         self.needed = [PLAIN]
-        self._rewritable = inner if isinstance(inner, Rewritable) else None
+        self._rewritable = inner if isinstance(inner, RewritableBackend) else None
         # The packed revision at which the present change of the key ends, because all later rows have the current key.
         # Without an end, new writes could keep the change from ever finishing.
         self._rewrite_end: int | None = None
@@ -275,7 +275,7 @@ class EncryptedBackend:
             self.inner.write(write.sealed)
             self._set_needed(write.needed)
 
-    def _rewrite_step(self, database: Rewritable, progress: int | None) -> bool:
+    def _rewrite_step(self, database: RewritableBackend, progress: int | None) -> bool:
         """Rewrite the next rows, and in the first step all records. Returns whether no rows are left."""
         batch = Batch()
         if progress is None:

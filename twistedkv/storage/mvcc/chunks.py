@@ -34,14 +34,14 @@ except (ImportError, AttributeError):  # this Python was built without ctypes; g
     _untrack = id
 
 
-class Evicted(NamedTuple):
+class EvictedValue(NamedTuple):
     """A key-value pair whose value is only in the database."""
 
     revision: int  # packed; the row with the value
     value_bytes: int
 
 
-class Chunk:
+class IndexChunk:
     """Keys, each with its numbers and, unless it is evicted, its encoded ``mvccpb.KeyValue``.
 
     Only the index changes a chunk, and not after it has handed it out, except that it evicts and restores pairs.
@@ -57,7 +57,7 @@ class Chunk:
         self.resident_bytes = 0  # of the pairs; only kept up to date in the index
 
     @classmethod
-    def of_columns(cls, keys: list[bytes], columns: Sequence[Sequence[int]]) -> Chunk:
+    def of_columns(cls, keys: list[bytes], columns: Sequence[Sequence[int]]) -> IndexChunk:
         """A chunk without pairs, from one sequence for each of the numbers."""
         numbers = array("q", bytes(NUMBERS.size * len(keys)))
         for field, column in enumerate(columns):
@@ -65,7 +65,7 @@ class Chunk:
         return cls(keys, [None] * len(keys), numbers)
 
     @classmethod
-    def gathered(cls, places: Iterable[tuple[Chunk, int]]) -> Chunk:
+    def gathered(cls, places: Iterable[tuple[IndexChunk, int]]) -> IndexChunk:
         """A chunk with the keys at these positions of other chunks."""
         new = cls([], [], array("q"))
         for chunk, at in places:
@@ -77,12 +77,12 @@ class Chunk:
     def __len__(self) -> int:
         return len(self.keys)
 
-    def __add__(self, other: Chunk) -> Chunk:
-        return Chunk(self.keys + other.keys, self.pairs + other.pairs, self.numbers + other.numbers)
+    def __add__(self, other: IndexChunk) -> IndexChunk:
+        return IndexChunk(self.keys + other.keys, self.pairs + other.pairs, self.numbers + other.numbers)
 
-    def part(self, first: int, end: int) -> Chunk:
+    def part(self, first: int, end: int) -> IndexChunk:
         """A copy of the keys from position ``first`` to ``end``, exclusive."""
-        return Chunk(self.keys[first:end], self.pairs[first:end], self.numbers[first * WIDTH : end * WIDTH])
+        return IndexChunk(self.keys[first:end], self.pairs[first:end], self.numbers[first * WIDTH : end * WIDTH])
 
     def column(self, field: int) -> array[int]:
         """One of the numbers of all keys."""
@@ -93,10 +93,10 @@ class Chunk:
         value_bytes = self.numbers[first * WIDTH + VALUE_BYTES : end * WIDTH : WIDTH]
         return sum(map(len, self.keys[first:end])) + sum(value_bytes)
 
-    def entry(self, at: int) -> bytes | Evicted:
+    def entry(self, at: int) -> bytes | EvictedValue:
         """The encoded pair at a position, or where to find it."""
         numbers = self.numbers
-        return self.pairs[at] or Evicted(numbers[at * WIDTH + REVISION], numbers[at * WIDTH + VALUE_BYTES])
+        return self.pairs[at] or EvictedValue(numbers[at * WIDTH + REVISION], numbers[at * WIDTH + VALUE_BYTES])
 
     def hide_from_collector(self) -> None:
         """Lists of bytes are in no cycle, yet a full garbage collection would visit each of their millions of items."""
@@ -104,12 +104,12 @@ class Chunk:
         _untrack(self.pairs)
 
 
-def length(chunks: Iterable[Chunk]) -> int:
+def length(chunks: Iterable[IndexChunk]) -> int:
     """The number of keys."""
     return sum(len(chunk.keys) for chunk in chunks)
 
 
-def split(chunks: Sequence[Chunk], count: int) -> tuple[list[Chunk], list[Chunk]]:
+def split(chunks: Sequence[IndexChunk], count: int) -> tuple[list[IndexChunk], list[IndexChunk]]:
     """The first ``count`` keys, and the others."""
     for number, chunk in enumerate(chunks):
         if count < len(chunk):
@@ -119,12 +119,12 @@ def split(chunks: Sequence[Chunk], count: int) -> tuple[list[Chunk], list[Chunk]
     return list(chunks), []
 
 
-def pieces(chunks: Iterable[Chunk], size: SliceSize, with_values: bool = False) -> Iterator[Chunk]:
+def pieces(chunks: Iterable[IndexChunk], size: SliceSize, with_values: bool = False) -> Iterator[IndexChunk]:
     """Divide chunks into pieces that are one slice of work each. Values count for the size if ``with_values``."""
     return chain.from_iterable(_pieces(chunk, size, with_values) for chunk in chunks)
 
 
-def _pieces(chunk: Chunk, size: SliceSize, with_values: bool) -> Iterator[Chunk]:
+def _pieces(chunk: IndexChunk, size: SliceSize, with_values: bool) -> Iterator[IndexChunk]:
     sizes: Iterable[int] = map(len, chunk.keys)
     if with_values:
         sizes = map(add, sizes, chunk.column(VALUE_BYTES))

@@ -17,14 +17,14 @@ MAX_KEY_BYTES: Final = 1000  # of its records; PostgreSQL's b-tree takes 2,704
 Place: TypeAlias = tuple[Bucket, bytes]
 
 
-class Cleared(NamedTuple):
+class ClearedPrefix(NamedTuple):
     """A prefix in :data:`BUCKET` whose records are all deleted, and some of their keys."""
 
     prefix: bytes
     keys: list[bytes]
 
 
-def places_within(records: Mapping[Place, object], cleared: Sequence[Cleared]) -> list[Place]:
+def places_within(records: Mapping[Place, object], cleared: Sequence[ClearedPrefix]) -> list[Place]:
     """Those of the records that have one of the prefixes."""
     prefixes = _prefixes(cleared)
     return [(bucket, key) for bucket, key in records if bucket is BUCKET and key.startswith(prefixes)]
@@ -39,7 +39,7 @@ class ClearingRecords(MutableMapping[Place, bytes | None]):
     """
 
     def __init__(
-        self, others: MutableMapping[Place, bytes | None], cleared: Sequence[Cleared], trash: list[Any]
+        self, others: MutableMapping[Place, bytes | None], cleared: Sequence[ClearedPrefix], trash: list[Any]
     ) -> None:
         self.others = others
         self.prefixes = _prefixes(cleared)
@@ -72,5 +72,5 @@ class ClearingRecords(MutableMapping[Place, bytes | None]):
         return True
 
 
-def _prefixes(cleared: Sequence[Cleared]) -> tuple[bytes, ...]:
+def _prefixes(cleared: Sequence[ClearedPrefix]) -> tuple[bytes, ...]:
     return tuple(sorted({each.prefix for each in cleared}))

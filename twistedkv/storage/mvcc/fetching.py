@@ -1,6 +1,7 @@
 """Reads what the store does not keep in memory: evicted values, and the keys of old revisions.
 
-The functions return :data:`~twistedkv.scheduling.slices.Steps` that yield a :class:`Query` to wait for the database.
+The functions return :data:`~twistedkv.scheduling.slices.Steps` that yield a :class:`StorageQuery` to wait for the
+database.
 """
 
 from __future__ import annotations
@@ -12,7 +13,16 @@ from typing import Any, Final, NamedTuple, cast
 
 from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.backend import FROM_KEY, Backend, Bucket, DamagedError, PagedBackend, last_of, main_of
-from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES, REVISION, VALUE_BYTES, WIDTH, Chunk, Evicted, split
+from twistedkv.storage.mvcc.chunks import (
+    KEY_BYTES,
+    PAIR_BYTES,
+    REVISION,
+    VALUE_BYTES,
+    WIDTH,
+    EvictedValue,
+    IndexChunk,
+    split,
+)
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.optional import overrides
 from twistedkv.storage.paging import UNKNOWN, KeyColumns, columns_at, rows_page
@@ -25,7 +35,7 @@ _SMALL_BYTES: Final = 32 << 10  # of a value that may be read before memory is r
 _KEYS_PER_LOOKUP: Final = 32  # reading so many keys of a range takes as long as looking up a single one
 
 
-class Query(NamedTuple):
+class StorageQuery(NamedTuple):
     """A call on the storage thread, which needs all changes up to a main revision in the database."""
 
     run: Callable[[Backend], Any]
@@ -76,7 +86,7 @@ def read_pairs(backend: Backend, revisions: Iterable[int]) -> dict[int, bytes]:
     return found
 
 
-def pairs_of(piece: Chunk) -> Steps[list[bytes]]:
+def pairs_of(piece: IndexChunk) -> Steps[list[bytes]]:
     """The encoded pairs of all keys in ``piece``, evicted or not.
 
     Raises:
@@ -92,7 +102,7 @@ def pairs_of(piece: Chunk) -> Steps[list[bytes]]:
     return pairs  # type: ignore[return-value]
 
 
-def pair_of(evicted: Evicted, key: bytes) -> Steps[bytes]:
+def pair_of(evicted: EvictedValue, key: bytes) -> Steps[bytes]:
     """Like :func:`pairs_of`, for one evicted pair."""
     found = yield from _read({evicted.revision: key}, PAIR_BYTES + len(key) + evicted.value_bytes)
     return found[evicted.revision]
@@ -100,7 +110,7 @@ def pair_of(evicted: Evicted, key: bytes) -> Steps[bytes]:
 
 def _read(keys: Mapping[int, bytes], size_bytes: int) -> Steps[dict[int, bytes]]:
     is_short = len(keys) == 1 and size_bytes <= _SMALL_BYTES
-    query = Query(partial(read_unless_compacted, keys), main_of(max(keys)), size_bytes, is_short)
+    query = StorageQuery(partial(read_unless_compacted, keys), main_of(max(keys)), size_bytes, is_short)
     found: dict[int, bytes] = yield query
     if len(found) < len(keys):
         raise RowsGoneError
@@ -125,7 +135,7 @@ def read_unless_compacted(keys: Mapping[int, bytes | None], backend: Backend) ->
     return found
 
 
-def chunks_of(columns: KeyColumns, size: int) -> Iterator[Chunk]:
+def chunks_of(columns: KeyColumns, size: int) -> Iterator[IndexChunk]:
     """Convert a page of keys to chunks of ``size`` keys."""
     revisions, keys, create_revisions, versions, leases, value_bytes = columns
     if value_bytes and value_bytes[0] == UNKNOWN:
@@ -133,20 +143,20 @@ def chunks_of(columns: KeyColumns, size: int) -> Iterator[Chunk]:
     numbers = revisions, create_revisions, versions, leases, value_bytes
     for first in range(0, len(keys), size):
         part = slice(first, first + size)
-        yield Chunk.of_columns(keys[part], [column[part] for column in numbers])
+        yield IndexChunk.of_columns(keys[part], [column[part] for column in numbers])
 
 
-def key_at(wanted: OldRange) -> Steps[list[Chunk]]:
+def key_at(wanted: OldRange) -> Steps[list[IndexChunk]]:
     """A single key at an old revision, if it existed. A small value comes with it, which saves a second query.
 
     Raises:
         RevisionGoneError: the revision has been compacted.
     """
-    chunks: list[Chunk] = yield Query(partial(_read_key, wanted), wanted.revision, is_short=True)
+    chunks: list[IndexChunk] = yield StorageQuery(partial(_read_key, wanted), wanted.revision, is_short=True)
     return chunks
 
 
-def _read_key(wanted: OldRange, backend: Backend) -> list[Chunk]:
+def _read_key(wanted: OldRange, backend: Backend) -> list[IndexChunk]:
     chunks, _, _ = _kept_page(wanted.key, b"", wanted.revision, 1, False, 1, backend)
     if not chunks:  # a compaction deletes older rows first, so it can hide the key, but cannot reveal an earlier value
         _check_kept(backend, wanted.revision)
@@ -157,7 +167,7 @@ def _read_key(wanted: OldRange, backend: Backend) -> list[Chunk]:
     return chunks
 
 
-def rewind(chunk: Chunk, revision: int) -> Steps[None]:
+def rewind(chunk: IndexChunk, revision: int) -> Steps[None]:
     """Give the keys that were put after an old revision the numbers that they had then, and no pairs.
 
     The chunk must have all keys of that revision from its first to its last one.
@@ -170,7 +180,7 @@ def rewind(chunk: Chunk, revision: int) -> Steps[None]:
     if not places:
         return
     keys = [chunk.keys[at] for at in places]
-    old: dict[bytes, array[int]] = yield Query(
+    old: dict[bytes, array[int]] = yield StorageQuery(
         partial(_numbers_at, keys, places[-1] + 1 - places[0], revision), revision
     )
     for at, key in zip(places, keys, strict=True):
@@ -195,21 +205,21 @@ def _numbers_at(keys: list[bytes], span: int, revision: int, backend: Backend) -
     }
 
 
-def keys_at(wanted: OldRange, size: SliceSize) -> Steps[tuple[list[Chunk], int]]:
+def keys_at(wanted: OldRange, size: SliceSize) -> Steps[tuple[list[IndexChunk], int]]:
     """The first keys of a range at an old revision, and the number of keys in the range.
 
     Raises:
         RevisionGoneError: the revision has been compacted.
     """
     key, range_end, revision, limit, total, _ = wanted
-    chunks: list[Chunk] = []
+    chunks: list[IndexChunk] = []
     found = 0
     page_bytes = 0  # the size of a page is not known before it is read, so each query states that of the last one
     while True:
         page_keys = min(limit - found, PAGE_KEYS) if limit else PAGE_KEYS
         counts = total is None and found + page_keys == limit
         read_page = partial(_page, key, range_end, revision, page_keys, counts, size.items)
-        page, count, rest = yield Query(read_page, revision, page_bytes)
+        page, count, rest = yield StorageQuery(read_page, revision, page_bytes)
         page_bytes = sum(len(chunk) * (KEY_BYTES + len(chunk.keys[0])) for chunk in page)
         chunks += page
         found += count
@@ -221,7 +231,7 @@ def keys_at(wanted: OldRange, size: SliceSize) -> Steps[tuple[list[Chunk], int]]
         key = page[-1].keys[-1] + b"\0"
 
 
-def finder_at(backend: Backend, revision: int, size: SliceSize) -> Callable[[bytes, bytes, int], list[Chunk]]:
+def finder_at(backend: Backend, revision: int, size: SliceSize) -> Callable[[bytes, bytes, int], list[IndexChunk]]:
     """Like ``KeyIndex.span`` at an old revision, for use within one query. Without pages, a backend returns all keys.
 
     Raises:
@@ -229,7 +239,7 @@ def finder_at(backend: Backend, revision: int, size: SliceSize) -> Callable[[byt
     """
     _check_kept(backend, revision)
 
-    def find(key: bytes, range_end: bytes, limit: int) -> list[Chunk]:
+    def find(key: bytes, range_end: bytes, limit: int) -> list[IndexChunk]:
         if range_end != FROM_KEY and range_end <= key:
             return []
         chunks, _, _ = _kept_page(key, range_end, revision, limit, False, size.items, backend)
@@ -250,7 +260,7 @@ def _check_kept(backend: Backend, revision: int) -> None:
 
 def _page(
     key: bytes, range_end: bytes, revision: int, limit: int, counts: bool, chunk_keys: int, backend: Backend
-) -> tuple[list[Chunk], int, int | None]:
+) -> tuple[list[IndexChunk], int, int | None]:
     """Read up to ``limit`` keys. Returns them, their number, and how many follow if that is known or ``counts``."""
     _check_kept(backend, revision)
     return _kept_page(key, range_end, revision, limit, counts, chunk_keys, backend)
@@ -258,7 +268,7 @@ def _page(
 
 def _kept_page(
     key: bytes, range_end: bytes, revision: int, limit: int, counts: bool, chunk_keys: int, backend: Backend
-) -> tuple[list[Chunk], int, int | None]:
+) -> tuple[list[IndexChunk], int, int | None]:
     end, last = range_end or None, last_of(revision)
     rest: int | None = 0
     paged = _paged(backend)

@@ -21,7 +21,7 @@ from mypy_extensions import mypyc_attr
 
 from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.backend import FROM_KEY
-from twistedkv.storage.mvcc.chunks import LEASE, NUMBERS, REVISION, VALUE_BYTES, WIDTH, Chunk, Evicted
+from twistedkv.storage.mvcc.chunks import LEASE, NUMBERS, REVISION, VALUE_BYTES, WIDTH, EvictedValue, IndexChunk
 
 CHUNK_KEYS: Final = 512  # a chunk with more is split; with 4 KB of pointers, an insertion moves little
 _MARKED_CHUNKS: Final = 8  # a reader of more makes all chunks copy-on-write, which takes no time
@@ -34,7 +34,7 @@ Place = tuple[int, int]
 """The number of a chunk, and a position in it."""
 
 
-class Extent(NamedTuple):
+class RangeSize(NamedTuple):
     """The size of a range."""
 
     keys: int
@@ -56,7 +56,7 @@ class KeyIndex:
         self.limit_bytes = limit_bytes
         self.chunk_keys = chunk_keys
         self.resident_bytes = 0
-        self.chunks: list[Chunk] = []  # none is empty, unless it is the only one
+        self.chunks: list[IndexChunk] = []  # none is empty, unless it is the only one
         self._firsts: list[bytes] = []  # for each chunk but the first: a key between it and the chunk before
         self._sizes: list[int] = []  # the number of keys in each chunk
         self._sums: list[int] = []  # of the revisions in each chunk
@@ -79,7 +79,7 @@ class KeyIndex:
 
     # --- reading -----------------------------------------------------------------------------------
 
-    def find(self, key: bytes) -> tuple[int, int, Chunk | None]:
+    def find(self, key: bytes) -> tuple[int, int, IndexChunk | None]:
         """The place where ``key`` is or belongs, and its chunk if it exists. Valid until the next change."""
         number = bisect_right(self._firsts, key, 1) - 1
         chunk = self.chunks[number]
@@ -87,7 +87,7 @@ class KeyIndex:
         at = bisect_left(keys, key)
         return number, at, chunk if at < len(keys) and keys[at] == key else None
 
-    def get(self, key: bytes) -> bytes | Evicted | None:
+    def get(self, key: bytes) -> bytes | EvictedValue | None:
         """The encoded pair of ``key``, or where to find it; None if the key does not exist."""
         _, at, chunk = self.find(key)
         return None if chunk is None else chunk.pairs[at] or chunk.entry(at)
@@ -129,7 +129,7 @@ class KeyIndex:
         after = sum(self.chunks[last].numbers[REVISION : end * WIDTH : WIDTH])
         return sum(self._sizes[first:last]) - start + end, sum(self._sums[first:last]) - before + after
 
-    def span(self, key: bytes, range_end: bytes, limit: int = 0) -> list[Chunk]:
+    def span(self, key: bytes, range_end: bytes, limit: int = 0) -> list[IndexChunk]:
         """The keys of a range as they are now, whatever changes later; at most ``limit`` unless it is 0."""
         first, last = self._limited_bounds(key, range_end, limit)
         if last[0] - first[0] > _MARKED_CHUNKS:
@@ -139,11 +139,13 @@ class KeyIndex:
                 chunk.epoch = -1
         return self._between(first, last)
 
-    def extent(self, key: bytes, range_end: bytes, limit: int = 0) -> Extent:
+    def extent(self, key: bytes, range_end: bytes, limit: int = 0) -> RangeSize:
         """The size of what :meth:`span` would return. The bytes are estimated from a sample."""
         if not range_end:
             _, at, chunk = self.find(key)
-            return Extent(0, 0, 0) if chunk is None else Extent(1, len(key), chunk.numbers[at * WIDTH + VALUE_BYTES])
+            return (
+                RangeSize(0, 0, 0) if chunk is None else RangeSize(1, len(key), chunk.numbers[at * WIDTH + VALUE_BYTES])
+            )
         (first, start), (last, end) = self._limited_bounds(key, range_end, limit)
         measured = key_bytes = value_bytes = 0
         for number in range(first, last + 1, 1 + (last - first) // _MEASURED_CHUNKS):
@@ -156,13 +158,13 @@ class KeyIndex:
             value_bytes += sum(chunk.numbers[low * WIDTH + VALUE_BYTES : high * WIDTH : WIDTH])
         keys = sum(self._sizes[first:last]) - start + end
         if measured in (0, keys):
-            return Extent(keys, key_bytes, value_bytes)
-        return Extent(keys, key_bytes * keys // measured, value_bytes * keys // measured)
+            return RangeSize(keys, key_bytes, value_bytes)
+        return RangeSize(keys, key_bytes * keys // measured, value_bytes * keys // measured)
 
     def frozen_within(self, ranges: Iterable[tuple[bytes, bytes]]) -> KeyIndex:
         """Like :meth:`frozen`, for reading only inside these ranges. It keeps no other chunks in memory."""
         frozen = self.frozen()
-        frozen.chunks = [Chunk([], [], array("q"))] * len(self.chunks)
+        frozen.chunks = [IndexChunk([], [], array("q"))] * len(self.chunks)
         for key, range_end in ranges:
             (first, _), (last, _) = self._bounds(key, range_end)
             frozen.chunks[first : last + 1] = self.chunks[first : last + 1]
@@ -204,7 +206,7 @@ class KeyIndex:
             number += 1
         return first, min(last, (number, at))
 
-    def _between(self, first: Place, last: Place) -> list[Chunk]:
+    def _between(self, first: Place, last: Place) -> list[IndexChunk]:
         """The chunks between two places; those at the ends are copies."""
         start, end = self.chunks[first[0]], self.chunks[last[0]]
         if start is end:
@@ -240,12 +242,12 @@ class KeyIndex:
             half = len(pairs) // 2
             self._replace(number, number + 1, [chunk.part(0, half), chunk.part(half, len(pairs))])
 
-    def append(self, chunk: Chunk) -> None:
+    def append(self, chunk: IndexChunk) -> None:
         """Add new keys that are higher than all others; for loading. The chunk must not be used afterwards."""
         end = len(self.chunks)
         self._replace(end if self._length else 0, end, [chunk])
 
-    def remove(self, key: bytes, range_end: bytes) -> list[Chunk]:
+    def remove(self, key: bytes, range_end: bytes) -> list[IndexChunk]:
         """Remove the keys of a range, and return them."""
         first, last = self._bounds(key, range_end)
         removed = self._between(first, last)
@@ -267,7 +269,7 @@ class KeyIndex:
             self._replace(number, other + 1, rest)
         return removed
 
-    def without(self, keys: Set[bytes], per_slice: int) -> Steps[tuple[KeyIndex, list[Chunk]]]:
+    def without(self, keys: Set[bytes], per_slice: int) -> Steps[tuple[KeyIndex, list[IndexChunk]]]:
         """A new index without these live keys, which may be anywhere, and the keys in order.
 
         This index must not change meanwhile, and only one of the two may change afterwards.
@@ -281,7 +283,7 @@ class KeyIndex:
                 removed.append(chunk)
                 kept = []
             else:
-                removed.append(Chunk.gathered((chunk, at) for at in gone))
+                removed.append(IndexChunk.gathered((chunk, at) for at in gone))
                 kept = [rest := chunk.part(0, len(chunk))]
                 for at in reversed(gone):
                     del rest.keys[at], rest.pairs[at], rest.numbers[at * WIDTH : (at + 1) * WIDTH]
@@ -310,7 +312,7 @@ class KeyIndex:
                 yield
         return positions
 
-    def _writable(self, number: int) -> Chunk:
+    def _writable(self, number: int) -> IndexChunk:
         """The chunk with this number, which is first replaced by a copy if a reader may have it."""
         chunk = self.chunks[number]
         if chunk.epoch != self._epoch:
@@ -320,7 +322,7 @@ class KeyIndex:
             self.chunks[number] = chunk
         return chunk
 
-    def _replace(self, first: int, end: int, new: Iterable[Chunk]) -> None:
+    def _replace(self, first: int, end: int, new: Iterable[IndexChunk]) -> None:
         """Replace chunks by new ones. Joins a small rest with the next chunk, so that deletions leave no crumbs."""
         chunks = list(filter(None, new))
         if len(chunks) == 2 and len(chunks[0]) + len(chunks[1]) <= self.chunk_keys:
@@ -329,7 +331,7 @@ class KeyIndex:
             chunks[-1] += self.chunks[end]
             end += 1
         if not chunks and end - first == len(self.chunks):
-            chunks = [Chunk([], [], array("q"))]
+            chunks = [IndexChunk([], [], array("q"))]
         for chunk in chunks:
             chunk.epoch, chunk.resident_bytes = self._epoch, _resident_bytes(chunk)
             chunk.hide_from_collector()
@@ -382,5 +384,5 @@ def _batched(keys: Iterable[bytes], size: int) -> Iterator[list[bytes]]:
     return iter(lambda: list(islice(unread, size)), [])
 
 
-def _resident_bytes(chunk: Chunk) -> int:
+def _resident_bytes(chunk: IndexChunk) -> int:
     return sum(map(len, filter(None, chunk.pairs)))

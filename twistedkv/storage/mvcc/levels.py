@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from twistedkv.pb.keys import prefix_end, prefix_range
 from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.backend import Backend, last_of
-from twistedkv.storage.mvcc.chunks import REVISION, VALUE_BYTES, WIDTH, Chunk
-from twistedkv.storage.mvcc.fetching import Query, finder_at
+from twistedkv.storage.mvcc.chunks import REVISION, VALUE_BYTES, WIDTH, IndexChunk
+from twistedkv.storage.mvcc.fetching import StorageQuery, finder_at
 from twistedkv.storage.mvcc.store import Store
 
 SEPARATOR: Final = b"/"
@@ -24,7 +24,7 @@ _MOST_LOOKUPS: Final = 32  # in one query, for which writes and other reads wait
 
 
 @dataclass(eq=False)
-class Page:
+class DirectoryPage:
     """One page of a directory.
 
     Args:
@@ -45,14 +45,14 @@ class Page:
     next_start: bytes | None = None
 
     def __post_init__(self) -> None:
-        self._places: list[tuple[Chunk, int]] = []
+        self._places: list[tuple[IndexChunk, int]] = []
         self._size_bytes = 0
         self._last = b""  # the name of the last entry
 
     @property
-    def keys(self) -> Chunk:
+    def keys(self) -> IndexChunk:
         """The entries that are keys, in order."""
-        return Chunk.gathered(self._places)
+        return IndexChunk.gathered(self._places)
 
     def read(self, store: Store, revision: int, start: bytes) -> Steps[None]:
         """Fill the page with the entries from ``start`` on. At the store's revision, this takes a single step.
@@ -96,7 +96,7 @@ class Page:
 class _Entry(NamedTuple):
     """A key of the directory, or the first key of one of its folders."""
 
-    chunk: Chunk
+    chunk: IndexChunk
     at: int
     folder: bytes  # empty for a key of the directory
 
@@ -123,14 +123,14 @@ class _Level(NamedTuple):
             if all(entry.chunk.numbers[entry.at * WIDTH + REVISION] <= last for entry in found.entries):
                 yield
                 return found
-        stored: _Found = yield Query(partial(self.read_at, revision, store.slice), revision)
+        stored: _Found = yield StorageQuery(partial(self.read_at, revision, store.slice), revision)
         return stored
 
     def read_at(self, revision: int, size: SliceSize, backend: Backend) -> _Found:
         """Read some of the entries from the database. Blocks. A query for each folder would mostly change threads."""
         return self.read(finder_at(backend, revision, size))
 
-    def read(self, look_up: Callable[[bytes, bytes, int], list[Chunk]]) -> _Found:
+    def read(self, look_up: Callable[[bytes, bytes, int], list[IndexChunk]]) -> _Found:
         """Read some of the entries with a function that returns the first keys of a range."""
         entries: list[_Entry] = []
         start, folder = self.start, b""

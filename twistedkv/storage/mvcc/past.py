@@ -17,9 +17,9 @@ from typing import Any, Final, NamedTuple
 
 from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.backend import FROM_KEY, last_of
-from twistedkv.storage.mvcc.chunks import CREATE_REVISION, KEY_BYTES, REVISION, WIDTH, Chunk, length
+from twistedkv.storage.mvcc.chunks import CREATE_REVISION, KEY_BYTES, REVISION, WIDTH, IndexChunk, length
 from twistedkv.storage.mvcc.fetching import OldRange, key_at, keys_at, rewind
-from twistedkv.storage.mvcc.index import Extent, KeyIndex
+from twistedkv.storage.mvcc.index import KeyIndex, RangeSize
 
 DELETED_BYTES = 64 << 20  # beyond it, the oldest are forgotten, and reads of their revisions use the database
 DELETED_RUNS = 10_000  # a read examines all that are newer than its revision, in about a millisecond
@@ -45,15 +45,15 @@ class _Run(NamedTuple):
     def overlaps(self, key: bytes, range_end: bytes) -> bool:
         return self.keys[-1] >= key and (range_end == FROM_KEY or self.keys[0] < range_end)
 
-    def within(self, key: bytes, range_end: bytes) -> Chunk:
+    def within(self, key: bytes, range_end: bytes) -> IndexChunk:
         """Its keys in a range."""
         first = bisect_left(self.keys, key)
         end = len(self.keys) if range_end == FROM_KEY else bisect_left(self.keys, range_end)
-        whole = Chunk(self.keys, [None] * len(self.keys), self.numbers)
+        whole = IndexChunk(self.keys, [None] * len(self.keys), self.numbers)
         return whole if end - first == len(whole) else whole.part(first, end)
 
 
-class Deletions:
+class RecentDeletions:
     """The keys that were deleted last, without their values.
 
     Args:
@@ -67,7 +67,7 @@ class Deletions:
         self._trash = trash
         self._runs: deque[_Run] = deque()  # oldest first
 
-    def add(self, revision: int, removed: Iterable[Chunk]) -> None:
+    def add(self, revision: int, removed: Iterable[IndexChunk]) -> None:
         """Remember keys that were removed from the index, and forget the oldest ones above the limits."""
         count = 0
         for chunk in filter(None, removed):
@@ -96,18 +96,18 @@ class Deletions:
             if run.overlaps(key, range_end):
                 yield run
 
-    def extent(self, revision: int, key: bytes, range_end: bytes, limit: int) -> Extent:
+    def extent(self, revision: int, key: bytes, range_end: bytes, limit: int) -> RangeSize:
         """Like :meth:`KeyIndex.extent`, for the keys that a read of this revision may take from here."""
         if revision < self.complete_after:
-            return Extent(0, 0, 0)
+            return RangeSize(0, 0, 0)
         runs = list(islice(self.since(revision, key, range_end), limit if limit > 0 else None))
         keys, key_bytes = sum(len(run.keys) for run in runs), sum(run.key_bytes for run in runs)
-        return Extent(limit, key_bytes * limit // keys, 0) if 0 < limit < keys else Extent(keys, key_bytes, 0)
+        return RangeSize(limit, key_bytes * limit // keys, 0) if 0 < limit < keys else RangeSize(keys, key_bytes, 0)
 
 
 def old_keys(
-    wanted: OldRange, index: KeyIndex, newest: int, deletions: Deletions, size: SliceSize
-) -> Steps[tuple[list[Chunk], int]]:
+    wanted: OldRange, index: KeyIndex, newest: int, deletions: RecentDeletions, size: SliceSize
+) -> Steps[tuple[list[IndexChunk], int]]:
     """The first keys of a range at an old revision, and the number of keys in the range.
 
     Args:
@@ -131,7 +131,7 @@ def old_keys(
     return chunks, total
 
 
-def _has_many_runs(wanted: OldRange, index: KeyIndex, deletions: Deletions) -> bool:
+def _has_many_runs(wanted: OldRange, index: KeyIndex, deletions: RecentDeletions) -> bool:
     """Whether a page that needs no count would have to merge many more runs than it has keys."""
     if wanted.total is None or wanted.limit <= 0:
         return False
@@ -141,8 +141,8 @@ def _has_many_runs(wanted: OldRange, index: KeyIndex, deletions: Deletions) -> b
 
 
 def _existing(
-    wanted: OldRange, index: KeyIndex, newest: int, deletions: Deletions, size: SliceSize
-) -> Steps[tuple[list[Chunk], int]]:
+    wanted: OldRange, index: KeyIndex, newest: int, deletions: RecentDeletions, size: SliceSize
+) -> Steps[tuple[list[IndexChunk], int]]:
     """Like :func:`old_keys`, but each key has the last numbers and pair that it had since. The chunks are new."""
     key, range_end, revision, limit = wanted.key, wanted.range_end, wanted.revision, wanted.limit
     runs = [run for run in deletions.since(revision, key, range_end) if run.revision <= newest]
@@ -155,7 +155,7 @@ def _existing(
         live = index.span(key, range_end)
     yield  # searching the deletions takes its time even for an empty range, and a transaction may have many
 
-    sources: list[Chunk] = []
+    sources: list[IndexChunk] = []
     total = 0
     for chunk in live:
         if limit and total >= limit:
@@ -181,27 +181,27 @@ def _existing(
     return chunks, total
 
 
-def _count_created(chunk: Chunk, revision: int) -> int:
+def _count_created(chunk: IndexChunk, revision: int) -> int:
     """How many of the keys were created up to a revision."""
     created = chunk.column(CREATE_REVISION)
     return len(created) if max(created, default=0) <= revision else sum(map(revision.__ge__, created))
 
 
-def _created(chunk: Chunk, revision: int) -> Chunk:
+def _created(chunk: IndexChunk, revision: int) -> IndexChunk:
     """The keys that were created up to a revision."""
     created = chunk.column(CREATE_REVISION)
     if max(created, default=0) <= revision:
         return chunk
-    return Chunk.gathered((chunk, at) for at, each in enumerate(created) if each <= revision)
+    return IndexChunk.gathered((chunk, at) for at, each in enumerate(created) if each <= revision)
 
 
-def _merged(sources: list[Chunk], count: int, size: SliceSize) -> Steps[list[Chunk]]:
+def _merged(sources: list[IndexChunk], count: int, size: SliceSize) -> Steps[list[IndexChunk]]:
     """New chunks with the first ``count`` keys of all sources, of which no two have the same key."""
     heads = [(source.keys[0], number, 0) for number, source in enumerate(sources) if source]  # each with its position
     heapify(heads)
     chunks = []
     while count > 0:
-        chunk, room = Chunk([], [], array("q")), min(count, size.items)
+        chunk, room = IndexChunk([], [], array("q")), min(count, size.items)
         while len(chunk) < room:
             _, number, first = heappop(heads)
             source = sources[number]

@@ -24,7 +24,7 @@ from twistedkv.storage.mvcc.chunks import (
     NUMBERS,
     REVISION,
     VERSION,
-    Chunk,
+    IndexChunk,
     length,
     pieces,
     split,
@@ -50,10 +50,10 @@ _MAX_TOTAL_BYTES: Final = 4_096  # of the two keys that identify a page
 _first: Final = itemgetter(0)
 
 
-class Selection(NamedTuple):
+class RangeSelection(NamedTuple):
     """The keys that a range request returns, in the order of the response."""
 
-    chunks: list[Chunk]
+    chunks: list[IndexChunk]
     total: int  # ``count`` in the response: all keys in the range, whatever the limit
     more: bool
 
@@ -66,7 +66,7 @@ class PageTotals:
     def __init__(self) -> None:
         self._totals: dict[tuple[bytes, bytes, int], int] = {}
 
-    def add(self, request: RangeRequest, revision: int, page: Selection) -> None:
+    def add(self, request: RangeRequest, revision: int, page: RangeSelection) -> None:
         """Remember how many keys follow ``page``, which was read at ``revision``."""
         if not page.more or request.sort_target != BY_KEY or not keys_needed(request):
             return
@@ -106,10 +106,10 @@ def old_range(request: RangeRequest, totals: PageTotals) -> OldRange:
     return OldRange(request.key, request.range_end, request.revision, limit, total, has_values)
 
 
-def select(request: RangeRequest, chunks: list[Chunk], total: int, size: SliceSize) -> Steps[Selection]:
+def select(request: RangeRequest, chunks: list[IndexChunk], total: int, size: SliceSize) -> Steps[RangeSelection]:
     """Filter, sort and limit, in etcd's order. ``chunks`` has the :func:`keys_needed` of a range of ``total`` keys."""
     if request.count_only:
-        return Selection([], total, False)
+        return RangeSelection([], total, False)
     if has_filter(request):
         chunks = yield from _filtered(request, chunks, size)
     count = length(chunks)
@@ -122,10 +122,10 @@ def select(request: RangeRequest, chunks: list[Chunk], total: int, size: SliceSi
         chunks = yield from _sorted(chunks, target, order == RangeRequest.DESCEND, limit, size)
     elif more:
         chunks = split(chunks, limit)[0]
-    return Selection(chunks, total, more)
+    return RangeSelection(chunks, total, more)
 
 
-def encoded(chunks: Sequence[Chunk], field: bytes, size: SliceSize, keys_only: bool = False) -> Steps[list[bytes]]:
+def encoded(chunks: Sequence[IndexChunk], field: bytes, size: SliceSize, keys_only: bool = False) -> Steps[list[bytes]]:
     """The pairs as a repeated field with the tag ``field``, in parts. Only a range can ask for ``keys_only``."""
     parts = []
     for piece in pieces(chunks, size, with_values=not keys_only):
@@ -134,7 +134,7 @@ def encoded(chunks: Sequence[Chunk], field: bytes, size: SliceSize, keys_only: b
     return parts
 
 
-def column_of(piece: Chunk, name: str) -> Steps[Sequence[Any]]:
+def column_of(piece: IndexChunk, name: str) -> Steps[Sequence[Any]]:
     """The field of ``mvccpb.KeyValue`` with this name, for all keys."""
     if name == "value":
         return [KeyValue.FromString(pair).value for pair in (yield from pairs_of(piece))]
@@ -143,7 +143,7 @@ def column_of(piece: Chunk, name: str) -> Steps[Sequence[Any]]:
     return piece.keys if name == "key" else piece.column(FIELDS[name])
 
 
-def _without_values(piece: Chunk) -> bytes:
+def _without_values(piece: IndexChunk) -> bytes:
     response = RangeResponse()  # encoding one message for all keys saves a quarter of the time
     add = response.kvs.add
     numbers = NUMBERS.iter_unpack(piece.numbers)
@@ -158,7 +158,7 @@ def _without_values(piece: Chunk) -> bytes:
     return response.SerializeToString()
 
 
-def _filtered(request: RangeRequest, chunks: list[Chunk], size: SliceSize) -> Steps[list[Chunk]]:
+def _filtered(request: RangeRequest, chunks: list[IndexChunk], size: SliceSize) -> Steps[list[IndexChunk]]:
     min_mod, max_mod = request.min_mod_revision, request.max_mod_revision or _HIGHEST
     min_create, max_create = request.min_create_revision, request.max_create_revision or _HIGHEST
     kept = []
@@ -170,14 +170,16 @@ def _filtered(request: RangeRequest, chunks: list[Chunk], size: SliceSize) -> St
             if min_mod <= packed >> SUB_BITS <= max_mod and min_create <= created <= max_create
         ]
         if places:
-            kept.append(piece if len(places) == len(piece) else Chunk.gathered(places))
+            kept.append(piece if len(places) == len(piece) else IndexChunk.gathered(places))
         yield
     return kept
 
 
-def _sorted(chunks: list[Chunk], target: int, descending: bool, limit: int, size: SliceSize) -> Steps[list[Chunk]]:
+def _sorted(
+    chunks: list[IndexChunk], target: int, descending: bool, limit: int, size: SliceSize
+) -> Steps[list[IndexChunk]]:
     """The first ``limit`` keys in the order of ``target``. Equal ones stay in the order of their keys."""
-    sources: list[Chunk] = []
+    sources: list[IndexChunk] = []
     runs: list[list[tuple[Any, int, int]]] = []  # each is sorted: what is compared, number of the source, position
     for piece in pieces(chunks, size, with_values=target == RangeRequest.VALUE):
         column = yield from column_of(piece, _SORTED_FIELDS[target])
@@ -190,7 +192,7 @@ def _sorted(chunks: list[Chunk], target: int, descending: bool, limit: int, size
         yield
     merged = islice(merge(*runs, key=_first, reverse=descending), limit)
     chosen = []
-    while chunk := Chunk.gathered((sources[number], at) for _, number, at in islice(merged, size.items)):
+    while chunk := IndexChunk.gathered((sources[number], at) for _, number, at in islice(merged, size.items)):
         chosen.append(chunk)
         yield
     while len(runs) > 1:  # freeing them takes its time, too

@@ -11,7 +11,7 @@ from typing import Final
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.mvcc.chunks import KEY_BYTES, PAIR_BYTES
-from twistedkv.storage.mvcc.index import Extent, KeyIndex
+from twistedkv.storage.mvcc.index import KeyIndex, RangeSize
 from twistedkv.storage.mvcc.ranges import keys_needed
 from twistedkv.storage.mvcc.store import Store
 
@@ -44,13 +44,13 @@ def bytes_to_freeze(index: KeyIndex, request: RangeRequest) -> int:
     return len(index.chunks) * _FROZEN_CHUNK_BYTES + _bytes_to_keep(index, index.extent(request.key, request.range_end))
 
 
-def _bytes_to_keep(index: KeyIndex, extent: Extent) -> int:
+def _bytes_to_keep(index: KeyIndex, extent: RangeSize) -> int:
     """The memory for the chunks with these keys, and for their pairs as far as those can be in memory."""
     pair_bytes = extent.key_bytes + extent.value_bytes
     return extent.keys * (KEY_BYTES + PAIR_BYTES) + extent.key_bytes + min(pair_bytes, index.resident_bytes)
 
 
-def _bytes_to_respond(request: RangeRequest, extent: Extent) -> int:
+def _bytes_to_respond(request: RangeRequest, extent: RangeSize) -> int:
     size_bytes = extent.keys * PAIR_BYTES + extent.key_bytes
     if not request.keys_only:
         size_bytes += extent.value_bytes

@@ -24,7 +24,7 @@ class Insertion(NamedTuple, Generic[T]):
     revision: int = 0  # packed; that of the first deletion
 
 
-class Spliced(Sequence[T]):
+class SplicedSequence(Sequence[T]):
     """The items of a list with insertions, which ascend. Reading in order creates each item once.
 
     Args:

@@ -22,13 +22,13 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.slices import SLICE, Steps
 from twistedkv.storage.backend import MAX_MAIN, SUB_BITS, SUB_MASK, Batch, Bucket, RevisionRow, last_of
-from twistedkv.storage.mvcc.chunks import NUMBERS, REVISION, Chunk, Evicted, length
-from twistedkv.storage.mvcc.cleared import Cleared, ClearingRecords, places_within
+from twistedkv.storage.mvcc.chunks import NUMBERS, REVISION, EvictedValue, IndexChunk, length
+from twistedkv.storage.mvcc.cleared import ClearedPrefix, ClearingRecords, places_within
 from twistedkv.storage.mvcc.fetching import META_COMPACTED as META_COMPACTED
 from twistedkv.storage.mvcc.index import KeyIndex
-from twistedkv.storage.mvcc.past import Deletions, old_keys
-from twistedkv.storage.mvcc.ranges import PageTotals, Selection, keys_needed, old_range, select
-from twistedkv.storage.mvcc.spliced import Insertion, Spliced
+from twistedkv.storage.mvcc.past import RecentDeletions, old_keys
+from twistedkv.storage.mvcc.ranges import PageTotals, RangeSelection, keys_needed, old_range, select
+from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 
 META_REVISION = b"revision"  # decimal; the store's revision as of the last batch
 META_LIVE = b"live_keys"  # a revision and KeyIndex.revision_sum at that revision, decimal; written by members
@@ -46,7 +46,7 @@ class KeyChange(NamedTuple):
 
     key: bytes
     pair: bytes  # encoded KeyValue; for a deletion only with key and mod_revision
-    previous: bytes | Evicted | None  # the previous pair; None if the key did not exist
+    previous: bytes | EvictedValue | None  # the previous pair; None if the key did not exist
     deleted: bool
 
 
@@ -79,17 +79,17 @@ class Store:
         self.slice = SLICE
         self.subscriber: tuple[list[ChangeSet], ...] | None = None  # see subscribe()
         self.trash: list[Any] = []
-        self.deletions = Deletions(revision, self.trash)
+        self.deletions = RecentDeletions(revision, self.trash)
         self._page_totals = PageTotals()
         self._sub = 0
         self._changes: list[KeyChange] = []  # of the open transaction; only collected for a subscriber
         self._later_changes: list[Insertion[KeyChange]] = []
-        self._later_chunks: list[Chunk] = []  # the deleted keys of these
+        self._later_chunks: list[IndexChunk] = []  # the deleted keys of these
         self._new_batch()
 
     # --- reading -----------------------------------------------------------------------------------
 
-    def range(self, request: RangeRequest) -> Steps[Selection]:
+    def range(self, request: RangeRequest) -> Steps[RangeSelection]:
         """Select the keys of a range request. The result is as of this call, whenever its steps run.
 
         Raises:
@@ -123,12 +123,14 @@ class Store:
         frozen.slice, frozen.deletions, frozen._page_totals = self.slice, self.deletions, self._page_totals
         return frozen
 
-    def _old_range(self, request: RangeRequest) -> Steps[Selection]:
+    def _old_range(self, request: RangeRequest) -> Steps[RangeSelection]:
         wanted = old_range(request, self._page_totals)
         chunks, total = yield from old_keys(wanted, self.index, self.revision, self.deletions, self.slice)
         return (yield from self._select(request, chunks, total, request.revision))
 
-    def _select(self, request: RangeRequest, chunks: list[Chunk], total: int, revision: int) -> Steps[Selection]:
+    def _select(
+        self, request: RangeRequest, chunks: list[IndexChunk], total: int, revision: int
+    ) -> Steps[RangeSelection]:
         selection = yield from select(request, chunks, total, self.slice)
         if revision:
             self._page_totals.add(request, revision, selection)
@@ -152,7 +154,7 @@ class Store:
             if self.subscriber is not None:
                 changes: Sequence[KeyChange] = self._changes
                 if self._later_changes:
-                    changes = Spliced(self._changes, self._later_changes, self.trash)
+                    changes = SplicedSequence(self._changes, self._later_changes, self.trash)
                     self._later_changes, self._later_chunks = [], []
                 change_set = ChangeSet(self.revision, changes)
                 for queue in self.subscriber:
@@ -196,7 +198,7 @@ class Store:
             self._changes.append(KeyChange(key, encoded, old, False))
         return old_lease
 
-    def delete(self, key: bytes, range_end: bytes = b"") -> list[Chunk]:
+    def delete(self, key: bytes, range_end: bytes = b"") -> list[IndexChunk]:
         """Delete the live keys of a range, and return them."""
         removed = self.index.remove(key, range_end)
         self.deleted(removed)
@@ -207,7 +209,7 @@ class Store:
         self.trash += set(self.index.chunks).difference(index.chunks)
         self.index = index
 
-    def deleted(self, removed: Sequence[Chunk]) -> None:
+    def deleted(self, removed: Sequence[IndexChunk]) -> None:
         """Add the rows and events for keys that were removed from the index."""
         main, count = self.revision + 1, length(removed)
         if self._sub + count > SUB_MASK + 1:
@@ -241,7 +243,7 @@ class Store:
         """As how many rows a large delete counts. Never 0, because a batch that has not grown gets no new time."""
         return max(1, min(count, DELETE_WEIGHT_ROWS - self._later_row_count))
 
-    def _before_transaction(self) -> dict[bytes, bytes | Evicted | None]:
+    def _before_transaction(self) -> dict[bytes, bytes | EvictedValue | None]:
         """The pairs of the keys that the open transaction has changed one by one, as they were before it.
 
         Source: etcd ``api/v3rpc/watch.go``, which reads the previous pair of an event at its revision minus one.
@@ -287,7 +289,7 @@ class Store:
             records.setdefault(place, value)
         self.batch.records = records
 
-    def clear_records(self, cleared: Sequence[Cleared]) -> None:
+    def clear_records(self, cleared: Sequence[ClearedPrefix]) -> None:
         """Delete all records with these prefixes. They count as rows of a large delete."""
         for place in places_within(self.batch.records, cleared):
             self.batch.records[place] = None
@@ -305,7 +307,7 @@ class Store:
         if batch:
             batch.records[Bucket.META, META_REVISION] = b"%d" % self.revision
         if self._later_rows:
-            batch.rows = Spliced(batch.rows, self._later_rows, self.trash)  # type: ignore[assignment]
+            batch.rows = SplicedSequence(batch.rows, self._later_rows, self.trash)  # type: ignore[assignment]
         if self._cleared:
             batch.records = ClearingRecords(batch.records, self._cleared, self.trash)
         self._new_batch()
@@ -316,7 +318,7 @@ class Store:
         self.batch_bytes = 0  # approximate memory of the batch's rows
         self._later_rows: list[Insertion[RevisionRow]] = []
         self._later_row_count = 0
-        self._cleared: list[Cleared] = []
+        self._cleared: list[ClearedPrefix] = []
 
     def subscribe(self, *queues: list[ChangeSet]) -> None:
         """Append the changes of each later revision to all ``queues`` of the only subscriber, the watch hub."""
@@ -355,7 +357,7 @@ def _tombstones(keys: Sequence[bytes], first: int) -> list[RevisionRow]:
     return [_new(RevisionRow, (revision, key, 0, 0, 0, b"", True)) for revision, key in enumerate(keys, first)]
 
 
-def _deletions(chunk: Chunk, main: int, before: Mapping[bytes, bytes | Evicted | None]) -> list[KeyChange]:
+def _deletions(chunk: IndexChunk, main: int, before: Mapping[bytes, bytes | EvictedValue | None]) -> list[KeyChange]:
     """The events for deleted keys. ``before`` has the previous pairs of keys that the same transaction has put."""
     mod_revision = b"\x18" + varint(main)  # the pair of a deletion has only this field and the key
     return [

@@ -30,14 +30,14 @@ from twistedkv.storage.mysql.rebuilding import rows_of, try_to_rebuild
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, DirectDialect, constant
-from twistedkv.storage.sql.remote.patience import Patience
-from twistedkv.storage.sql.remote.primaries import WATCH_S, Primaries
+from twistedkv.storage.sql.remote.patience import LockRetry
+from twistedkv.storage.sql.remote.primaries import WATCH_S, PrimaryMonitor
 from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata, view_queries
 
 if TYPE_CHECKING:
-    from twistedkv.storage.mysql.driver import Session
-    from twistedkv.storage.mysql.owner import Owner
-    from twistedkv.storage.mysql.roles import Heartbeat, MySQLHosts
+    from twistedkv.storage.mysql.driver import MySQLSession
+    from twistedkv.storage.mysql.owner import OwnerLock
+    from twistedkv.storage.mysql.roles import MySQLHosts, OwnerHeartbeat
 
 STATE_LOCK = "state"  # see lock_name()
 LOCK_WAIT_S = 20.0  # longer than a lost member keeps its lock or its row
@@ -116,21 +116,21 @@ class MySQL(DirectDialect):
         self.is_galera = False  # known after the first connection
         self._lock_wait_s = lock_wait_s
         self._servers = list(location.servers)  # the one that answered last comes first
-        self._primaries = Primaries(self.display_url, self._interrupted)
-        self._heartbeats: dict[str, Heartbeat] = {}
+        self._primaries = PrimaryMonitor(self.display_url, self._interrupted)
+        self._heartbeats: dict[str, OwnerHeartbeat] = {}
         self._ask_replica_at_s = 0.0
         self._is_replica = False
-        self._sessions: WeakSet[Session] = WeakSet()
+        self._sessions: WeakSet[MySQLSession] = WeakSet()
         self._sessions_lock = Lock()
         self._process = uuid4().hex
-        self._owner: Owner | None = None
+        self._owner: OwnerLock | None = None
         self._had_lock = False
         self._warned: set[str] = set()
         self._ends_if_silent = False
         self._size_bytes = 0
         self._measure_at = 0  # of the session's sent_bytes
         self._to_defragment: list[Table] = []
-        self._patience = Patience()
+        self._patience = LockRetry()
         self._limits = ServerLimits()
 
     def engine(self) -> Engine:
@@ -153,7 +153,7 @@ class MySQL(DirectDialect):
     def reading_engine(self) -> Engine:
         return self.engine_with(lambda _: None, connect_args={"writes": False})  # so this may be a replica
 
-    def _for_engine(self, writes: bool = True, client_flag: int = 0, password: str = "", **_: object) -> Session:
+    def _for_engine(self, writes: bool = True, client_flag: int = 0, password: str = "", **_: object) -> MySQLSession:
         session = self.connect(writes, client_flag, password)
         with self._sessions_lock:
             if not self._interrupted.is_set():
@@ -162,13 +162,13 @@ class MySQL(DirectDialect):
         session.close()
         raise DatabaseUnavailableError(f"{self.display_url}: connection refused, because this member is stopping")
 
-    def connect(self, writes: bool = True, client_flag: int = 0, password: str = "") -> Session:
+    def connect(self, writes: bool = True, client_flag: int = 0, password: str = "") -> MySQLSession:
         """Open a session without a lock. If no server is suitable, raises the most telling of the driver's errors.
 
         Raises:
             BackendError: the server's version or settings do not allow safe writes.
         """
-        from twistedkv.storage.mysql.driver import Error, Session  # needs the driver
+        from twistedkv.storage.mysql.driver import Error, MySQLSession  # needs the driver
 
         location = replace(self.location, password=password or self.fresh_password() or self.location.password)
         errors: list[Exception] = []
@@ -181,7 +181,7 @@ class MySQL(DirectDialect):
         for server in servers:
             if errors and self._interrupted.is_set():
                 break
-            session = Session(location, *server, client_flag)
+            session = MySQLSession(location, *server, client_flag)
             try:
                 session.start(self.fresh_password)
                 self._configure(session, writes)
@@ -219,7 +219,7 @@ class MySQL(DirectDialect):
         if len(self.location.servers) > 1:
             self._primaries.watch(lambda: self._hosts(self.fresh_password() or self.location.password))
 
-    def _warn_of_replica(self, session: Session) -> None:
+    def _warn_of_replica(self, session: MySQLSession) -> None:
         from twistedkv.storage.mysql.roles import is_replica  # needs the driver
 
         if monotonic() < self._ask_replica_at_s:
@@ -236,7 +236,7 @@ class MySQL(DirectDialect):
     def has_several_primaries(self) -> bool:
         return self._primaries.are_several
 
-    def _configure(self, session: Session, writes: bool) -> None:
+    def _configure(self, session: MySQLSession, writes: bool) -> None:
         from twistedkv.storage.mysql.driver import OperationalError
         from twistedkv.storage.mysql.roles import read_settings
 
@@ -269,12 +269,12 @@ class MySQL(DirectDialect):
         """A name for ``GET_LOCK``, whose names are valid for the whole server and have at most 64 characters."""
         return f"twistedkv {purpose} {sha256(self.location.database.lower().encode()).hexdigest()}"[:64]
 
-    def on_connect(self, connection: Session) -> None:
+    def on_connect(self, connection: MySQLSession) -> None:
         wait_s = min(self._lock_wait_s, RECONNECT_WAIT_S) if self._had_lock else self._lock_wait_s
         if self.is_galera:
-            from twistedkv.storage.mysql.owner import Owner  # needs the driver
+            from twistedkv.storage.mysql.owner import OwnerLock  # needs the driver
 
-            owner = self._owner = self._owner or Owner(self.connect)
+            owner = self._owner = self._owner or OwnerLock(self.connect)
             is_mine = self._wait_for(lambda: owner.claim(connection), 0 if self._had_lock else wait_s)
             if self._had_lock and not is_mine:  # unlike a lock, the row is never held by an old session of this process
                 raise ReplacedError(
@@ -295,7 +295,7 @@ class MySQL(DirectDialect):
             statements = "; ".join(f"ALTER TABLE {name} ENGINE = InnoDB" for (name,) in names)
             raise BackendError(f"{self.display_url}: tables without transactions can lose writes; run {statements}")
 
-    def _follow_limits(self, session: Session, execute: Callable[[str], Sequence[Any]]) -> None:
+    def _follow_limits(self, session: MySQLSession, execute: Callable[[str], Sequence[Any]]) -> None:
         is_galera = advice.is_galera(session.settings)
         (limits,) = execute(query_of_limits(is_galera))
         self._limits = ServerLimits(*limits)
@@ -305,12 +305,12 @@ class MySQL(DirectDialect):
     def size_refusal(self, size_bytes: int) -> str:
         return self._limits.refusal(size_bytes)
 
-    def begin_session(self, connection: Session, lock: str, wait_s: float) -> bool:
+    def begin_session(self, connection: MySQLSession, lock: str, wait_s: float) -> bool:
         """Acquire the lock for this purpose, until the session ends. Returns whether that succeeded in time."""
         name = self.lock_name(lock)
         return self._wait_for(lambda: connection.execute("SELECT GET_LOCK(%s, 0)", name) == [(1,)], wait_s)
 
-    def _end_lost_session(self, session: Session) -> None:
+    def _end_lost_session(self, session: MySQLSession) -> None:
         """End this process's previous session, if the server has not noticed its loss. A second lock identifies it."""
         name = self.lock_name(self._process)
         ((previous,),) = session.execute("SELECT IS_USED_LOCK(%s)", name)

@@ -16,11 +16,11 @@ from pymysql import OperationalError as OperationalError
 
 from twistedkv.storage.mysql.advice import is_galera, number_of
 from twistedkv.storage.mysql.limits import MAX_PACKET_BYTES, TooLargeError, run_in_pieces
-from twistedkv.storage.mysql.prepared import PreparingConnection, Statement
+from twistedkv.storage.mysql.prepared import PreparedStatement, PreparingConnection
 from twistedkv.storage.mysql.semisync import SemiSync
-from twistedkv.storage.mysql.url import MySQLURL, Server
+from twistedkv.storage.mysql.url import MySQLURL, ServerAddress
 from twistedkv.storage.sql.remote import liveness
-from twistedkv.storage.sql.remote.liveness import Finding, Watch, traffic_of
+from twistedkv.storage.sql.remote.liveness import LivenessMonitor, SessionStatus, traffic_of
 
 CONNECT_S = 3  # for each server in the URL
 # Detect a dead connection after about 10 s.
@@ -33,7 +33,7 @@ _IDENTITY = "SELECT CONNECTION_ID(), CONCAT_WS(' ', @@hostname, @@port, @@server
 _COMMAND = "SELECT command FROM information_schema.processlist WHERE id = %s"  # users see their own sessions
 
 
-class Session(PreparingConnection):
+class MySQLSession(PreparingConnection):
     """A connection in autocommit mode to one of the servers in ``url``. It begins with :meth:`start`."""
 
     _sock: Any
@@ -42,11 +42,11 @@ class Session(PreparingConnection):
 
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
-        self.watch = Watch(partial(OperationalError, _SERVER_LOST))
+        self.watch = LivenessMonitor(partial(OperationalError, _SERVER_LOST))
         self.semi_sync: SemiSync | None = None  # checks the commits, in the sessions of the WAL and the CA
         self._closing = Lock()
         self._url = url
-        self._server = Server(host, port)
+        self._server = ServerAddress(host, port)
         self._peer: Any = None  # the address, because a name may have several
         self._family = socket.AF_UNIX
         self._session_id = 0
@@ -73,7 +73,7 @@ class Session(PreparingConnection):
         """Connect and log in. From then on, calls may take as long as the server is working on them.
 
         Args:
-            fresh_password: see :meth:`Watch.start`.
+            fresh_password: see :meth:`LivenessMonitor.start`.
         """
         self.connect()
         ((self._session_id, self._server_name),) = self.execute(_IDENTITY)
@@ -131,50 +131,50 @@ class Session(PreparingConnection):
         with self.watch:  # the answer to commit() and rollback()
             return super()._read_ok_packet()  # type: ignore[misc]
 
-    def _read_statement(self) -> Statement:
+    def _read_statement(self) -> PreparedStatement:
         with self.watch:
             return super()._read_statement()
 
     def traffic(self) -> bytes:
-        """See :class:`~twistedkv.storage.sql.remote.liveness.Watched`, also for the next method."""
+        """See :class:`~twistedkv.storage.sql.remote.liveness.MonitoredConnection`, also for the next method."""
         return traffic_of(self._sock)
 
-    def ask_server(self, password: str | None) -> Finding:
+    def ask_server(self, password: str | None) -> SessionStatus:
         with socket.socket(self._family) as link:
             link.settimeout(liveness.ANSWER_S)
             try:
                 link.connect(self._peer)
             except OSError:
-                return Finding.SILENT
+                return SessionStatus.SILENT
             return self._ask_through(link, replace(self._url, password=password or self._url.password))
 
-    def _ask_through(self, link: socket.socket, url: MySQLURL) -> Finding:
-        unanswered = Finding.SILENT
+    def _ask_through(self, link: socket.socket, url: MySQLURL) -> SessionStatus:
+        unanswered = SessionStatus.SILENT
         try:
-            with closing(Session(url, *self._server)) as other:
+            with closing(MySQLSession(url, *self._server)) as other:
                 other._read_timeout = other._write_timeout = liveness.ANSWER_S
                 other._secure = bool(self.unix_socket)  # PyMySQL only notes that for a socket of its own
                 other.connect(link)
-                unanswered = Finding.HIDDEN  # a proxy may accept logins itself
+                unanswered = SessionStatus.HIDDEN  # a proxy may accept logins itself
                 return self._seen_from(other)
         except Error as error:
             if number_of(error) == _NOT_READY:
-                return Finding.NO_QUORUM
-            return unanswered if number_of(error) in _NO_ANSWER else Finding.REFUSED
+                return SessionStatus.NO_QUORUM
+            return unanswered if number_of(error) in _NO_ANSWER else SessionStatus.REFUSED
 
-    def _seen_from(self, other: Session) -> Finding:
+    def _seen_from(self, other: MySQLSession) -> SessionStatus:
         is_node = is_galera(self.settings)
         if is_node:
             other.execute("SET SESSION wsrep_sync_wait = 0")  # or flow control would hold up these queries, too
         ((_, server_name),) = other.execute(_IDENTITY)
         if server_name != self._server_name:  # a load balancer has chosen another server
-            return Finding.HIDDEN
+            return SessionStatus.HIDDEN
         if is_node and other.execute("SHOW STATUS LIKE 'wsrep_cluster_status'") != [_PRIMARY]:
-            return Finding.NO_QUORUM  # a commit that had begun waits until the node is back in the cluster
+            return SessionStatus.NO_QUORUM  # a commit that had begun waits until the node is back in the cluster
         commands = other.execute(_COMMAND, self._session_id)
         if not commands:
-            return Finding.GONE
-        return Finding.IDLE if commands == [("Sleep",)] else Finding.WORKING
+            return SessionStatus.GONE
+        return SessionStatus.IDLE if commands == [("Sleep",)] else SessionStatus.WORKING
 
     @property
     def closed(self) -> bool:

@@ -20,8 +20,8 @@ from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.schema import raft_log, revisions
 
 if TYPE_CHECKING:
-    from twistedkv.storage.mysql.driver import Session
-    from twistedkv.storage.mysql.prepared import Statement
+    from twistedkv.storage.mysql.driver import MySQLSession
+    from twistedkv.storage.mysql.prepared import PreparedStatement
 
 ROWS_PER_STATEMENT: Final = (256, 64, 16, 4, 1)  # the server keeps a statement for each number
 STATEMENT_BYTES: Final = 1 << 20  # of keys and values, unless there is one row
@@ -51,13 +51,13 @@ class _Group(NamedTuple):
     size_bytes: int  # of their keys and values
 
 
-def insert_revisions(session: Session, rows: Sequence[RevisionRow]) -> bool:
+def insert_revisions(session: MySQLSession, rows: Sequence[RevisionRow]) -> bool:
     """Insert rows with their checksums, within the open transaction.
 
     Raises:
         DBAPIError: the server has refused a statement, or the connection is lost.
     """
-    planned: list[tuple[Statement, Sequence[RevisionRow]]] = []
+    planned: list[tuple[PreparedStatement, Sequence[RevisionRow]]] = []
     try:
         for group in _groups(rows):
             statement = session.prepared(_text(revisions.name, _REVISION_COLUMNS, len(group.rows)))
@@ -71,7 +71,7 @@ def insert_revisions(session: Session, rows: Sequence[RevisionRow]) -> bool:
     return True
 
 
-def insert_wal_row(session: Session, row: WALRow) -> bool:
+def insert_wal_row(session: MySQLSession, row: WALRow) -> bool:
     """Commit a row of the WAL, with one packet each way. Raises the driver's errors."""
     statement = session.prepared(_text(raft_log.name, WALRow._fields, 1))
     if statement is None or not _fits_as_text(session, 1, len(row.payload)):
@@ -81,7 +81,7 @@ def insert_wal_row(session: Session, row: WALRow) -> bool:
     return True
 
 
-def _fits_as_text(session: Session, rows: int, size_bytes: int) -> bool:
+def _fits_as_text(session: MySQLSession, rows: int, size_bytes: int) -> bool:
     # Otherwise a row could be accepted now, and be too large when it has to be written again as text.
     return 2 * size_bytes + rows * ROW_TEXT_BYTES < int(session.settings["max_allowed_packet"])
 

@@ -31,7 +31,7 @@ from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.schema import Moment, Now, log_metadata
 
 if TYPE_CHECKING:
-    from twistedkv.storage.mysql.driver import Session
+    from twistedkv.storage.mysql.driver import MySQLSession
 
 WAL_LOCK: Final = "log"  # see MySQL.lock_name()
 AUTHORITY_LOCK: Final = "authority"
@@ -71,7 +71,7 @@ class MySQLWithLog(MySQL, LogDialect):
     def _report(self) -> ReplicationReport:
         return ReplicationReport(self.display_url)
 
-    def lock_wal(self, connection: Session, wait_s: float) -> bool:
+    def lock_wal(self, connection: MySQLSession, wait_s: float) -> bool:
         self._refuse_galera()
         self._check_settings(*connection.execute(_SETTINGS)[0])
         for (name,) in connection.execute(_NOT_INNODB, list(log_metadata.tables)):
@@ -88,7 +88,7 @@ class MySQLWithLog(MySQL, LogDialect):
             connection.semi_sync.warn_of_timeout(self.display_url)
         return True
 
-    def _refuse_namesake(self, connection: Session) -> None:
+    def _refuse_namesake(self, connection: MySQLSession) -> None:
         """Refuse to share the locks with another database. A takeover would end the session of that one's member."""
         ((own, ignores_case),) = connection.execute("SELECT DATABASE(), @@lower_case_table_names")
         for database, _ in connection.execute(_HOLDER, self.lock_name(STATE_LOCK)):
@@ -98,7 +98,7 @@ class MySQLWithLog(MySQL, LogDialect):
                     "the names differ only in case; use a database with another name"
                 )
 
-    def _explain_waiting_commit(self, connection: Session) -> None:
+    def _explain_waiting_commit(self, connection: MySQLSession) -> None:
         """Raise an error if the WAL's lock belongs to a session that waits for a replica, as it does after a kill."""
         for _, state in connection.execute(_HOLDER, self.lock_name(WAL_LOCK)):
             if "semi-sync" in (state or ""):
@@ -180,7 +180,7 @@ class MySQLWithLog(MySQL, LogDialect):
         session: Any = connection.connection.driver_connection
         session.semi_sync = SemiSync(session, self._report)
 
-    def begin_watching(self, connection: Session, timeout_s: int) -> None:
+    def begin_watching(self, connection: MySQLSession, timeout_s: int) -> None:
         connection.limit_answers(timeout_s)
 
     def keeps_session(self, error: SQLAlchemyError) -> bool:

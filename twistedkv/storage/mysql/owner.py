@@ -19,7 +19,7 @@ from twisted.logger import Logger
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mysql.advice import number_of
-from twistedkv.storage.mysql.driver import CONNECT_S, Error, Session
+from twistedkv.storage.mysql.driver import CONNECT_S, Error, MySQLSession
 
 BEAT_S = 1.0
 SILENCE_S = 15.0  # longer than a cluster stands still when it has lost a node
@@ -33,14 +33,14 @@ _CHANGE = "UPDATE member_owner SET process = %s, beat = beat + 1 WHERE id = 1 AN
 _log = Logger()
 
 
-class Owner:
+class OwnerLock:
     """One process's claim to the row.
 
     Args:
         connect: opens a session for the heartbeat, which must go on during a long transaction of the member.
     """
 
-    def __init__(self, connect: Callable[[], Session]) -> None:
+    def __init__(self, connect: Callable[[], MySQLSession]) -> None:
         self._connect = connect
         self._process = uuid4().hex
         self._seen: object = None  # the row of another owner
@@ -48,7 +48,7 @@ class Owner:
         self._released = Event()
         self._heart = Thread(target=self._beat, name="heartbeat", daemon=True)
 
-    def claim(self, session: Session) -> bool:
+    def claim(self, session: MySQLSession) -> bool:
         """Try once to get the row, or to keep it. Returns whether this process has it."""
         try:
             is_mine = self._claim(session)
@@ -73,7 +73,7 @@ class Owner:
         if self._heart.is_alive():
             self._heart.join(CONNECT_S)
 
-    def _claim(self, session: Session) -> bool:
+    def _claim(self, session: MySQLSession) -> bool:
         rows = session.execute("SELECT process, beat FROM member_owner WHERE id = 1")
         if not rows:
             session.execute("INSERT IGNORE INTO member_owner VALUES (1, %s, 0)", self._process)

@@ -24,7 +24,7 @@ _NO_CURSOR: Final = 0
 _TYPES_FOLLOW: Final = b"\1"
 
 
-class Statement(NamedTuple):
+class PreparedStatement(NamedTuple):
     """A statement that the server keeps until the session ends."""
 
     id: int
@@ -40,10 +40,10 @@ class PreparingConnection(Connection):
 
     def __init__(self, **options: Any) -> None:
         self.sent_bytes = 0  # of statements other than queries
-        self._statements: dict[str, Statement | None] = {}
+        self._statements: dict[str, PreparedStatement | None] = {}
         super().__init__(**options)
 
-    def prepared(self, text: str) -> Statement | None:
+    def prepared(self, text: str) -> PreparedStatement | None:
         """The statement with this text, which is prepared at the first call. None if the server has no room for it."""
         if text not in self._statements:
             try:
@@ -54,7 +54,7 @@ class PreparingConnection(Connection):
                 self._statements[text] = None
         return self._statements[text]
 
-    def execute_prepared(self, statement: Statement, types: bytes, values: Iterable[bytes]) -> None:
+    def execute_prepared(self, statement: PreparedStatement, types: bytes, values: Iterable[bytes]) -> None:
         """Run a statement with parameters that are not NULL. The caller keeps them within ``max_allowed_packet``.
 
         Args:
@@ -67,13 +67,13 @@ class PreparingConnection(Connection):
         self._execute_command(COMMAND.COM_STMT_EXECUTE, request)
         self._read_query_result()  # without rows, the answer is the same as to a query
 
-    def _prepare(self, text: str) -> Statement:
+    def _prepare(self, text: str) -> PreparedStatement:
         self._execute_command(COMMAND.COM_STMT_PREPARE, text)
         return self._read_statement()
 
-    def _read_statement(self) -> Statement:
+    def _read_statement(self) -> PreparedStatement:
         statement_id, columns, parameters = self._read_packet().read_struct(_PREPARED)
         for count in filter(None, (parameters, columns)):
             for _ in range(count + 1):  # a description of each, and an EOF packet
                 self._read_packet()
-        return Statement(statement_id, parameters)
+        return PreparedStatement(statement_id, parameters)

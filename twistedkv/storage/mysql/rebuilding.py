@@ -10,7 +10,7 @@ from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mysql.advice import number_of
-from twistedkv.storage.sql.remote.patience import Patience
+from twistedkv.storage.sql.remote.patience import LockRetry
 from twistedkv.storage.sql.schema import dialect_of
 
 PROBE_S: Final = 0.1  # how long MariaDB waits for the table before the rebuilding begins
@@ -21,7 +21,7 @@ _NO_PRIVILEGE: Final = (1044, 1142)
 _LOCK_TIMEOUT: Final = "Lock wait timeout"  # OPTIMIZE reports its errors as rows, without their numbers
 
 
-def try_to_rebuild(connection: Connection, table: str, patience: Patience) -> bool:
+def try_to_rebuild(connection: Connection, table: str, patience: LockRetry) -> bool:
     """Take one step. Returns whether the table is rebuilt; if not, it is in use, and the caller should call again.
 
     Raises:

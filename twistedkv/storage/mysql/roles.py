@@ -13,11 +13,11 @@ from typing import Any, Final, NamedTuple
 
 from twistedkv.storage.backend import DatabaseUnavailableError
 from twistedkv.storage.mysql import advice
-from twistedkv.storage.mysql.driver import CONNECT_S, Error, OperationalError, Session
+from twistedkv.storage.mysql.driver import CONNECT_S, Error, MySQLSession, OperationalError
 from twistedkv.storage.mysql.owner import SILENCE_S
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.sql.commits import MARK
-from twistedkv.storage.sql.remote.primaries import Copy, Role
+from twistedkv.storage.sql.remote.primaries import ServerRole, ServerStatus
 
 # These decide where a write ends up, also in sessions that have begun before they changed.
 _ROLE_SETTINGS: Final = (
@@ -36,7 +36,7 @@ _NO_REPLICATION: Final = 1794  # server_id is 0, or the tables of replication ar
 _UNREACHABLE: Final = (2003, 2013)
 
 
-class Heartbeat(NamedTuple):
+class OwnerHeartbeat(NamedTuple):
     """What was last seen in the row of :mod:`twistedkv.storage.mysql.owner`."""
 
     beat: int
@@ -44,7 +44,7 @@ class Heartbeat(NamedTuple):
 
 
 class MySQLHosts:
-    """The :class:`~twistedkv.storage.sql.remote.primaries.Hosts` of a URL.
+    """The :class:`~twistedkv.storage.sql.remote.primaries.ServerList` of a URL.
 
     Args:
         location: the database, with the password.
@@ -52,15 +52,15 @@ class MySQLHosts:
         heartbeats: by address; is kept up to date, and must outlast this object.
     """
 
-    def __init__(self, location: MySQLURL, lock: str, heartbeats: dict[str, Heartbeat]) -> None:
+    def __init__(self, location: MySQLURL, lock: str, heartbeats: dict[str, OwnerHeartbeat]) -> None:
         self.servers = {str(server): server for server in location.servers}
         self.addresses: Sequence[str] = list(self.servers)
         self._location = location
         self._lock = lock
         self._heartbeats = heartbeats
 
-    def look(self, address: str) -> Copy:
-        with closing(Session(self._location, *self.servers[address])) as session:
+    def look(self, address: str) -> ServerStatus:
+        with closing(MySQLSession(self._location, *self.servers[address])) as session:
             session.start()
             session.limit_answers(CONNECT_S)
             session.execute("SET SESSION lock_wait_timeout = 1, sql_select_limit = 100")
@@ -71,7 +71,7 @@ class MySQLHosts:
                     raise DatabaseUnavailableError(f"{self._location.shown()}: {reason}")
             server = _cluster_of(session) if is_cluster else session.execute(_SERVER)[0][0]
             mark = _value(session, b"", "SELECT value FROM bucket_meta WHERE `key` = %s", MARK)
-            return Copy(
+            return ServerStatus(
                 address=address,
                 server=server,
                 role=_role_of(session, settings),
@@ -81,25 +81,25 @@ class MySQLHosts:
                 is_cluster=is_cluster,
             )
 
-    def failure(self, answers: Mapping[str, Copy | Exception]) -> Exception:
+    def failure(self, answers: Mapping[str, ServerStatus | Exception]) -> Exception:
         read_only = OperationalError(1290, "the server is read-only")
-        errors = [read_only if isinstance(answer, Copy) else answer for answer in answers.values()]
+        errors = [read_only if isinstance(answer, ServerStatus) else answer for answer in answers.values()]
         return min(errors, key=lambda error: advice.number_of(error) in _UNREACHABLE)
 
-    def _is_locked(self, session: Session) -> bool:
+    def _is_locked(self, session: MySQLSession) -> bool:
         return session.execute("SELECT IS_USED_LOCK(%s)", self._lock) != [(None,)]
 
-    def _has_heartbeat(self, session: Session, address: str) -> bool:
+    def _has_heartbeat(self, session: MySQLSession, address: str) -> bool:
         beat = _value(session, 0, "SELECT beat FROM member_owner WHERE process <> ''")
         if not beat:
             return False
-        seen = self._heartbeats.setdefault(address, Heartbeat(beat, -inf))
+        seen = self._heartbeats.setdefault(address, OwnerHeartbeat(beat, -inf))
         if beat != seen.beat:
-            seen = self._heartbeats[address] = Heartbeat(beat, monotonic())
+            seen = self._heartbeats[address] = OwnerHeartbeat(beat, monotonic())
         return monotonic() - seen.changed_s < SILENCE_S
 
 
-def read_settings(session: Session, names: Sequence[str]) -> dict[str, str]:
+def read_settings(session: MySQLSession, names: Sequence[str]) -> dict[str, str]:
     """Those of these global variables that the server has."""
     settings = dict(session.execute("SHOW GLOBAL VARIABLES WHERE variable_name IN %s", names))
     if advice.is_galera(settings):  # SHOW may cut it off
@@ -107,7 +107,7 @@ def read_settings(session: Session, names: Sequence[str]) -> dict[str, str]:
     return settings
 
 
-def change_of_role(session: Session) -> str:
+def change_of_role(session: MySQLSession) -> str:
     """Why a session that was allowed to write must not go on; empty if it may."""
     settings = session.settings | read_settings(session, _ROLE_SETTINGS)
     if advice.is_read_only(settings):  # a user with SUPER could still write
@@ -119,7 +119,7 @@ def change_of_role(session: Session) -> str:
     return ""
 
 
-def is_replica(session: Session, settings: Mapping[str, str]) -> bool:
+def is_replica(session: MySQLSession, settings: Mapping[str, str]) -> bool:
     """Whether the server applies the changes of another. MySQL only tells users who have REPLICATION CLIENT."""
     if "MariaDB" in settings["version"]:
         return any(int(count) for _, count in session.execute("SHOW GLOBAL STATUS LIKE 'Slaves_running'"))
@@ -135,15 +135,15 @@ def is_replica(session: Session, settings: Mapping[str, str]) -> bool:
     return any(channel["Replica_SQL_Running"] == "Yes" for channel in channels)
 
 
-def _role_of(session: Session, settings: Mapping[str, str]) -> Role:
+def _role_of(session: MySQLSession, settings: Mapping[str, str]) -> ServerRole:
     if advice.is_read_only(settings):
-        return Role.READ_ONLY
+        return ServerRole.READ_ONLY
     if advice.is_galera(settings):  # one node may replicate for its whole cluster
-        return Role.PRIMARY
-    return Role.WRITABLE_REPLICA if is_replica(session, settings) else Role.PRIMARY
+        return ServerRole.PRIMARY
+    return ServerRole.WRITABLE_REPLICA if is_replica(session, settings) else ServerRole.PRIMARY
 
 
-def _cluster_of(session: Session) -> str:
+def _cluster_of(session: MySQLSession) -> str:
     status = dict(session.execute("SHOW GLOBAL STATUS WHERE variable_name IN %s", (*_CLUSTER, *_NODE)))
     if status["wsrep_ready"] != "ON":
         raise OperationalError(1047, "the server is not ready")
@@ -152,7 +152,7 @@ def _cluster_of(session: Session) -> str:
     return " ".join(status[name] for name in _CLUSTER)
 
 
-def _value(session: Session, default: object, query: str, *parameters: object) -> Any:
+def _value(session: MySQLSession, default: object, query: str, *parameters: object) -> Any:
     """The only value of a query; ``default`` if there is no row or table, and None if it is locked or damaged."""
     try:
         rows = session.execute(query, *parameters)

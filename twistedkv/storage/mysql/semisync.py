@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from twisted.logger import Logger
 
-from twistedkv.storage.sql.log.replication import Replication, ReplicationReport
+from twistedkv.storage.sql.log.replication import ReplicationMode, ReplicationReport
 
 NOTICE_S: Final = 1.0  # how long it may go unnoticed that semi-synchronous replication was turned on
 LONG_TIMEOUT_MS: Final = 86_400_000  # with this or more, the operator does not want a fallback
@@ -68,14 +68,14 @@ class SemiSync:
     Call :meth:`refresh` before the first commit.
 
     Args:
-        session: a :class:`~twistedkv.storage.mysql.driver.Session`.
+        session: a :class:`~twistedkv.storage.mysql.driver.MySQLSession`.
     """
 
     def __init__(self, session: Any, report: ReplicationReport) -> None:
         self._session = session
         self._report = report
         self._has_binlog = session.settings.get("log_bin") == "ON"
-        self._replication = Replication.NOT_SET_UP
+        self._replication = ReplicationMode.NOT_SET_UP
         self._counters = _Counters()
         self._read_s = -inf
 
@@ -100,19 +100,19 @@ class SemiSync:
         if not self._may_be_set_up():
             return
         before = self._counters
-        if self._replication is Replication.SYNCHRONOUS:
+        if self._replication is ReplicationMode.SYNCHRONOUS:
             self._counters = _Counters.of(_Values(self._session.execute(_COUNTERS)))
             if self._counters.are_all_confirmed_since(before):
                 return
         self._read()
-        if self._replication is Replication.SYNCHRONOUS and not self._counters.are_all_confirmed_since(before):
+        if self._replication is ReplicationMode.SYNCHRONOUS and not self._counters.are_all_confirmed_since(before):
             raise self._session.OperationalError(
                 "a commit on the server has returned without a replica's confirmation, for example after KILL QUERY; "
                 "check that a semi-synchronous replica is running"
             )
 
     def _may_be_set_up(self) -> bool:
-        was_set_up = self._replication is not Replication.NOT_SET_UP
+        was_set_up = self._replication is not ReplicationMode.NOT_SET_UP
         return self._has_binlog and (was_set_up or monotonic() >= self._read_s + NOTICE_S)
 
     def _read(self) -> None:
@@ -122,21 +122,27 @@ class SemiSync:
         self._replication, reason = self._interpret(status)
         self._report.note(self._replication, reason)
 
-    def _interpret(self, status: _Values) -> tuple[Replication, str]:
+    def _interpret(self, status: _Values) -> tuple[ReplicationMode, str]:
         """Whether commits wait, and if not, why."""
         is_on, prefix = status.get("status") == "ON", status.prefix
         if is_on and status["clients"] != "0":
-            return Replication.SYNCHRONOUS, ""
+            return ReplicationMode.SYNCHRONOUS, ""
         is_enabled = bool(status) and self._variable(f"{prefix}_enabled")
         if not is_enabled:
-            return Replication.NOT_SET_UP, f"{prefix}_enabled is off; turn it on, also in the server's configuration"
+            return (
+                ReplicationMode.NOT_SET_UP,
+                f"{prefix}_enabled is off; turn it on, also in the server's configuration",
+            )
         # MariaDB's status stays on if this variable keeps it from waiting.
         waits_alone = f"{prefix}_wait_no_{'slave' if prefix.endswith('master') else 'replica'}"
         if not self._variable(waits_alone):
-            return Replication.SUSPENDED, f"replicas are missing or behind; start them, or turn on {waits_alone}"
+            return ReplicationMode.SUSPENDED, f"replicas are missing or behind; start them, or turn on {waits_alone}"
         if is_on:
-            return Replication.SYNCHRONOUS, ""
-        return Replication.SUSPENDED, f"no replica has answered in time; start one, or set {prefix}_timeout very high"
+            return ReplicationMode.SYNCHRONOUS, ""
+        return (
+            ReplicationMode.SUSPENDED,
+            f"no replica has answered in time; start one, or set {prefix}_timeout very high",
+        )
 
     def _variable(self, name: str) -> bool:
         ((value,),) = self._session.execute(f"SELECT @@{name}")

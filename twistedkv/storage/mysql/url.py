@@ -34,7 +34,7 @@ _IGNORED: Final = (  # those of kine's driver that have no effect here
 )
 
 
-class Server(NamedTuple):
+class ServerAddress(NamedTuple):
     """Where to connect."""
 
     host: str  # or the path of a socket
@@ -50,7 +50,7 @@ class MySQLURL:
 
     user: str
     password: str = field(repr=False)
-    servers: tuple[Server, ...]
+    servers: tuple[ServerAddress, ...]
     database: str
     tls: dict[str, str]  # ssl-mode, and those of ssl-ca, ssl-cert and ssl-key that are given
 
@@ -89,16 +89,16 @@ def parse(url: str) -> MySQLURL:
     hosts = parts["servers"].split(",")
     if len(hosts) > 1 and not all(hosts):  # it would stand for localhost, and the password would be sent there
         raise ValueError("each comma must be between two servers")
-    servers = (Server(socket, 0),) if socket else tuple(map(_server, hosts))
+    servers = (ServerAddress(socket, 0),) if socket else tuple(map(_server, hosts))
     return MySQLURL(user, password, servers, unquote(parts["database"]), tls)
 
 
-def _server(text: str) -> Server:
+def _server(text: str) -> ServerAddress:
     found = _SERVER.fullmatch(text)
     if found:
         port = int(found["port"] or PORT)
         if 0 < port < 1 << 16:
-            return Server(found["address"] or found["name"] or "localhost", port)
+            return ServerAddress(found["address"] or found["name"] or "localhost", port)
     raise ValueError("each server must be a host, or a host with a port from 1 to 65535")
 
 

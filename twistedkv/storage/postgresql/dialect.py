@@ -57,11 +57,11 @@ from twistedkv.storage.postgresql.copies import allow_copies
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, keys_of
 from twistedkv.storage.postgresql.rebuilding import in_use_error, is_free
 from twistedkv.storage.postgresql.schemas import MemberSchema
-from twistedkv.storage.postgresql.servers import Servers
+from twistedkv.storage.postgresql.servers import ServerConnector
 from twistedkv.storage.postgresql.url import LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
-from twistedkv.storage.sql.remote.patience import Patience
+from twistedkv.storage.sql.remote.patience import LockRetry
 from twistedkv.storage.sql.schema import (
     DELETED,
     HEAD_BYTES,
@@ -182,9 +182,9 @@ class PostgreSQL(SeekingDialect):
         self._ends_if_silent = False  # _END_IF_SILENT was run in it
         self._sessions: WeakSet[DriverConnection] = WeakSet()
         self._sessions_lock = Lock()
-        self._servers = Servers(self.display_url, self._schema, self._interrupted, self.fresh_password)
+        self._servers = ServerConnector(self.display_url, self._schema, self._interrupted, self.fresh_password)
         self._to_defragment: list[str] = []
-        self._patience = Patience()
+        self._patience = LockRetry()
         self._erased_at = ""  # a transaction after the last deletion, while erase() waits for older ones
 
     def engine_with(

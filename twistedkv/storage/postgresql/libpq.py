@@ -22,7 +22,7 @@ from psycopg.conninfo import conninfo_attempts, make_conninfo
 from psycopg.errors import Diagnostic, error_from_result
 
 from twistedkv.storage.sql.remote import liveness
-from twistedkv.storage.sql.remote.liveness import Finding, Watch, traffic_of
+from twistedkv.storage.sql.remote.liveness import LivenessMonitor, SessionStatus, traffic_of
 
 CANCEL_WAIT_S: Final = 2.0
 POOLER_WAIT_S: Final = 3.0  # for a session from a connection pooler
@@ -47,7 +47,7 @@ _ACTIVITY: Final = (  # the server, and whether any of these sessions is working
     " FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND "
 )
 _OF_THIS_LOGIN: Final = "usename = session_user AND datname = current_database()"
-_FINDINGS: Final = {b"t": Finding.WORKING, b"f": Finding.IDLE, None: Finding.GONE}
+_FINDINGS: Final = {b"t": SessionStatus.WORKING, b"f": SessionStatus.IDLE, None: SessionStatus.GONE}
 
 # The addresses at which the last attempt of this process has failed. They are tried last, because a start needs several
 # connections, and each would wait for a lost machine again.
@@ -67,7 +67,7 @@ class DriverConnection(psycopg.Connection[Any]):
         super().__init__(*arguments, **options)
         self.warning = ""
         self.is_unreplicated = False
-        self.watch = Watch(psycopg.OperationalError)
+        self.watch = LivenessMonitor(psycopg.OperationalError)
         self._attempt: ConnMapping = {}  # the parameters of this connection
         self._server: bytes | None = None  # see _SERVER
         self._process = self.info.backend_pid  # on the server; a pooler makes one up, until _identify() has asked
@@ -153,10 +153,10 @@ class DriverConnection(psycopg.Connection[Any]):
             )
 
     def traffic(self) -> bytes:
-        """See :class:`~twistedkv.storage.sql.remote.liveness.Watched`, also for the next method."""
+        """See :class:`~twistedkv.storage.sql.remote.liveness.MonitoredConnection`, also for the next method."""
         return traffic_of(self._duplicate)
 
-    def ask_server(self, password: str | None) -> Finding:
+    def ask_server(self, password: str | None) -> SessionStatus:
         parameters = {**self._attempt, "target_session_attrs": "any"}
         if password:
             parameters["password"] = password
@@ -165,17 +165,17 @@ class DriverConnection(psycopg.Connection[Any]):
         try:
             other = psycopg.connect(make_conninfo("", **parameters))
         except psycopg.Error as error:
-            return Finding.REFUSED if _REFUSAL.search(str(error)) else Finding.SILENT
+            return SessionStatus.REFUSED if _REFUSAL.search(str(error)) else SessionStatus.SILENT
         sessions = f"pid = {self._process}" if self._keeps_process else _OF_THIS_LOGIN
         try:
             with closing(other):
                 result = _answer(other.pgconn, (_ACTIVITY + sessions).encode(), liveness.ANSWER_S)
         except (TimeoutError, psycopg.OperationalError):  # a pooler accepts logins itself, even if it is full
-            return Finding.HIDDEN
+            return SessionStatus.HIDDEN
         except psycopg.Error:
-            return Finding.REFUSED
+            return SessionStatus.REFUSED
         if self._server not in (None, result.get_value(0, 0)):
-            return Finding.HIDDEN
+            return SessionStatus.HIDDEN
         return _FINDINGS[result.get_value(0, 1)]
 
     def abort(self) -> None:
@@ -226,7 +226,7 @@ def connect(
     """Connect to the first server that accepts the connection.
 
     Args:
-        fresh_password: see :meth:`Watch.start`.
+        fresh_password: see :meth:`LivenessMonitor.start`.
 
     Raises:
         OperationalError: no server accepts the connection. The message is one line, with the reason for each server.

@@ -30,7 +30,7 @@ from twistedkv.storage.postgresql.locks import (
     keys_of,
 )
 from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
-from twistedkv.storage.sql.log.replication import Replication, ReplicationReport
+from twistedkv.storage.sql.log.replication import ReplicationMode, ReplicationReport
 from twistedkv.storage.sql.log.rows import WALRow
 from twistedkv.storage.sql.log.table import SEGMENT_ROWS
 from twistedkv.storage.sql.schema import Now, authority, raft_log, raft_log_owner
@@ -98,11 +98,11 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
         """Make the WAL's commits as durable as the server's settings ask for, and report what they wait for."""
         level, standbys, self._settings_loaded = execute(_COMMIT_DURABLY).fetchone()
         if not standbys:
-            self._report.note(Replication.NOT_SET_UP, "synchronous_standby_names is empty; name a standby there")
+            self._report.note(ReplicationMode.NOT_SET_UP, "synchronous_standby_names is empty; name a standby there")
         elif level == "local":
-            self._report.note(Replication.SUSPENDED, "synchronous_commit is local for this role; set it to on")
+            self._report.note(ReplicationMode.SUSPENDED, "synchronous_commit is local for this role; set it to on")
         else:
-            self._report.note(Replication.SYNCHRONOUS, "")
+            self._report.note(ReplicationMode.SYNCHRONOUS, "")
 
     def confirm(self, connection: Connection) -> None:
         if connection.exec_driver_sql(f"SELECT {_SETTINGS_LOADED}").scalar() != self._settings_loaded:

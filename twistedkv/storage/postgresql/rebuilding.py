@@ -8,7 +8,7 @@ from typing import Final
 from sqlalchemy import Connection
 
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.sql.remote.patience import Patience
+from twistedkv.storage.sql.remote.patience import LockRetry
 from twistedkv.storage.sql.schema import dialect_of
 
 PROBE_S: Final = 0.1  # the rebuilding waits for transactions that are shorter
@@ -21,7 +21,7 @@ _READERS: Final = (  # not the member's own writes to its WAL, and not autovacuu
 )
 
 
-def is_free(connection: Connection, table: str, patience: Patience) -> bool:
+def is_free(connection: Connection, table: str, patience: LockRetry) -> bool:
     """Whether the table can be rebuilt now. If not, the caller should ask again.
 
     Raises:

@@ -20,7 +20,7 @@ from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, LOCKS, keys_of
 from twistedkv.storage.postgresql.schemas import FIRST_SCHEMA
 from twistedkv.storage.sql.commits import MARK
-from twistedkv.storage.sql.remote.primaries import Copy, Role
+from twistedkv.storage.sql.remote.primaries import ServerRole, ServerStatus
 
 LOOK_S: Final = 10.0  # for all statements of one look
 SLOT_PAUSES_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)  # between attempts at a full server; less than primaries.ANSWER_S
@@ -37,7 +37,7 @@ _SETTINGS: Final = (
 
 
 class PostgreSQLHosts:
-    """The :class:`~twistedkv.storage.sql.remote.primaries.Hosts` of a URL: each address of each of its names. Blocks.
+    """The :class:`ServerList` of a PostgreSQL URL: each address of each of its names. Blocks.
 
     Args:
         parameters: of libpq, after :func:`~twistedkv.storage.postgresql.libpq.complete`.
@@ -78,7 +78,7 @@ class PostgreSQLHosts:
             Event().wait(pause_s)
         return connect()
 
-    def look(self, address: str) -> Copy:
+    def look(self, address: str) -> ServerStatus:
         parameters = {**self.parameters[address], "target_session_attrs": "any"}
         with closing(self.when_free(lambda: libpq.connect(parameters, None))) as session:
             limit = Timer(LOOK_S, session.abort)
@@ -89,10 +89,10 @@ class PostgreSQLHosts:
             finally:
                 limit.cancel()
 
-    def failure(self, answers: Mapping[str, Copy | Exception]) -> Exception:
+    def failure(self, answers: Mapping[str, ServerStatus | Exception]) -> Exception:
         reasons = [
             f"connection to server at {address} failed: session is read-only"
-            if isinstance(answer, Copy)
+            if isinstance(answer, ServerStatus)
             else str(answer).partition("\n")[0]
             for address, answer in answers.items()
         ]
@@ -112,15 +112,15 @@ class _Probe:
         self._session = session
         self._schema = schema
 
-    def look(self, address: str) -> Copy:
+    def look(self, address: str) -> ServerStatus:
         self._session.autocommit = True
         ((server, read_only),) = self._execute(_ROLE).fetchall()
         mark = self._value(b"", f"SELECT value FROM bucket_meta WHERE key = decode('{MARK.hex()}', 'hex')")
         keys = ", ".join(map(str, keys_of(ADVISORY_LOCK, self._execute)))
-        return Copy(
+        return ServerStatus(
             address=address,
             server=server,
-            role=Role.READ_ONLY if read_only == "on" else Role.PRIMARY,
+            role=ServerRole.READ_ONLY if read_only == "on" else ServerRole.PRIMARY,
             is_in_use=bool(self._execute(f"SELECT 1 FROM ({LOCKS}) AS lock WHERE key IN ({keys})").fetchall()),
             writer=None if mark is None else mark.partition(b" ")[0],
             wal_rows=self._value(0, "SELECT max(number) FROM raft_log"),

@@ -10,13 +10,13 @@ from sqlalchemy import Connection
 
 from twistedkv.storage.backend import DatabaseUnavailableError
 from twistedkv.storage.postgresql.schemas import MemberSchema
-from twistedkv.storage.sql.remote.primaries import Hosts, Primaries
+from twistedkv.storage.sql.remote.primaries import PrimaryMonitor, ServerList
 
 if TYPE_CHECKING:
     from twistedkv.storage.postgresql.libpq import DriverConnection
 
 
-class Servers:
+class ServerConnector:
     """The servers of one database, as one process uses them.
 
     Args:
@@ -29,7 +29,7 @@ class Servers:
     def __init__(
         self, database: str, schema: MemberSchema, interrupted: Event, fresh_password: Callable[[], str | None]
     ) -> None:
-        self.primaries = Primaries(database, interrupted)
+        self.primaries = PrimaryMonitor(database, interrupted)
         self._database = database
         self._schema = schema
         self._fresh_password = fresh_password
@@ -66,7 +66,7 @@ class Servers:
         if parameters is not None:
             self.primaries.watch(lambda: self._hosts(parameters))
 
-    def _hosts(self, parameters: Mapping[str, str]) -> Hosts:
+    def _hosts(self, parameters: Mapping[str, str]) -> ServerList:
         from psycopg import OperationalError
 
         from twistedkv.storage.postgresql.roles import PostgreSQLHosts  # needs the driver

@@ -49,9 +49,16 @@ from twistedkv.storage.paging import PAGE_BYTES, ColumnPage, KeyColumns, Page, S
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.moment import check_counts
 from twistedkv.storage.sql.checks.records import read_records
-from twistedkv.storage.sql.checks.rows import Gaps, add_checksums, check_entries, check_exist, check_previous, unchecked
+from twistedkv.storage.sql.checks.rows import (
+    HistoryGapCheck,
+    add_checksums,
+    check_entries,
+    check_exist,
+    check_previous,
+    unchecked,
+)
 from twistedkv.storage.sql.checks.tables import recreate_tables
-from twistedkv.storage.sql.commits import MARK, Commits, DatabaseChangedError
+from twistedkv.storage.sql.commits import MARK, CommitTracker, DatabaseChangedError
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, disconnect, highest
 from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.table import WALDatabase
@@ -97,14 +104,14 @@ class SQLBackend:
         self.has_several_primaries = dialect.has_several_primaries
         self.recreate_tables = partial(recreate_tables, dialect) if dialect.is_remote else None
         self._dialect = dialect
-        self._gaps = Gaps(lambda: self.records(Bucket.META))
+        self._gaps = HistoryGapCheck(lambda: self.records(Bucket.META))
         self._queries = queries_of(dialect)
         self._writer = BatchWriter(dialect)
         self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
         self._connection: Connection | None = None
         self._is_new = True  # no compaction step has run on this connection yet; see compact()
-        self._commits: Commits | None = None  # if a server has the database
+        self._commits: CommitTracker | None = None  # if a server has the database
         self._newest = 0  # the last revision written
         self._indexed = 0  # key_revisions is complete up to this revision
         self._unindexed_rows = 0  # number of rows after it
@@ -114,7 +121,7 @@ class SQLBackend:
         self._newest = 0
         try:
             self._engine = self._dialect.engine()
-            self._commits = Commits(self._dialect.display_url) if self.is_remote else None
+            self._commits = CommitTracker(self._dialect.display_url) if self.is_remote else None
             self._connect(self._engine, is_first=True)
         except (*_FAILURES, ImportError) as error:  # ImportError: the driver is missing
             self.close()
@@ -323,7 +330,7 @@ class SQLBackend:
 
     @property
     def newest(self) -> int:
-        """See :class:`~twistedkv.storage.encryption.database.Rewritable`, also for the next two methods."""
+        """See :class:`~twistedkv.storage.encryption.database.RewritableBackend`, also for the next two methods."""
         return self._newest
 
     def overwrite(self, batch: Batch) -> None:

@@ -56,7 +56,7 @@ class _Kept(NamedTuple):
     size_bytes: int
 
 
-class Commits:
+class CommitTracker:
     """Counts the transactions of one process, and remembers the last batches.
 
     Args:

@@ -13,7 +13,7 @@ from twistedkv.pb.keys import prefix_end
 from twistedkv.storage.backend import RevisionRow
 from twistedkv.storage.checksums import tombstone_checksums
 from twistedkv.storage.mvcc.cleared import BUCKET, MAX_KEY_BYTES, ClearingRecords, Place
-from twistedkv.storage.mvcc.spliced import Insertion, Spliced
+from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import buckets, revisions
 
@@ -35,7 +35,7 @@ def insert_with_tombstones(
     insert_rows: Callable[[Connection, Sequence[RevisionRow]], None],
 ) -> None:
     """Insert rows in order: the tombstones of large deletes straight from their keys, the others by ``insert_rows``."""
-    if not (isinstance(rows, Spliced) and dialect.tombstone_row):
+    if not (isinstance(rows, SplicedSequence) and dialect.tombstone_row):
         insert_rows(connection, rows)
         return
     statement = _INSERT + ", ".join([dialect.tombstone_row] * TOMBSTONES_PER_STATEMENT)

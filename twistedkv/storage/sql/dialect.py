@@ -76,9 +76,9 @@ from twistedkv.storage.backend import (
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql import drivers
 from twistedkv.storage.sql.passwords import PasswordCommand, shared_command
-from twistedkv.storage.sql.remote.attempts import Attempts
+from twistedkv.storage.sql.remote.attempts import ConnectRetry
 from twistedkv.storage.sql.views.expressions import Expressions
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 Query: TypeAlias = "Select[*tuple[Any, ...]]"
 
@@ -177,7 +177,7 @@ class Dialect(ABC):
         )
         drivers.ignore_errors_of_close(engine)
         if self.is_remote:
-            Attempts(self._passwords).watch(engine)
+            ConnectRetry(self._passwords).watch(engine)
         event.listen(engine, "do_connect", self._add_password)
         event.listen(engine, "connect", connected)
         return engine
@@ -289,7 +289,7 @@ class Dialect(ABC):
         """Check the integrity of the files, and the column types in ``tables``. Returns one line per problem."""
         return []
 
-    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None) -> Recovered | None:
+    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None) -> RecoveredLog | None:
         """Read the member's WAL after :meth:`begin_reading`. Returns None if this type of database cannot store one.
 
         Raises:

@@ -29,7 +29,7 @@ from twistedkv.storage.sql.schema import (
     revisions,
     stored_version,
 )
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 WAL_TABLE = raft_log.name  # exists if the member keeps its WAL in the database
 _ROWS_AT_A_TIME = 1_000
@@ -73,7 +73,7 @@ class SQLReader:
             return sorted(metadata.tables.keys() - self._tables)
         return sorted({revisions.name, key_revisions.name, self._table_of(Bucket.META)} - self._tables)
 
-    def wal(self, keyring: Keyring | None) -> Recovered | None:
+    def wal(self, keyring: Keyring | None) -> RecoveredLog | None:
         """The member's WAL, if it is in this database.
 
         Raises:

@@ -17,7 +17,14 @@ from typing import TypeVar
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.keyring import Keyring, key_id
-from twistedkv.storage.wal.format import RecordType, Recovered, WALError, encode_append, encode_snapshot, sealed_append
+from twistedkv.storage.wal.format import (
+    RecordType,
+    RecoveredLog,
+    WALError,
+    encode_append,
+    encode_snapshot,
+    sealed_append,
+)
 
 NO_ANSWER_S = 5.0  # after this time, a server that has the WAL counts as unavailable
 NO_ANSWER = (
@@ -39,13 +46,13 @@ class WALFailedError(WALError):
 
 
 @dataclass(slots=True, kw_only=True)
-class Segment:
+class WALSegment:
     """A part of a WAL that is deleted as a whole."""
 
     highest_index: int = 0  # of its entries, except those replaced before the last segment began; 0 if it has none
 
 
-_SegmentT = TypeVar("_SegmentT", bound=Segment)
+_SegmentT = TypeVar("_SegmentT", bound=WALSegment)
 
 
 def add_segment(segments: list[_SegmentT], segment: _SegmentT, last_index: int) -> None:
@@ -91,7 +98,7 @@ class WALLocation(WALStorage):
         return self
 
     @abstractmethod
-    def create(self, contents: Recovered) -> None:
+    def create(self, contents: RecoveredLog) -> None:
         """Create a WAL with these contents, atomically: after a crash it is either complete or missing.
 
         Raises:
@@ -100,7 +107,7 @@ class WALLocation(WALStorage):
         """
 
     @abstractmethod
-    def open(self) -> tuple[DurableWAL, Recovered]:
+    def open(self) -> tuple[DurableWAL, RecoveredLog]:
         """Open the WAL and return it with its contents.
 
         Raises:
@@ -284,7 +291,7 @@ class DurableWAL(ABC):
         segment with the entry at its index was deleted.
         """
 
-    def _resume(self, recovered: Recovered, last_index: int) -> None:
+    def _resume(self, recovered: RecoveredLog, last_index: int) -> None:
         """Continue a WAL with these contents."""
         self._metadata, self._snapshot = recovered.metadata, recovered.snapshot
         self._hard_state = self._durable_state = recovered.hard_state

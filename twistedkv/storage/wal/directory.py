@@ -11,7 +11,7 @@ from twistedkv.raft.messages import HardState
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.disk import Disk
-from twistedkv.storage.wal.files import WAL, Recovered
+from twistedkv.storage.wal.files import WAL, RecoveredLog
 
 _UNFINISHED: Final = ".new"
 
@@ -34,7 +34,7 @@ class WALDirectory(WALLocation):
     def exists(self) -> bool:
         return WAL.exists(self.path)
 
-    def create(self, contents: Recovered) -> None:
+    def create(self, contents: RecoveredLog) -> None:
         if self.exists():
             raise FileExistsError(f"{self.path} already contains a write-ahead log")
         unfinished = self.path.with_name(self.path.name + _UNFINISHED)
@@ -55,7 +55,7 @@ class WALDirectory(WALLocation):
         unfinished.rename(self.path)  # replaces an empty directory
         sync_directory(self.path.parent, self._disk.sync)
 
-    def open(self) -> tuple[WAL, Recovered]:
+    def open(self) -> tuple[WAL, RecoveredLog]:
         return WAL.open(self.path, disk=self._disk, skip_damaged_end=self._skip_damaged_end, keyring=self.keyring)
 
     def delete(self) -> None:

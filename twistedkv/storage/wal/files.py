@@ -35,18 +35,18 @@ from twisted.logger import Logger
 
 from twistedkv.files.private import make_directory
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.wal.base import DiskFullError, DurableWAL, Segment, WALFailedError, add_segment
+from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALFailedError, WALSegment, add_segment
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, Disk, drop_cache, read_written
 from twistedkv.storage.wal.format import (
     ALIGNMENT,
     RECORD_HEADER_BYTES,
     RecordType,
-    Recovered,
-    Recovery,
+    RecoveredLog,
     SegmentEnd,
     SegmentName,
     WALDamagedError,
     WALError,
+    WALRecovery,
     encode_prologue,
     encode_record,
     encode_record_header,
@@ -54,7 +54,7 @@ from twistedkv.storage.wal.format import (
     length_without_zeros,
 )
 
-__all__ = ["WAL", "DamagedEndError", "DiskFullError", "Recovered", "WALDamagedError", "WALError", "WALFailedError"]
+__all__ = ["WAL", "DamagedEndError", "DiskFullError", "RecoveredLog", "WALDamagedError", "WALError", "WALFailedError"]
 
 SEGMENT_BYTES = 64 * 1024 * 1024  # etcd server/storage/wal/wal.go, SegmentSizeBytes
 ZEROS_BYTES = 256 * 1024  # written at a time, for the next records
@@ -78,7 +78,7 @@ class DamagedEndError(WALError):
 
 
 @dataclass(slots=True)
-class _Segment(Segment):
+class _Segment(WALSegment):
     name: SegmentName
 
 
@@ -163,7 +163,7 @@ class WAL(DurableWAL):
         nonce: Callable[[], bytes] = lambda: os.urandom(8),
         skip_damaged_end: bool = False,
         keyring: Keyring | None,
-    ) -> tuple[WAL, Recovered]:
+    ) -> tuple[WAL, RecoveredLog]:
         """Open an existing WAL and return it with its contents, which are durable even if the last process did not
         sync.
 
@@ -312,14 +312,14 @@ class WAL(DurableWAL):
         add_segment(self._segments, _Segment(name), self._last_index)
         self.bytes_written += used
 
-    def _recover(self, skip_damaged_end: bool) -> Recovered:
+    def _recover(self, skip_damaged_end: bool) -> RecoveredLog:
         self._is_tidy = False
         names = sorted(name for name in map(SegmentName.parse, os.listdir(self._directory)) if name)
         drop_cache(self._directory / str(names[-1]))
         if len(names) > 1 and _is_blank(self._directory / str(names[-1])):
             self._blank = self._directory / str(names.pop())  # the file system renamed it before writing its data
             _log.warn("{path}: dropping this empty segment of the write-ahead log", path=str(self._blank))
-        recovery = Recovery(self._keyring)
+        recovery = WALRecovery(self._keyring)
         for name in names:
             path = self._directory / str(name)
             recovery.read(name, read_written(path), is_last=name is names[-1], whole=path.read_bytes)

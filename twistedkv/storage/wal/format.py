@@ -118,7 +118,7 @@ class SegmentName(NamedTuple):
 
 
 @dataclass(slots=True)
-class Recovered:
+class RecoveredLog:
     """The contents of a WAL when it was opened."""
 
     metadata: bytes = b""
@@ -218,7 +218,7 @@ class WALContents:
     """Rebuilds the contents of a WAL from its records, in their order."""
 
     def __init__(self, keyring: Keyring | None) -> None:
-        self.recovered = Recovered()
+        self.recovered = RecoveredLog()
         self.key_ids: set[str] = set()  # of the appends; empty text for those without encryption
         self._keyring = keyring
         self._is_sealed = False  # encryption is never switched off, so a later plain append is forged
@@ -328,7 +328,7 @@ class WALContents:
         self._base = self.recovered.snapshot.index
 
 
-class Recovery:
+class WALRecovery:
     """Reads the segments of a WAL, oldest first, and reconstructs its contents.
 
     Only the last segment may have a torn end. Because every record is durable before the next one is written, a valid
@@ -378,7 +378,7 @@ class Recovery:
         is_damaged = torn_bytes > 0 and _is_damaged(data, offset, seed)
         self.ends.append(SegmentEnd(name, seed, offset, chain, highest, torn_bytes, is_damaged))
 
-    def finish(self) -> Recovered:
+    def finish(self) -> RecoveredLog:
         """Return the contents of the WAL, after all segments were read.
 
         Raises:

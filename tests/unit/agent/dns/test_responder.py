@@ -18,7 +18,7 @@ from twisted.names import dns
 from tests.support.logs import logged_warnings
 from tests.support.servedcatalog import ServedCatalogCase
 from twistedkv.agent.dns import answers, hosts
-from twistedkv.agent.dns.responder import Responder, TCPResponder
+from twistedkv.agent.dns.responder import DNSResponder, TCPResponder
 from twistedkv.agent.dns.wire import Address
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.hostcache import FRESH_S
@@ -65,8 +65,8 @@ class DNSCase(ServedCatalogCase):
         self.responder = self.responder_for(self.catalog)
         self.said = self.enterContext(redirect_stderr(StringIO()))
 
-    def responder_for(self, catalog: Catalog) -> Responder:
-        return Responder(catalog, "service.internal", self.cluster.reactor, self.look_up)
+    def responder_for(self, catalog: Catalog) -> DNSResponder:
+        return DNSResponder(catalog, "service.internal", self.cluster.reactor, self.look_up)
 
     def look_up(self, name: str) -> Deferred[Sequence[Address]]:
         self.looked_up.append(name)

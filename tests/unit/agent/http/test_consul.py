@@ -13,11 +13,11 @@ from twisted.python.failure import Failure
 from tests.support.memorycommands import MemoryCommandCase
 from tests.support.statuses import gone, registered
 from twistedkv.agent.http.catalog import CatalogSite
-from twistedkv.agent.http.consul.answers import Answers, Kind, Selection, Topic
+from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind
 from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.statuses import CheckResult, Report, report_key
+from twistedkv.client.discovery.statuses import CheckResult, HealthReport, report_key
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import TxnRequest
 
@@ -125,7 +125,7 @@ class ListTests(ConsulCase):
     def test_checks_agree_with_the_state(self) -> None:
         """Each instance has a check, and a report that lags behind services/ does not decide its health."""
         self.assertEqual([status for status, _ in self.checks(B.host)], ["passing"])
-        self.put(report_key(B).decode(), Report(B, (SICK,)).encoded())
+        self.put(report_key(B).decode(), HealthReport(B, (SICK,)).encoded())
         self.delete(A.key.decode())
         self.change()
         self.assertEqual([status for status, _ in self.checks(A.host) + self.checks(B.host)], ["critical", "passing"])
@@ -220,7 +220,11 @@ class ListTests(ConsulCase):
 
     def test_encoded_once(self) -> None:
         """Clients share a body, and a change encodes only its own instance again."""
-        lists, web, selection = Answers(self.catalog, "dc1"), Topic(Kind.HEALTH, "web"), Selection(only_passing=True)
+        lists, web, selection = (
+            ListCache(self.catalog, "dc1"),
+            ListKey(ListKind.HEALTH, "web"),
+            ListFilter(only_passing=True),
+        )
         before = lists.get(web)
         self.change(registered(DB))
         self.assertIs(lists.get(web).body(selection), before.body(selection))

@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.workers import SteppedReactor
-from twistedkv.agent.supervisor import SignalInbox, run_until
+from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor import signals as inbox
 
 
@@ -45,7 +45,7 @@ class GroupSignalTests(SynchronousTestCase):
         self.patch(inbox, "time", SimpleNamespace(monotonic=self.clock.seconds))
         self.patch(inbox, "reaping_orphans", nullcontext)
         self.patch(inbox, "CAUGHT_SIGNALS", {signal.SIGUSR1, signal.SIGUSR2})
-        signals = self.enterContext(SignalInbox(self.reactor))
+        signals = self.enterContext(SignalForwarder(self.reactor))
         passing = Deferred.fromCoroutine(signals.pass_on(self.program))
         self.addCleanup(self.failureResultOf, passing, CancelledError)
         self.addCleanup(passing.cancel)

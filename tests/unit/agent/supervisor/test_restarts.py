@@ -7,7 +7,7 @@ import random
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.agent import retries
 from twistedkv.agent.supervisor import restarts
-from twistedkv.agent.supervisor.restarts import MAX_OUTAGE_S, Turn, group_of
+from twistedkv.agent.supervisor.restarts import MAX_OUTAGE_S, RestartLock, group_of
 from twistedkv.client import Client
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE, TXN
@@ -24,15 +24,15 @@ class TurnTests(MemoryClusterCase):
         for module in retries, restarts:
             self.patch(module, "say", self.said.append)
         self.kv = Client.over(self.channel(9))
-        self.turns: list[Turn] = []
+        self.turns: list[RestartLock] = []
 
     def tearDown(self) -> None:
         for turn in self.turns:
             self.run_now(turn.close())
         super().tearDown()
 
-    def turn(self, prefix: str = "shop/", port: int = 1) -> Turn:
-        self.turns.append(Turn(self.channel(port), group_of(prefix), _SPREAD_S))
+    def turn(self, prefix: str = "shop/", port: int = 1) -> RestartLock:
+        self.turns.append(RestartLock(self.channel(port), group_of(prefix), _SPREAD_S))
         return self.turns[-1]
 
     def leases(self) -> list[int]:
@@ -87,7 +87,7 @@ class TurnTests(MemoryClusterCase):
         self.cluster.advance(2 * _SPREAD_S)
         for lease_id in set(before) & set(self.leases()):  # these servers let no lease expire
             self.run_now(self.kv.call(LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id)))
-        done: list[Turn] = []
+        done: list[RestartLock] = []
         for each, turn in zip(waiting, (early, late), strict=True):
             self.assertNoResult(each)
             each.addCallback(lambda _, turn: done.append(turn), turn)

@@ -16,8 +16,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.acls import ACL, DEFAULT_ACL, acl, rules_of
 from tests.support.privacy import umask
 from twistedkv.agent.templates import output
-from twistedkv.agent.templates.output import Output
-from twistedkv.files.access import Access
+from twistedkv.agent.templates.output import OutputFile
+from twistedkv.files.access import FilePermissions
 from twistedkv.files.private import replace_file
 
 
@@ -35,7 +35,7 @@ class _Case(SynchronousTestCase):
         self.path.chmod(0o640)
 
     def write(self, content: bytes = b"new", mode: int | None = None) -> bool:
-        file = Output(path=self.path, reactor=MemoryReactorClock(), check="", reload=(), timeout_s=1, mode=mode)
+        file = OutputFile(path=self.path, reactor=MemoryReactorClock(), check="", reload=(), timeout_s=1, mode=mode)
         changed: bool = self.successResultOf(Deferred.fromCoroutine(file.write(content)))
         self.assertEqual((self.path.read_bytes(), list(self.path.parent.glob(".*"))), (content, []))
         return changed
@@ -123,7 +123,7 @@ class OutputTests(_Case):
 class AccessTests(_Case):
     def replaced_mode(self, **fields: Any) -> int:
         rules = {"user": os.getuid(), "group": os.getgid(), "attributes": {}} | fields
-        replace_file(self.path, b"", access=Access(**rules))
+        replace_file(self.path, b"", access=FilePermissions(**rules))
         return self.mode()
 
     def test_lost_group(self) -> None:

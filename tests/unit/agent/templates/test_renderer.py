@@ -15,7 +15,7 @@ from tests.support.readers import ReaderCase, web
 from twistedkv.agent import retries
 from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates import Template, renderer
-from twistedkv.agent.templates.output import Output
+from twistedkv.agent.templates.output import OutputFile
 from twistedkv.client.discovery.checks import in_thread
 from twistedkv.client.discovery.contact import GRACE_S
 from twistedkv.client.discovery.instances import SERVICES
@@ -86,7 +86,7 @@ class RerenderTests(ReaderCase):
         return Template(path)
 
     def follow(self, text: str, settle_s: float = 0.25) -> None:
-        file = cast(Output, self)
+        file = cast(OutputFile, self)
         running = self.background(renderer.follow(self.channel(), self.template(text), file, settle_s, self.requests))
         self.advance(1)
         self.assertNoResult(running)

@@ -19,7 +19,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.agent.errors import CommandError
-from twistedkv.agent.templates import Functions, Template
+from twistedkv.agent.templates import Template, TemplateFunctions
 from twistedkv.client import Instance, instances_in
 
 _TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0\ufeff") | st.sampled_from("'\"\\$`\n\r #:\x85"))
@@ -48,7 +48,7 @@ class _Case(SynchronousTestCase):
 
     def render(self, source: str, encoding: str = "utf-8") -> str:
         self.file.write_bytes(source.encode(encoding))
-        return self.template.render(Functions(self.read, self.find)).decode(errors="surrogateescape")
+        return self.template.render(TemplateFunctions(self.read, self.find)).decode(errors="surrogateescape")
 
 
 class TemplateTests(_Case):

@@ -9,9 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import twistedkv
 from tests.support.httpfakes import View
-from twistedkv.api.http.endpoints import Endpoints, MonitoringEndpoints
+from twistedkv.api.http.endpoints import ClientEndpoints, MonitoringEndpoints
 from twistedkv.errors import RequestTimeoutError
-from twistedkv.protocols.http import Answer
+from twistedkv.protocols.http import CompleteResponse
 from twistedkv.server.metrics.metrics import Metrics
 
 
@@ -21,9 +21,9 @@ class EndpointCase(SynchronousTestCase):
     def setUp(self) -> None:
         self.view = View()
         self.metrics = Metrics()
-        self.endpoints = Endpoints(self.view, self.metrics.exposition, self.metrics)
+        self.endpoints = ClientEndpoints(self.view, self.metrics.exposition, self.metrics)
 
-    def get(self, target: str, method: str = "GET") -> Answer:
+    def get(self, target: str, method: str = "GET") -> CompleteResponse:
         """The response to one request."""
         path, _, query = target.partition("?")
         return self.successResultOf(self.endpoints.answer(method, path, parse_qs(query, keep_blank_values=True)))

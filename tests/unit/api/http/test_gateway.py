@@ -10,8 +10,8 @@ from tests.support.httpfakes import MAX_MESSAGE_BYTES, PEER, RecordingOutlet, Wi
 from twistedkv.api.http.gateway import HTTP_STATUS, GatewayCall, error_answer, request_head
 from twistedkv.errors import Code, CompactedError, NoLeaderError, RPCError
 from twistedkv.pb import rpc_pb2
-from twistedkv.protocols.http import GATEWAY_JSON, JSON, Answer
-from twistedkv.protocols.rpc import Head
+from twistedkv.protocols.http import GATEWAY_JSON, JSON, CompleteResponse
+from twistedkv.protocols.rpc import CallHeaders
 
 
 class GatewayCase(SynchronousTestCase):
@@ -25,7 +25,7 @@ class GatewayCase(SynchronousTestCase):
     def call(self, path: str, body: bytes, timeout_s: float | None = None) -> GatewayCall | None:
         """Make a call."""
         method = self.wire.gateway.methods[path]
-        return self.wire.gateway.call(method, Head(method.path, {}, timeout_s), PEER, body, self.outlet)
+        return self.wire.gateway.call(method, CallHeaders(method.path, {}, timeout_s), PEER, body, self.outlet)
 
     def answer(self) -> tuple[int, object]:
         """Status and JSON of the one answer."""
@@ -61,7 +61,7 @@ class UnaryTests(GatewayCase):
         """The service gets protobuf; the client gets JSON with the header that marks gRPC responses."""
         self.call("/v3/kv/put", b'{"key":"Zm9v","value":"YmFy"}')
         body = b'{"header":{"revision":"1"},"prev_kv":{"value":"YmFy"}}'
-        self.assertEqual(self.outlet.answers, [Answer(200, GATEWAY_JSON, body)])
+        self.assertEqual(self.outlet.answers, [CompleteResponse(200, GATEWAY_JSON, body)])
         self.assertEqual(rpc_pb2.PutRequest.FromString(self.member.calls[0].message).key, b"foo")
 
     def test_a_refusal_has_its_status_and_text_twice(self) -> None:
@@ -173,7 +173,7 @@ class NameTests(SynchronousTestCase):
         wire, outlet = Wire(), RecordingOutlet()
         method = wire.gateway.methods["/v3/kv/put"]
         peer = PEER._replace(common_name="root", secure=True)
-        wire.gateway.call(method, Head(method.path, {}, None), peer, b'{"key":"Zm9v"}', outlet)
+        wire.gateway.call(method, CallHeaders(method.path, {}, None), peer, b'{"key":"Zm9v"}', outlet)
         self.assertEqual(wire.member.calls[0].peer.common_name, "root")
 
 
@@ -239,7 +239,7 @@ class StreamTests(GatewayCase):
                 b'{"error":{"grpc_code":14,"http_code":503,"message":"%s","http_status":"Service Unavailable",'
                 b'"code":14}}\n' % text
             )
-            self.assertEqual(self.outlet.answers.pop(), Answer(503, JSON, line))
+            self.assertEqual(self.outlet.answers.pop(), CompleteResponse(503, JSON, line))
 
     def test_an_error_after_that_is_the_last_line(self) -> None:
         """The last line has the gRPC and the HTTP status, because the response began with status 200."""
@@ -281,7 +281,7 @@ class HeaderTests(SynchronousTestCase):
                 ("Accept", "x"),
             ],
         )
-        self.assertEqual(head, Head("/p", {"authorization": "token", "hasleader": "true"}, None, "token"))
+        self.assertEqual(head, CallHeaders("/p", {"authorization": "token", "hasleader": "true"}, None, "token"))
 
     def test_timeouts_are_read_in_all_units(self) -> None:
         """Hours, minutes, seconds, and parts of a second."""

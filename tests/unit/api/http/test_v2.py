@@ -13,7 +13,7 @@ from tests.support.httpfakes import FORM, GET, PEER, Wire, parse, put, request
 from tests.support.work import lines_of
 from twistedkv.api.http.site import AccessRules
 from twistedkv.gocompat.forms import MAX_BODY_BYTES
-from twistedkv.protocols.http import MAX_DISCARDED_BYTES, NO_FIELDS, Answer
+from twistedkv.protocols.http import MAX_DISCARDED_BYTES, NO_FIELDS, CompleteResponse
 from twistedkv.protocols.http1.bodies import LAST_CHUNK
 from twistedkv.protocols.http1.heads import parse_head
 from twistedkv.protocols.http1.responses import encode_response
@@ -118,7 +118,7 @@ class RequestTests(SynchronousTestCase):
 
     def test_no_content(self) -> None:
         """A response with status 204 has no Content-Length (RFC 9110 §8.6)."""
-        (encoded,) = encode_response(Answer(204, NO_FIELDS, b""), parse_head(GET.rstrip()), NO_FIELDS, b"now")
+        (encoded,) = encode_response(CompleteResponse(204, NO_FIELDS, b""), parse_head(GET.rstrip()), NO_FIELDS, b"now")
         self.assertTrue(encoded.startswith(b"HTTP/1.1 204 No Content\r\n"))
         self.assertNotIn(b"Content-Length", encoded)
 

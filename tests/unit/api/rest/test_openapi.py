@@ -14,7 +14,7 @@ from twistedkv import __version__
 from twistedkv.api.rest import site
 from twistedkv.api.rest.conditions import MAX_TAGS
 from twistedkv.api.rest.origins import PROTECTION
-from twistedkv.api.rest.problems import Kind
+from twistedkv.api.rest.problems import ProblemKind
 from twistedkv.api.rest.requests import DEFAULT_LIMIT
 
 _DOCUMENT = json.loads(files("twistedkv.api.rest").joinpath("openapi.json").read_bytes())
@@ -130,14 +130,14 @@ class DescriptionTests(RestCase):
 
     def test_problem_codes(self) -> None:
         """Each code is listed, and is explained by the responses with its status."""
-        self.assertEqual(set(_COMPONENTS["schemas"]["ProblemCode"]["enum"]), {kind.code for kind in Kind})
+        self.assertEqual(set(_COMPONENTS["schemas"]["ProblemCode"]["enum"]), {kind.code for kind in ProblemKind})
         explained = {
             (code, int(status))
             for operation in _operations()
             for status, response in operation.responses.items()
             for code in re.findall(r"`([a-z-]+)`:", response["description"])
         }
-        in_operations = set(Kind) - {Kind.METHOD_NOT_ALLOWED}
+        in_operations = set(ProblemKind) - {ProblemKind.METHOD_NOT_ALLOWED}
         self.assertEqual(explained, {(kind.code, kind.status) for kind in in_operations})
 
     def test_statuses_and_fields(self) -> None:

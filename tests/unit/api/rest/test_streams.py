@@ -101,9 +101,11 @@ class StreamTests(RestCase):
         """No step parses more than a slice of a response."""
         deletions = [kv.Event(type=kv.Event.DELETE, kv=kv.KeyValue(key=b"%d" % n, mod_revision=5)) for n in range(999)]
         message = pb.WatchResponse(events=deletions).SerializeToString()
-        steps = events.encode([message[:7], message[7:]], events.Cursor(), SliceSize(items=10, bytes=1000))
+        steps = events.encode([message[:7], message[7:]], events.EncodingState(), SliceSize(items=10, bytes=1000))
         self.assertGreater(sum(1 for _ in steps), 30)
-        encoded = at_once(events.encode([message[:7], message[7:]], events.Cursor(), SliceSize(items=10, bytes=1000)))
+        encoded = at_once(
+            events.encode([message[:7], message[7:]], events.EncodingState(), SliceSize(items=10, bytes=1000))
+        )
         self.assertEqual(
             [each.id for each in parse_events(b"".join(encoded.parts))], [*(f"5.{n}" for n in range(1, 999)), "5"]
         )

@@ -18,7 +18,7 @@ from twistedkv.server.replies import ResponseHeaders
 from twistedkv.storage.backend import Batch, RevisionTime
 from twistedkv.storage.contract import put
 from twistedkv.storage.memory import MemoryBackend
-from twistedkv.storage.mvcc.fetching import Query
+from twistedkv.storage.mvcc.fetching import StorageQuery
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
 
@@ -31,7 +31,7 @@ class InlineDatabase:
     def __init__(self, backend: Any) -> None:
         self.backend = backend
 
-    def ask_for_client(self, query: Query) -> Deferred[Any]:
+    def ask_for_client(self, query: StorageQuery) -> Deferred[Any]:
         return maybeDeferred(query.run, self.backend)
 
 

@@ -32,7 +32,7 @@ from twistedkv.pb.rpc_pb2 import (
     LeaseTimeToLiveResponse,
     PutRequest,
 )
-from twistedkv.protocols.http import Answer
+from twistedkv.protocols.http import CompleteResponse
 from twistedkv.server.lease.forward import RETRY_S
 from twistedkv.server.tasks.background import peer_site
 
@@ -233,7 +233,7 @@ class FollowerTests(LeaseServiceTestCase):
         self.member.peers.sites[LEADER] = self.answer
         self.paths: list[str] = []
 
-    def answer(self, method: str, path: str, body: bytes) -> Deferred[Answer]:
+    def answer(self, method: str, path: str, body: bytes) -> Deferred[CompleteResponse]:
         """Pass a request to the leader's peer port."""
         self.paths.append(path)
         return self.site.answer(method, path, body)

@@ -33,7 +33,7 @@ from twistedkv.pb.rpc_pb2 import (
     PutRequest,
     StatusResponse,
 )
-from twistedkv.protocols.peer.interfaces import Version
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.storage.backend import BackendError, Batch, RevisionTime, Size
 
 LEARNER, OTHER = 0xB, 0xC
@@ -279,7 +279,7 @@ class StatusTests(MaintenanceCase):
         self.member.station.put_v2(b"/k")
         self.member.turn()
         self.member.applier.membership.members[9] = waiting(9)
-        self.member.peers.versions[9] = Version(3, 6)
+        self.member.peers.versions[9] = PeerVersion(3, 6)
         self.assertEqual(self.errors(), [f"{MEMBER_WAITS}: 9 runs etcd 3.6"])
 
 

@@ -8,15 +8,15 @@ from tests.support.calls import RecordedCall, SlowCall
 from tests.support.grpcpeers import Counts, H2Client
 from tests.support.httpfakes import RecordingOutlet
 from tests.support.services import ServingMember
-from twistedkv.api.http.gateway import Gateway
+from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.errors import CompactedError, NoDatabaseError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.history_pb2 import TimesRequest
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.http2.frames import ErrorCode
-from twistedkv.protocols.http2.limits import Limits
-from twistedkv.protocols.rpc import MethodTable, Peer
+from twistedkv.protocols.http2.limits import HTTP2Limits
+from twistedkv.protocols.rpc import CallPeer, MethodTable
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.core import readmemory
 from twistedkv.server.persistence.database import SILENT_S
@@ -58,7 +58,9 @@ class ReaderCase(SynchronousTestCase):
     def put(self, key: bytes, value: bytes) -> int:
         return self.member.answer("Put", pb.PutRequest(key=key, value=value), "root").header.revision
 
-    def begin(self, name: str, request: object, peer: Peer, kind: type[RecordedCall] = RecordedCall) -> RecordedCall:
+    def begin(
+        self, name: str, request: object, peer: CallPeer, kind: type[RecordedCall] = RecordedCall
+    ) -> RecordedCall:
         call = kind(self.member.methods[name], request.SerializeToString())
         call.peer = peer
         return call.run()
@@ -72,7 +74,7 @@ class WaitingTests(ReaderCase):
 
     def stall(self) -> None:
         self.patch(readmemory, "CONNECTION_BYTES", 1)
-        self.peer = Peer("192.0.2.7", 4711, None, True, "ann")
+        self.peer = CallPeer("192.0.2.7", 4711, None, True, "ann")
         self.unread = self.begin("Range", ALL, self.peer, SlowCall)
         self.calls = [self.begin(name, request, self.peer) for name, request in READS]
         self.settle()
@@ -293,7 +295,7 @@ class TransportTests(ReaderCase):
         responses = []
         for client in clients:
             client.auto_ack = False
-            client.server._methods, client.server._peer = self.table, Peer("192.0.2.7", 4711, None, True)
+            client.server._methods, client.server._peer = self.table, CallPeer("192.0.2.7", 4711, None, True)
             responses.append(client.request(RANGE.path, ALL.SerializeToString()))
         self.check_room_is_made()
         for client in clients:
@@ -307,7 +309,7 @@ class TransportTests(ReaderCase):
         self.patch(readmemory, "CONNECTION_BYTES", 1_000_000)
         self.put(b"small", bytes(10_000))
         self.put(b"large", bytes(20_000))
-        client = H2Client(Limits(unsent_bytes=1_000_000))
+        client = H2Client(HTTP2Limits(unsent_bytes=1_000_000))
         client.auto_ack = False
         client.server._methods = self.table
         for key in 80 * [b"small", b"large"]:
@@ -318,11 +320,13 @@ class TransportTests(ReaderCase):
         self.assertTrue(self.memory.small.waiting_bytes and self.memory.large.waiting_bytes)
 
     def test_json(self) -> None:
-        gateway = Gateway(self.table, self.member.clock, 1 << 20, self.fail, Counts(), self.member.member.host.slicer)
+        gateway = JSONGateway(
+            self.table, self.member.clock, 1 << 20, self.fail, Counts(), self.member.member.host.slicer
+        )
         outlets = [RecordingOutlet() for _ in range(2)]
         for outlet in outlets:
             outlet.unsent_bytes = 1_400_000
             responder = gateway.find("POST", "/v3/kv/range", ())
-            responder.serve(b'{"key":"aw==","range_end":"bA=="}', Peer("192.0.2.7", 4711, None, True), outlet)
+            responder.serve(b'{"key":"aw==","range_end":"bA=="}', CallPeer("192.0.2.7", 4711, None, True), outlet)
         self.check_room_is_made()
         self.assertEqual({outlet.aborted for outlet in outlets}, {False, True})

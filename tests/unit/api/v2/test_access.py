@@ -11,10 +11,10 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.services import QUICK, Threads
-from twistedkv.api.v2.access import Credentials, V2AccessControl, basic_credentials
+from twistedkv.api.v2.access import BasicCredentials, V2AccessControl, basic_credentials
 from twistedkv.api.v2.interfaces import V2Request
-from twistedkv.protocols.rpc import Peer
-from twistedkv.server.auth.passwords import Passwords
+from twistedkv.protocols.rpc import CallPeer
+from twistedkv.server.auth.passwords import PasswordHasher
 from twistedkv.state.v2.auth import GUEST_ROLE, V2Permissions, V2Role, V2User
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
@@ -30,19 +30,21 @@ def basic(user: str, password: str) -> str:
 def request(method: str = "GET", authorization: str = "", common_name: str | None = None) -> V2Request:
     """A request, as far as access goes."""
     fields = (("authorization", authorization),) if authorization else ()
-    return V2Request(method, "/v2/keys/x", "", fields, b"", Peer("127.0.0.1", 1, common_name, common_name is not None))
+    return V2Request(
+        method, "/v2/keys/x", "", fields, b"", CallPeer("127.0.0.1", 1, common_name, common_name is not None)
+    )
 
 
 class CredentialsTests(SynchronousTestCase):
     def test_what_is_understood(self) -> None:
         """The name of the scheme is case-insensitive, and the password may have colons and be Latin-1."""
         for field, expected in (
-            ("Basic cm9vdDpwdw==", Credentials("root", b"pw")),
-            ("bASIC cm9vdDpwdw==", Credentials("root", b"pw")),
-            ("Basic Og==", Credentials("", b"")),
-            ("Basic YTpiOmM=", Credentials("a", b"b:c")),
-            ("Basic /zr/", Credentials("ÿ", "ÿ".encode())),  # Latin-1
-            ("Basic w786w78=", Credentials("ÿ", "ÿ".encode())),
+            ("Basic cm9vdDpwdw==", BasicCredentials("root", b"pw")),
+            ("bASIC cm9vdDpwdw==", BasicCredentials("root", b"pw")),
+            ("Basic Og==", BasicCredentials("", b"")),
+            ("Basic YTpiOmM=", BasicCredentials("a", b"b:c")),
+            ("Basic /zr/", BasicCredentials("ÿ", "ÿ".encode())),  # Latin-1
+            ("Basic w786w78=", BasicCredentials("ÿ", "ÿ".encode())),
         ):
             self.assertEqual(basic_credentials(field), expected)
 
@@ -69,7 +71,7 @@ class GateTests(SynchronousTestCase):
 
     def made(self, *, by_certificate: bool) -> V2AccessControl:
         """Access control by the users and roles in the store."""
-        return V2AccessControl(self.store, Passwords(self.threads, QUICK), by_certificate)
+        return V2AccessControl(self.store, PasswordHasher(self.threads, QUICK), by_certificate)
 
     def put(self, path: str, value: str) -> None:
         """Have ``value`` in the store."""

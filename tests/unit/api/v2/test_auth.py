@@ -11,7 +11,7 @@ from tests.support.httpfakes import PEER, RecordingOutlet
 from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
 from twistedkv.api.v2.interfaces import V2Request
-from twistedkv.protocols.http import PAGE_NOT_FOUND, Answer
+from twistedkv.protocols.http import PAGE_NOT_FOUND, CompleteResponse
 
 _JSON = (b"Content-Type", b"application/json")
 _CLUSTER = (b"X-Etcd-Cluster-Id", b"9")
@@ -35,17 +35,17 @@ class AuthCase(SynchronousTestCase):
         self.member.turn()
         return outlet
 
-    def ask(self, method: str, path: str, body: str | bytes = b"", user: str = "", query: str = "") -> Answer:
+    def ask(self, method: str, path: str, body: str | bytes = b"", user: str = "", query: str = "") -> CompleteResponse:
         """Send a request and get its answer."""
         (answer,) = self.send(method, path, body, user, query).answers
         return answer
 
-    def check(self, answer: Answer, status: int, body: str) -> None:
+    def check(self, answer: CompleteResponse, status: int, body: str) -> None:
         """Compare an answer that carries the cluster's id."""
         self.assertEqual((answer.status, answer.body.decode()), (status, body))
         self.assertEqual([*answer.fields.pairs], [_JSON, _CLUSTER])
 
-    def refused(self, answer: Answer, status: int, text: str) -> None:
+    def refused(self, answer: CompleteResponse, status: int, text: str) -> None:
         """Compare an answer that says no."""
         self.check(answer, status, f'{{"message":"{text}"}}')
 
@@ -376,7 +376,7 @@ class TroubleTests(AuthCase):
         """An error while sending the response is logged."""
 
         class Broken(RecordingOutlet):
-            def respond(self, answer: Answer) -> None:
+            def respond(self, answer: CompleteResponse) -> None:
                 raise OSError("broken")
 
         self.auth.serve(V2Request("GET", "/v2/auth/enable", "", (), b"", PEER), Broken())

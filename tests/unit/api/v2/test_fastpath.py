@@ -11,7 +11,7 @@ from tests.support.httpfakes import PEER, RecordingOutlet
 from tests.support.services import ServingMember
 from twistedkv.api.v2.fastpath import _Reads, _Sets
 from twistedkv.gocompat.forms import FORM_TYPE
-from twistedkv.protocols.http import Responder
+from twistedkv.protocols.http import RequestHandler
 
 METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE", "PATCH")
 PATHS = ("", "/", "/a", "/a/", "/d/k", "/d", "/é", "/_hidden")
@@ -31,7 +31,7 @@ class Side:
         self.site = self.member.v2_site((lambda request, answer: None) if audited else None)
         self.outlets: list[RecordingOutlet] = []
 
-    def find(self, method: str, path: str, query: str, content_type: str) -> Responder:
+    def find(self, method: str, path: str, query: str, content_type: str) -> RequestHandler:
         """What answers the requests with a head."""
         fields = (("host", "x"), ("content-type", content_type)) if content_type else (("host", "x"),)
         return self.site.find(method, f"/v2/keys{path}", query, fields)

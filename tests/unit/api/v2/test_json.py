@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.api.v2.json import error_json, event_json, listing_json, without_value
 from twistedkv.gocompat.jsontext import go_string, timestamp
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.events import Action, NodeView, V2Event
+from twistedkv.state.v2.events import NodeView, V2Action, V2Event
 
 S = 1_000_000_000
 NOW_NS = 1_795_634_000 * S  # 2026-11-25T19:13:20Z
@@ -40,7 +40,7 @@ def listed(top: NodeView, now_ns: int) -> bytes:
 
 
 class EventTests(SynchronousTestCase):
-    def show(self, action: Action, node: NodeView, previous: NodeView | None = None, now_ns: int = NOW_NS) -> str:
+    def show(self, action: V2Action, node: NodeView, previous: NodeView | None = None, now_ns: int = NOW_NS) -> str:
         """An event without its line end."""
         shown = (
             listed(node, now_ns) if node.nodes else event_json(V2Event(action, node, previous, 9), now_ns)
@@ -51,17 +51,17 @@ class EventTests(SynchronousTestCase):
     def test_a_file(self) -> None:
         """A file has a key, a value and indexes, in this order."""
         node = '{"key":"/foo","value":"bar","modifiedIndex":5,"createdIndex":4}'
-        self.assertEqual(self.show(Action.GET, file()), f'{{"action":"get","node":{node}}}')
+        self.assertEqual(self.show(V2Action.GET, file()), f'{{"action":"get","node":{node}}}')
         before = '{"key":"/foo","value":"","modifiedIndex":3,"createdIndex":3}'
         self.assertEqual(
-            self.show(Action.SET, file(), file(value="", modified=3, created=3)),
+            self.show(V2Action.SET, file(), file(value="", modified=3, created=3)),
             f'{{"action":"set","node":{node},"prevNode":{before}}}',
         )
 
     def test_a_file_that_is_gone(self) -> None:
         """A deleted file has no value."""
         self.assertEqual(
-            self.show(Action.DELETE, file(value=None), file()),
+            self.show(V2Action.DELETE, file(value=None), file()),
             '{"action":"delete","node":{"key":"/foo","modifiedIndex":5,"createdIndex":4},'
             '"prevNode":{"key":"/foo","value":"bar","modifiedIndex":5,"createdIndex":4}}',
         )
@@ -69,7 +69,7 @@ class EventTests(SynchronousTestCase):
     def test_directories(self) -> None:
         """A directory contains its nodes in order. The root has no key, and an index of 0 is omitted."""
         inner = directory("/1/d/e", file("/1/d/e/x"), directory("/1/d/e/y"), index=7)
-        shown = self.show(Action.GET, directory("/1", directory("/1/d", inner, file("/1/d/f")), file(), index=0))
+        shown = self.show(V2Action.GET, directory("/1", directory("/1/d", inner, file("/1/d/f")), file(), index=0))
         x, f, foo = (
             f'{{"key":"{key}","value":"bar","modifiedIndex":5,"createdIndex":4}}' for key in ("/d/e/x", "/d/f", "/foo")
         )
@@ -77,7 +77,7 @@ class EventTests(SynchronousTestCase):
         e = f'{{"key":"/d/e","dir":true,"nodes":[{x},{y}],"modifiedIndex":7,"createdIndex":7}}'
         d = f'{{"key":"/d","dir":true,"nodes":[{e},{f}],"modifiedIndex":3,"createdIndex":3}}'
         self.assertEqual(shown, f'{{"action":"get","node":{{"dir":true,"nodes":[{d},{foo}]}}}}')
-        self.assertEqual(self.show(Action.GET, directory("/1", index=0)), '{"action":"get","node":{"dir":true}}')
+        self.assertEqual(self.show(V2Action.GET, directory("/1", index=0)), '{"action":"get","node":{"dir":true}}')
 
     def test_times_to_live_are_rounded_up(self) -> None:
         """TTLs are rounded like in Go, and omitted if they are 0."""
@@ -95,17 +95,17 @@ class EventTests(SynchronousTestCase):
         ):
             end_ns = NOW_NS + left_ns
             end = f'"expiration":"{timestamp(end_ns)}"{ttl}'
-            self.assertIn(f'"value":"bar",{end},"modifiedIndex"', self.show(Action.GET, file(expires_ns=end_ns)))
-            shown = self.show(Action.GET, directory("/1/d", file(), expires_ns=end_ns))
+            self.assertIn(f'"value":"bar",{end},"modifiedIndex"', self.show(V2Action.GET, file(expires_ns=end_ns)))
+            shown = self.show(V2Action.GET, directory("/1/d", file(), expires_ns=end_ns))
             self.assertIn(f'"dir":true,{end},"nodes":[', shown)
 
     def test_what_has_expired_had_no_time_left(self) -> None:
         """An expired node has its expiry time, but no TTL."""
-        shown = self.show(Action.EXPIRE, file(value=None), file(expires_ns=NOW_NS - 60 * S))
+        shown = self.show(V2Action.EXPIRE, file(value=None), file(expires_ns=NOW_NS - 60 * S))
         self.assertTrue(
             shown.endswith('"expiration":"2026-11-25T19:12:20Z","modifiedIndex":5,"createdIndex":4}}'), shown
         )
-        shown = self.show(Action.EXPIRE, directory("/1/d"), directory("/1/d", expires_ns=NOW_NS - 60 * S))
+        shown = self.show(V2Action.EXPIRE, directory("/1/d"), directory("/1/d", expires_ns=NOW_NS - 60 * S))
         self.assertNotIn("ttl", shown)
 
     def test_moments_have_the_digits_they_need(self) -> None:
@@ -143,7 +143,7 @@ class EventTests(SynchronousTestCase):
                 escaped = [shown if each is text else each for each in (key, value, before)]
                 node = file(f"/1/{key}", value, modified=8, created=7)
                 self.assertEqual(
-                    self.show(Action.SET, node, file(f"/1/{key}", before, modified=6, created=5)),
+                    self.show(V2Action.SET, node, file(f"/1/{key}", before, modified=6, created=5)),
                     f'{{"action":"set","node":{{"key":"/{escaped[0]}","value":"{escaped[1]}","modifiedIndex":8,'
                     f'"createdIndex":7}},"prevNode":{{"key":"/{escaped[0]}","value":"{escaped[2]}","modifiedIndex":6,'
                     '"createdIndex":5}}',
@@ -152,18 +152,18 @@ class EventTests(SynchronousTestCase):
     def test_a_file_in_place_of_another_kind(self) -> None:
         """A directory that replaces a file has no value. TTLs of both nodes are shown."""
         self.assertEqual(
-            self.show(Action.SET, directory("/1/foo"), file()),
+            self.show(V2Action.SET, directory("/1/foo"), file()),
             '{"action":"set","node":{"key":"/foo","dir":true,"modifiedIndex":3,"createdIndex":3},'
             '"prevNode":{"key":"/foo","value":"bar","modifiedIndex":5,"createdIndex":4}}',
         )
         for ends_ns in ((NOW_NS + S, 0), (0, NOW_NS + S)):
             node, previous = (file(expires_ns=end_ns) for end_ns in ends_ns)
-            shown = json.loads(self.show(Action.SET, node, previous))
+            shown = json.loads(self.show(V2Action.SET, node, previous))
             self.assertEqual(["ttl" in shown[name] for name in ("node", "prevNode")], [end > 0 for end in ends_ns])
 
     def test_an_action_alone(self) -> None:
         """With ``noValueOnSuccess``, the response has only the action."""
-        self.assertEqual(without_value(Action.COMPARE_AND_SWAP), b'{"action":"compareAndSwap"}\n')
+        self.assertEqual(without_value(V2Action.COMPARE_AND_SWAP), b'{"action":"compareAndSwap"}\n')
 
 
 class TextTests(SynchronousTestCase):

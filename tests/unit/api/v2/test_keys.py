@@ -14,7 +14,7 @@ from tests.support.v2keyscase import KeysCase
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.api.v2.parameters import expiration_ns
 from twistedkv.api.v2.site import V2Site
-from twistedkv.protocols.http import NO_FIELDS, Answer
+from twistedkv.protocols.http import NO_FIELDS, CompleteResponse
 from twistedkv.state.v2.history import CAPACITY
 
 
@@ -375,9 +375,9 @@ class Named:
     def __init__(self) -> None:
         self.paths: list[str] = []
 
-    async def answer(self, request: V2Request) -> Answer:
+    async def answer(self, request: V2Request) -> CompleteResponse:
         self.paths.append(request.path)
-        return Answer(200, NO_FIELDS, b"")
+        return CompleteResponse(200, NO_FIELDS, b"")
 
 
 class SiteTests(SynchronousTestCase):

@@ -14,7 +14,7 @@ from tests.support.membercase import learner, started, waiting
 from tests.support.services import QUICK, ServingMember
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import MemberExistsError
-from twistedkv.protocols.http import Answer
+from twistedkv.protocols.http import CompleteResponse
 from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.state.v2.auth import V2User
 
@@ -54,12 +54,12 @@ class MembersCase(SynchronousTestCase):
         self.member.turn()
         return outlet
 
-    def ask(self, *arguments: Any, **more: Any) -> Answer:
+    def ask(self, *arguments: Any, **more: Any) -> CompleteResponse:
         """The answer to one request."""
         (answer,) = self.begin(*arguments, **more).answers
         return answer
 
-    def assert_answer(self, answer: Answer, status: int, body: str) -> None:
+    def assert_answer(self, answer: CompleteResponse, status: int, body: str) -> None:
         """An answer in JSON that names the cluster."""
         self.assertEqual((answer.status, answer.body.decode()), (status, body))
         self.assertEqual(tuple(answer.fields.pairs), (JSON, CLUSTER))

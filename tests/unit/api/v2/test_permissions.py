@@ -11,7 +11,7 @@ from tests.support.httpfakes import PEER, RecordingOutlet
 from tests.support.membercase import started
 from tests.support.services import ME
 from tests.support.v2keyscase import FORM, KeysCase
-from twistedkv.api.v2.access import Permit, V2AccessControl
+from twistedkv.api.v2.access import AccessGrant, V2AccessControl
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.state.v2.auth import V2Permissions, V2Role, V2User
 
@@ -29,10 +29,10 @@ class Judge:
         self.looks += 1
         return self.open
 
-    async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> Permit | None:
+    async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> AccessGrant | None:
         self.asked.append((request.method, key, recursive))
         is_allowed = await self.verdict if isinstance(self.verdict, Deferred) else self.verdict
-        return Permit(key) if is_allowed else None
+        return AccessGrant(key) if is_allowed else None
 
 
 class RevocationTests(KeysCase):

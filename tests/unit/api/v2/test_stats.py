@@ -17,7 +17,7 @@ from tests.support.services import ServingMember
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.api.v2.site import v2_site
 from twistedkv.api.v2.stats import V2Stats, go_float, go_time
-from twistedkv.protocols.http import Answer
+from twistedkv.protocols.http import CompleteResponse
 
 ME, TWO, THREE = 0xFD112E7E01F28835, 0x43A7984406F4E9F, 0xD998A61BACAEC281
 WALL_S = 1_795_635_542.25  # 2026-11-25T19:39:02.25Z
@@ -53,7 +53,7 @@ class V2StatsTests(SynchronousTestCase):
         os.environ["TZ"] = zone
         time.tzset()
 
-    def ask(self, path: str, method: str = "GET") -> Answer:
+    def ask(self, path: str, method: str = "GET") -> CompleteResponse:
         """The answer to one request."""
         outlet = RecordingOutlet()
         self.site.serve(V2Request(method, f"/v2/stats{path}", "", (), b"", PEER), outlet)

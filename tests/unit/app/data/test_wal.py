@@ -15,7 +15,7 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 
 class WALLocationTests(SynchronousTestCase):
@@ -35,7 +35,7 @@ class WALLocationTests(SynchronousTestCase):
 
     def test_a_linked_directory(self) -> None:
         """A log that is found through a link, as after a restore with --wal-dir, is deleted where it is."""
-        self.directory.create(Recovered(b"member 1"))
+        self.directory.create(RecoveredLog(b"member 1"))
         link = self.directory.path.parent / "link"
         link.symlink_to(self.directory.path.name)
         WALDirectory(link, Disk(), keyring=None).delete()

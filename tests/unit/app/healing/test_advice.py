@@ -11,7 +11,7 @@ from twistedkv.app.platform import Platform
 from twistedkv.config.load import load_config
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.raft.messages import ConfState, HardState, SnapshotMeta
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 OWN_URL = "http://127.0.0.1:1"
 MEMBERS = f"a={OWN_URL},b=http://127.0.0.1:2"
@@ -21,7 +21,7 @@ class AdviceTests(SynchronousTestCase):
     def advice(self, *voters: int) -> str:
         """For member 1, which was founded with two members."""
         options = {"name": "a", "initial-cluster": MEMBERS, "initial-advertise-peer-urls": OWN_URL}
-        wal = Recovered(
+        wal = RecoveredLog(
             metadata=Metadata(NodeID=1).SerializeToString(),
             hard_state=HardState(),
             snapshot=SnapshotMeta(index=1, term=1, conf_state=ConfState(voters=voters)),

@@ -52,8 +52,8 @@ class PassingErrorTests(HealingCase):
         """It outlasts wrong bytes, a disk that does not read, and an outage that begins during the examination."""
         machines = self.cluster(1, SHORT_LOG)
         self.outlast(machines, MALFORMED, 300)
-        self.outlast(machines, UnreadableError("EIO"), 2 * healer.PATIENCE_S)
-        self.outlast(machines, DatabaseUnavailableError("refused"), 2 * healer.PATIENCE_S)
+        self.outlast(machines, UnreadableError("EIO"), 2 * healer.TIMEOUT_S)
+        self.outlast(machines, DatabaseUnavailableError("refused"), 2 * healer.TIMEOUT_S)
         self.assertEqual(machines[0].replacements, 0)
 
     def test_at_the_start(self) -> None:
@@ -100,9 +100,9 @@ class PassingErrorTests(HealingCase):
     def test_allowance(self) -> None:
         """Only real damage counts, and the fourth within ten minutes stops the member."""
         (machine,) = self.cluster(1, {})
-        for _ in range(state.MAX_HEALINGS + 1):
+        for _ in range(state.MAX_REPAIRS + 1):
             self.outlast([machine], MALFORMED, 3)
-        for _ in range(state.MAX_HEALINGS):
+        for _ in range(state.MAX_REPAIRS):
             machine.fail_reads(DamagedError("a checksum is wrong"), is_passing=False)
             self.until(lambda: machine.read_error is None)
             self.assert_whole()
@@ -159,7 +159,7 @@ class DamageTests(HealingCase):
         failed = machine.service.when_failed()
         machine.fail_reads(MALFORMED, is_passing=False)
         self.until(lambda: self.has_logged("tkv snapshot restore"), limit_s=5)
-        self.run_for(healer.PATIENCE_S + 10, step_s=2)
+        self.run_for(healer.TIMEOUT_S + 10, step_s=2)
         self.assertIn("tkv snapshot restore", str(self.successResultOf(failed)))
         self.assertEqual(machine.replacements, 0)
 
@@ -247,7 +247,7 @@ class LearnerTests(HealingCase):
         self.patch(sharing, "is_request", lambda message: False)
         voter, learner = self.damage_voters(1)
         failed = voter.service.when_failed()
-        self.run_for(healer.PATIENCE_S + 10, step_s=2)
+        self.run_for(healer.TIMEOUT_S + 10, step_s=2)
         self.assertIn("tkv snapshot restore", str(self.successResultOf(failed)))
         self.assertEqual((voter.replacements, learner.is_running), (0, True))
 

@@ -20,7 +20,7 @@ from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.issuing import LOOPBACK, ensure_certificates
 from twistedkv.app.pki.files.options import own_files
 from twistedkv.app.pki.files.signing import LEAF_DAYS, host_names, is_signed_by
-from twistedkv.config.invitations import Token
+from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
@@ -164,7 +164,7 @@ class JoinTests(KeeperCase):
         """An invited member waits until the cluster takes a learner, and gets certificates for its machine."""
         self.found()
         invitation = self.answer("Invite", self.invitation("d", is_member=True)).invitation
-        flags = {"join": Token(invitation).text, "address": "192.0.2.9", "data-dir": self.mktemp()}
+        flags = {"join": InvitationToken(invitation).text, "address": "192.0.2.9", "data-dir": self.mktemp()}
         service = CertificatesService(load_config(flags, {}), InvitedMachine(self))
         starting = service.startService()
         self.until(lambda: service.config.peer_cert_file)

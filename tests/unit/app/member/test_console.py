@@ -10,16 +10,16 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.pki import ensure_certificates, issue_user_certificate, with_own_certificates
 from tests.support.services import ServingMember
 from twistedkv.app.member.console import MemberLogin
-from twistedkv.app.pki.files.directory import Pair
+from twistedkv.app.pki.files.directory import KeyPairFiles
 from twistedkv.app.pki.files.options import tls_for_other_members
 from twistedkv.config.load import load_config
-from twistedkv.console.sessions import LoginMethod, Session
+from twistedkv.console.sessions import ConsoleSession, LoginMethod
 from twistedkv.errors import AuthFailedError
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.tls.contexts import TLSConfig
 
-ANN = Peer("192.0.2.1", 50000, "ann", secure=True)
-STRANGER = Peer("192.0.2.2", 50000, None, secure=True, lacks_certificate=True)
+ANN = CallPeer("192.0.2.1", 50000, "ann", secure=True)
+STRANGER = CallPeer("192.0.2.2", 50000, None, secure=True, lacks_certificate=True)
 
 
 class MemberLoginTests(SynchronousTestCase):
@@ -30,7 +30,7 @@ class MemberLoginTests(SynchronousTestCase):
         self.addCleanup(self.member.stop)
         self.member.add_user("ann")
 
-    def sign_in(self, browser: Peer, pair: Pair | None = None) -> Session:
+    def sign_in(self, browser: CallPeer, pair: KeyPairFiles | None = None) -> ConsoleSession:
         """Sign in without a password, on a member that has this certificate."""
         tls = TLSConfig() if pair is None else TLSConfig(str(pair.certificate), str(pair.key))
         login = MemberLogin("m1", self.member.clock, self.member.access, self.fail, tls)

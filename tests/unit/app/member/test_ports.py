@@ -21,7 +21,7 @@ from twistedkv.api.http.site import HTTPSite
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import id_of
-from twistedkv.app.pki.files.directory import Certificates, Pair, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles, read_certificate
 from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers
 from twistedkv.config.load import load_config
 from twistedkv.pb import methods
@@ -30,7 +30,7 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.issued import DER, PEM, key_pem
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, ServerContext, TLSTransport
-from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL, HTTP2_REFUSAL, Origin
+from twistedkv.protocols.tls.refusals import HTTP1_REFUSAL, HTTP2_REFUSAL, ConnectionOrigin
 from twistedkv.protocols.tls.revocation import INTERVAL_S
 
 METHODS = [each for each in vars(methods).values() if isinstance(each, methods.Method)]
@@ -43,7 +43,7 @@ class CertificateTests(SynchronousTestCase):
         self.config = config = with_own_certificates(
             load_config({"data-dir": str(self.home.parent), "listen-peer-urls": "https://127.0.0.1:2380"}, {})
         )
-        self.files, self.made = OwnFiles(config), Certificates.at(self.home)
+        self.files, self.made = OwnFiles(config), CertificateFiles.at(self.home)
         self.called: list[str] = []
         self.seen: list[bytes] = []
         self.ports = self.listen(tls_for_clients(config))
@@ -66,7 +66,7 @@ class CertificateTests(SynchronousTestCase):
         ports.serve(table, site, site, Counts())
         return ports
 
-    def send(self, pair: Pair | None, data: bytes, alpn: str = "http/1.1") -> tuple[Recorder, Wire]:
+    def send(self, pair: KeyPairFiles | None, data: bytes, alpn: str = "http/1.1") -> tuple[Recorder, Wire]:
         """Connect to the latest port, and send this if the handshake succeeds. A browser has no ``pair``."""
         files = ("", "") if pair is None else (str(pair.certificate), str(pair.key))
         config, client = TLSConfig(*files, str(self.made.ca.certificate)), Recorder()
@@ -79,8 +79,8 @@ class CertificateTests(SynchronousTestCase):
             wire.pump()
         return client, wire
 
-    def invitation(self) -> Pair:
-        key, pair = Ed25519PrivateKey.generate(), Pair(self.home / "i.crt", self.home / "i.key")
+    def invitation(self) -> KeyPairFiles:
+        key, pair = Ed25519PrivateKey.generate(), KeyPairFiles(self.home / "i.crt", self.home / "i.key")
         issuer = self.files.issuer(self.files.authorities()[0])
         assert issuer is not None
         certificate = issuer.invite(key.public_key(), datetime.now(UTC), timedelta(hours=1))
@@ -133,14 +133,14 @@ class CertificateTests(SynchronousTestCase):
         renew_certificates(self.home)
         self.assertEqual([self.is_served(each) for each in (self.made.client, ann)], [False, True])
 
-    def revoke(self, pair: Pair, *connections: tuple[Recorder, Wire]) -> list[bool]:
+    def revoke(self, pair: KeyPairFiles, *connections: tuple[Recorder, Wire]) -> list[bool]:
         """Revoke a key as a member does. Returns for each connection whether it is closed after the next check."""
         self.files.revoke([id_of(read_certificate(pair))])
         self.ports._tls.revoke([id_of(read_certificate(pair))])
         self.reactor.advance(INTERVAL_S)
         return _closed(connections)
 
-    def is_served(self, pair: Pair | None) -> bool:
+    def is_served(self, pair: KeyPairFiles | None) -> bool:
         return self.send(pair, PUT)[0].received not in (b"", HTTP1_REFUSAL)
 
     def test_revocations_beside_a_browser(self) -> None:
@@ -190,7 +190,7 @@ class CertificateTests(SynchronousTestCase):
         context, address = self.ports._tls, wire.server.protocol.getPeer()
         host, port = getattr(address, "host", ""), getattr(address, "port", 0)
         context.revoke([id_of(read_certificate(each)) for each in (self.made.client, ann)])
-        with context.enforcement.sparing(Origin(host, port, wire.server.protocol.certificate)):
+        with context.enforcement.sparing(ConnectionOrigin(host, port, wire.server.protocol.certificate)):
             self.successResultOf(Deferred.fromCoroutine(context.enforcement.run()))
             self.assertEqual(_closed(connections), [False, True])
             self.reactor.advance(INTERVAL_S)

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.grpcpeers import Counts
 from twistedkv.api.http.site import HTTPSite
-from twistedkv.app.healing.state import Healing
+from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.probes import ProbesService
 from twistedkv.app.pki.files.options import tls_for_clients
@@ -23,7 +23,7 @@ class ProbesTests(SynchronousTestCase):
         config = load_config({"listen-metrics-urls": "http://127.0.0.1:2381"}, {})
         tls = ServerContext(tls_for_clients(config), reactor)
         self.ports = ClientPorts(config, reactor, WriteBatch(reactor), tls, float, on_client=lambda _: None)
-        self.healing = Healing(reactor.seconds)
+        self.healing = RepairTracker(reactor.seconds)
         self.probes = ProbesService(self.healing, self.ports, Counts())
         self.probes.startService()
 

@@ -26,8 +26,8 @@ from zope.interface import Interface, implementer
 
 from tests.support.workers import InlineWorker
 from twistedkv.app.member.auditfile import AuditLogService
-from twistedkv.app.process.launch import Launch
-from twistedkv.app.process.logging import Log, log_of_command, log_of_twistd
+from twistedkv.app.process.launch import StartupReporter
+from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twistd
 from twistedkv.app.process.service import MemberProcess
 from twistedkv.app.service import MemberService
 from twistedkv.config.load import load_config
@@ -48,8 +48,8 @@ class LogTests(SynchronousTestCase):
         self.path = directory / "member.log"
         self.reactor = _SignalReactor()
 
-    def open(self, level: str = "info") -> tuple[Log, Any]:
-        log = Log(load_config({"log-level": level}, {}), str(self.path))
+    def open(self, level: str = "info") -> tuple[ProcessLog, Any]:
+        log = ProcessLog(load_config({"log-level": level}, {}), str(self.path))
         observer = log.observer()
         return log, lambda text, level=LogLevel.info: observer(
             {"log_level": level, "log_format": text, "log_time": 0.0, "log_namespace": "test"}
@@ -135,7 +135,7 @@ class LogTests(SynchronousTestCase):
         audit_log.startService()
         self.addCleanup(audit_log.stopService)
         audit_log.write(b"first")
-        log = Log(load_config({"audit-log": str(path)}, {}), str(self.path))
+        log = ProcessLog(load_config({"audit-log": str(path)}, {}), str(self.path))
         log.observer()
         log.rotate()
         audit_log.write(b"second")
@@ -181,7 +181,7 @@ class LogTests(SynchronousTestCase):
 
     def test_terminal_keeps_its_hangup(self) -> None:
         """Without a log file, SIGHUP is not handled."""
-        log = Log(load_config({}, {}), lambda: self.fail("not opened"))
+        log = ProcessLog(load_config({}, {}), lambda: self.fail("not opened"))
         before = signal.getsignal(signal.SIGHUP)
         log.watch(self.reactor)
         self.assertIs(signal.getsignal(signal.SIGHUP), before)
@@ -201,9 +201,9 @@ class LogTests(SynchronousTestCase):
     def test_application_gets_the_observer(self) -> None:
         """twistd finds the log as a component of the application."""
         config = load_config({"data-dir": self.mktemp()}, {})
-        log = Log(config, str(self.path))
+        log = ProcessLog(config, str(self.path))
         application = Application("test")
-        service = MemberProcess(MemberService(config, self.reactor), self.reactor, Launch(), log)
+        service = MemberProcess(MemberService(config, self.reactor), self.reactor, StartupReporter(), log)
         service.setServiceParent(application)
         assert isinstance(application, Componentized)
         self.assertIsNotNone(application.getComponent(ILogObserver))

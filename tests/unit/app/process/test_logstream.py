@@ -12,7 +12,7 @@ from twisted.logger import LogEvent, LogLevel, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.app.process import logstream
-from twistedkv.app.process.logging import Log
+from twistedkv.app.process.logging import ProcessLog
 from twistedkv.app.process.logstream import LogStream
 from twistedkv.config.load import load_config
 
@@ -93,14 +93,14 @@ class LogStreamTests(SynchronousTestCase):
     def test_one_lock(self) -> None:
         """A finalizer may log while the thread of the backlog has its lock. With a second lock, that could deadlock."""
         self.patch(sys, "stderr", self.writer)
-        log = Log(load_config({}, {}), "stderr")
+        log = ProcessLog(load_config({}, {}), "stderr")
         log.observer()
         self.assertEqual([stream._lock for stream in log._streams], [log._writing])
 
     def test_log_of_the_process(self) -> None:
         """Logging to standard error returns although nobody reads it."""
         self.patch(sys, "stderr", self.writer)
-        log = Log(load_config({}, {}), "stderr")
+        log = ProcessLog(load_config({}, {}), "stderr")
         observer = log.observer()
         for line in LINES:
             observer({"log_level": LogLevel.info, "log_format": line.strip(), "log_time": 0.0, "log_namespace": "test"})

@@ -20,7 +20,7 @@ from tests.support.pki import issue_certificates
 from tests.unit.app.fakes import FakeAssembly, SlowService
 from twistedkv.app import service
 from twistedkv.app.data.directory import DataDirectory
-from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, Launch
+from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter
 from twistedkv.app.process.service import MemberProcess, make_service
 from twistedkv.app.service import MemberService, use_monotonic_time
 from twistedkv.config.load import load_config
@@ -30,7 +30,7 @@ from twistedkv.storage.backend import DatabaseInUseError, DatabaseUnavailableErr
 from twistedkv.storage.wal.files import WALDamagedError
 
 
-class _Launch(Launch):
+class _Launch(StartupReporter):
     """Records messages instead of ending the process."""
 
     def __init__(self) -> None:
@@ -56,12 +56,12 @@ class LaunchTests(SynchronousTestCase):
     def test_member_stops_itself(self) -> None:
         """The reason is printed at once, not only when everything is closed."""
         for status in (HALTED_STATUS, REMOVED_STATUS):
-            Launch().ended(status, f"reason {status}")
+            StartupReporter().ended(status, f"reason {status}")
         self.assertEqual(self.errors.getvalue(), "twistedkv: reason 1\ntwistedkv: reason 0\n")
 
     def test_failed_start(self) -> None:
         """The reason is printed when the process exits, because the caller may then try again."""
-        Launch().ended(START_FAILED_STATUS, "no disk")
+        StartupReporter().ended(START_FAILED_STATUS, "no disk")
         self.assertEqual(self.errors.getvalue(), "")
         self.at_exit[-1]()  # the last one is called first
         self.assertEqual(self.errors.getvalue(), "twistedkv: no disk\n")

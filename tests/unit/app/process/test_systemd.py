@@ -13,7 +13,7 @@ from twisted.logger import ILogObserver, LogLevel
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.app.process.logging import Log
+from twistedkv.app.process.logging import ProcessLog
 from twistedkv.app.process.systemd import ServiceManager
 from twistedkv.config.load import load_config
 
@@ -83,7 +83,7 @@ class JournalTests(SynchronousTestCase):
 
     def open(self, log_format: str = "console") -> ILogObserver:
         config = load_config({"log-outputs": "systemd/journal", "log-format": log_format}, {})
-        return Log(config, *config.log_outputs, journal="journal").observer()
+        return ProcessLog(config, *config.log_outputs, journal="journal").observer()
 
     def write(self, observer: ILogObserver, text: str) -> None:
         observer(

@@ -13,17 +13,17 @@ from tests.unit.app.restore.support import SERIES, BackedUpCase
 from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.data.offline import locked_database
 from twistedkv.app.restore import BackupSource, RestoreRequest, restore, verify
-from twistedkv.server.backup.location import Location
-from twistedkv.server.backup.names import Backup, Piece
+from twistedkv.server.backup.location import BackupLocation
+from twistedkv.server.backup.names import Backup, LogSegment
 from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.spans import RestoreTarget
 from twistedkv.server.snapshot.load import load_state
 
 
 class PointInTimeTests(BackedUpCase):
     def setUp(self):
         super().setUp()
-        self.source = BackupSource(name="memory", location=Location(self.place), keyring=keyring(OLD))
+        self.source = BackupSource(name="memory", location=BackupLocation(self.place), keyring=keyring(OLD))
         self.data = Path(self.mktemp()).absolute()
         self.request = RestoreRequest(self.source, {"data-dir": str(self.data)})
 
@@ -41,7 +41,7 @@ class PointInTimeTests(BackedUpCase):
 
     def test_errors(self):
         """A used data directory and a damaged backup raise their own errors, and the latter leaves no files."""
-        self.place.objects[self.named(Piece)[-1]] = b"damaged"
+        self.place.objects[self.named(LogSegment)[-1]] = b"damaged"
         self.assertRaises(BackupError, verify, self.source)
         self.assertRaises(BackupError, restore, self.request)
         self.assertFalse(self.data.exists())
@@ -55,7 +55,7 @@ class PointInTimeTests(BackedUpCase):
         self.patch(tempfile, "tempdir", str(self.data))
         newest = verify(self.source)
         self.assertEqual((newest.revision, newest.key_count), (self.revision, 1))
-        earlier = verify(replace(self.source, target=Target(revision=self.revision - 1)))
+        earlier = verify(replace(self.source, target=RestoreTarget(revision=self.revision - 1)))
         self.assertEqual((earlier.revision, earlier.key_count), (self.revision - 1, 0))
         self.assertEqual(list(self.data.iterdir()), [])
 

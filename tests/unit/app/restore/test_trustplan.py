@@ -19,21 +19,21 @@ from tests.support.etcdfiles import buckets, saved
 from tests.support.pki import ensure_certificates, issue_certificates, real_now
 from tests.support.storage.databases import sqlite_at
 from twistedkv.app.pki.cluster.records import authorities_of, described, id_of
-from twistedkv.app.pki.files.directory import Certificates, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.app.pki.files.signing import Issuer, is_signed_by
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.main import main
 from twistedkv.pb.certificates_pb2 import CLIENTS, STEADY, Authority, Issued, Progress, Record
 from twistedkv.protocols.tls.issued import CA_NAME, DER, PEM, key_pem, names_its_user
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import Taken
-from twistedkv.server.backup.place import Directory
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.names import PendingSnapshot
+from twistedkv.server.backup.place import DirectoryStore
 from twistedkv.server.backup.trust import TrustCopy, TrustFile, pki_files, write_trust
 from twistedkv.server.snapshot import memberdata
 from twistedkv.state.apply import FEATURE_LEVEL
-from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
-from twistedkv.state.cluster.register import Register, key_of
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY
+from twistedkv.state.cluster.register import CertificateRegistry, key_of
 from twistedkv.storage.backend import Bucket
 from twistedkv.storage.encryption.database import encrypted
 
@@ -61,7 +61,7 @@ class RestoreCase(SynchronousTestCase):
         self.directory = Path(self.mktemp()).absolute()
         self.place, self.data = self.directory / "backups", self.directory / "data"
         self.place.mkdir(parents=True)
-        self.pki = Certificates.at(self.data / "pki")
+        self.pki = CertificateFiles.at(self.data / "pki")
         self.keyring = keyring(OLD) if self.is_encrypted else None
         self.keys = [write_keys(self.directory / "keys", OLD)] if self.is_encrypted else []
         self.old = Issuer.create(CA_NAME, real_now() - timedelta(days=2))
@@ -82,14 +82,14 @@ class RestoreCase(SynchronousTestCase):
     def add_snapshot(self, series: str, *records: Record, time_s: int = 1000, revision: int = 7) -> Path:
         contents = buckets()
         contents[b"cluster"] = {**contents[b"cluster"], **{key_of(each): each.SerializeToString() for each in records}}
-        backup = Taken(time_s, time_s, revision, 0, 9, 9, series).as_backup(is_compressed=False)
-        Archive(Directory(self.place), self.keyring, self.member).write(backup.name, [saved(contents)])
+        backup = PendingSnapshot(time_s, time_s, revision, 0, 9, 9, series).as_backup(is_compressed=False)
+        BackupArchive(DirectoryStore(self.place), self.keyring, self.member).write(backup.name, [saved(contents)])
         return self.place / backup.name
 
     def add_trust(self, pki: Path, *records: Record, last: int = 50, series: str = SERIES) -> Path:
         file = TrustFile(last, 9, series)
-        copy = TrustCopy({key_of(each): each for each in records}, pki_files(pki), CERTIFICATE_REGISTER)
-        write_trust(Archive(Directory(self.place), self.keyring), file, copy)
+        copy = TrustCopy({key_of(each): each for each in records}, pki_files(pki), CERTIFICATE_REGISTRY)
+        write_trust(BackupArchive(DirectoryStore(self.place), self.keyring), file, copy)
         return self.place / file.name
 
     def replace_authority(self, series: str = SERIES) -> Path:
@@ -105,7 +105,7 @@ class RestoreCase(SynchronousTestCase):
         arguments = [str(source or self.place), f"--data-dir={self.data}", *series, *self.keys, *options]
         return CliRunner().invoke(main, ["snapshot", "restore", *arguments])
 
-    def restored(self, *options: str, source: Path | None = None) -> Register:
+    def restored(self, *options: str, source: Path | None = None) -> CertificateRegistry:
         result = self.restore(*options, source=source)
         self.assertEqual(result.exit_code, 0, result.exception)
         self.said = result.output
@@ -113,7 +113,7 @@ class RestoreCase(SynchronousTestCase):
             backend.open()
             self.stored = backend.records(Bucket.CLUSTER)
             self.identity = backend.records(Bucket.MEMBERS)
-        return Register(self.stored)
+        return CertificateRegistry(self.stored)
 
     def refusal(self, *options: str) -> str:
         """The error, which changes no file."""
@@ -125,7 +125,7 @@ class RestoreCase(SynchronousTestCase):
     def all_files(self) -> dict[Path, bytes | None]:
         return {each: each.read_bytes() if each.is_file() else None for each in self.directory.rglob("*")}
 
-    def assert_trusts(self, register: Register, *issuers: Issuer) -> None:
+    def assert_trusts(self, register: CertificateRegistry, *issuers: Issuer) -> None:
         """Check that the register and the files have exactly these CAs, and the files their keys."""
         expected = [each.certificate for each in issuers]
         self.assertEqual(authorities_of(register.authority), expected)
@@ -143,7 +143,7 @@ class EncryptedTests(RestoreCase):
         self.assertEqual(set((self.data / "pki" / "revoked").read_text().split()), register.revoked)
         self.assertFalse(register.issued(SHOP).is_revoked)
         self.assertFalse(register.has_reported(9))
-        self.assertEqual(int(self.stored[FEATURE_LEVEL]), CERTIFICATE_REGISTER)
+        self.assertEqual(int(self.stored[FEATURE_LEVEL]), CERTIFICATE_REGISTRY)
 
     def test_in_the_middle_of_a_replacement(self) -> None:
         """The stage is kept, and each key may come from another member. Root is signed for as any client."""
@@ -167,7 +167,9 @@ class EncryptedTests(RestoreCase):
         """A certificate without a key is one of the CA's files, but a name cannot lead out of the directory."""
         (self.member / "cross.crt").write_text("cross")
         files = pki_files(self.member) | {"../outside.crt": "no"}
-        write_trust(Archive(Directory(self.place), self.keyring), TrustFile(50, 9, SERIES), TrustCopy({}, files))
+        write_trust(
+            BackupArchive(DirectoryStore(self.place), self.keyring), TrustFile(50, 9, SERIES), TrustCopy({}, files)
+        )
         self.restored()
         self.assertEqual((self.data / "pki" / "cross.crt").read_text(), "cross")
         self.assertFalse((self.data / "outside.crt").exists())
@@ -210,7 +212,7 @@ class EncryptedTests(RestoreCase):
 
     def test_authority_that_began_anew(self) -> None:
         """A cluster that was restored without its CA keeps its new one, whatever the register and older series say."""
-        anew = Issuer.create(CA_NAME, replace(Span.of(real_now()), earliest=real_now() - timedelta(days=700)))
+        anew = Issuer.create(CA_NAME, replace(ClockRange.of(real_now()), earliest=real_now() - timedelta(days=700)))
         self.add_trust(self.pki_with("anew", anew), authority(self.old), *self.known)
         self.add_snapshot(LATER_SERIES)
         self.replace_authority(LATER_SERIES)
@@ -228,15 +230,15 @@ class EncryptedTests(RestoreCase):
 
     def test_trust_that_is_replaced_meanwhile(self) -> None:
         """A rehearsal takes the next file if a member deletes the one that was listed."""
-        listed, read = self.add_trust(self.member, authority(self.old), last=40), Directory.read
+        listed, read = self.add_trust(self.member, authority(self.old), last=40), DirectoryStore.read
 
-        def replace_and_read(place: Directory, name: str) -> object:
+        def replace_and_read(place: DirectoryStore, name: str) -> object:
             if name.endswith(listed.name):
                 listed.unlink()
                 self.replace_authority()
             return read(place, name)
 
-        self.patch(Directory, "read", replace_and_read)
+        self.patch(DirectoryStore, "read", replace_and_read)
         self.assert_trusts(self.restored(), self.new)
 
     def test_other_authority_in_the_data_directory(self) -> None:
@@ -288,7 +290,7 @@ class EncryptedTests(RestoreCase):
         self.add_snapshot(SERIES)
         self.add_trust(self.member, client(SHOP))
         self.restored()
-        self.assertEqual(int(self.stored[FEATURE_LEVEL]), CERTIFICATE_REGISTER)
+        self.assertEqual(int(self.stored[FEATURE_LEVEL]), CERTIFICATE_REGISTRY)
 
     def test_root_of_an_earlier_restore(self) -> None:
         """Its certificate is backed up once its key is deleted, and must not replace the new one."""

@@ -11,8 +11,8 @@ from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.app.restore.verifyworker import verify_newest
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.protocols.tls.issued import CA_NAME, PEM, key_pem
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import Backup, Piece
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.names import Backup, LogSegment
 from twistedkv.server.backup.trust import TrustCopy, TrustFile, write_trust
 
 
@@ -40,7 +40,7 @@ class VerifyNewestTests(BackedUpCase):
 
     def test_damage(self):
         """The reason names the damaged snapshot or piece."""
-        for name in (self.named(Piece)[-1], self.named(Backup)[-1]):
+        for name in (self.named(LogSegment)[-1], self.named(Backup)[-1]):
             self.place.objects[name] = self.place.objects[name][:-9]
             result = self.restored(OLD)
             self.assertEqual(result.outcome, Rehearsal.FAILED)
@@ -52,7 +52,7 @@ class VerifyNewestTests(BackedUpCase):
         key = key_pem(expired.key).decode()
         for text, reason in ((expired.certificate.public_bytes(PEM).decode(), "has expired"), ("?", "cannot be used")):
             copy = TrustCopy({}, {"ca.crt": text, "ca.key": key})
-            write_trust(Archive(self.place, keyring(OLD)), TrustFile(50, 9, SERIES), copy)
+            write_trust(BackupArchive(self.place, keyring(OLD)), TrustFile(50, 9, SERIES), copy)
             result = self.restored(OLD)
             self.assertEqual(result.outcome, Rehearsal.FAILED)
             self.assertIn(reason, result.reason)

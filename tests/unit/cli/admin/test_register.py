@@ -13,14 +13,14 @@ from tests.support.keepers import KeeperCase, peer_with
 from twistedkv.app.member.client import own_endpoint
 from twistedkv.app.member.ports import log_failure
 from twistedkv.app.pki.cluster.records import id_of
-from twistedkv.cli.admin.register import Rotation
+from twistedkv.cli.admin.register import RotationMonitor
 from twistedkv.cli.failures import CommandError
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import MethodTable, Peer
+from twistedkv.protocols.rpc import CallPeer, MethodTable
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 
 
@@ -38,8 +38,8 @@ class RotationTests(KeeperCase):
         self.port.stop()
         super().tearDown()
 
-    def serve(self, peer: Peer) -> GrpcServerConnection:
-        return GrpcServerConnection(MethodTable(self.methods[1].values()), peer, Limits(), 1 << 20, log_failure)
+    def serve(self, peer: CallPeer) -> GrpcServerConnection:
+        return GrpcServerConnection(MethodTable(self.methods[1].values()), peer, HTTP2Limits(), 1 << 20, log_failure)
 
     async def accept(self) -> IProtocol:
         return self.port.build(None, peer_with(self.files[1].certificates()[-1]))
@@ -52,7 +52,7 @@ class RotationTests(KeeperCase):
             cert_file = str(self.home(1) / "client.crt")
             try:
                 async with Channel([own_endpoint("m1", self.accept)], self.clock) as channel:
-                    await Rotation(
+                    await RotationMonitor(
                         channel, cert_file=cert_file, is_forced=is_forced, timeout_s=10, confirm=confirm
                     ).run()
             finally:

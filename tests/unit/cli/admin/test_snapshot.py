@@ -29,7 +29,7 @@ from twistedkv.config.sources import parse_flags
 from twistedkv.raft.messages import ConfState, HardState
 from twistedkv.server.snapshot import memberdata
 from twistedkv.server.snapshot.load import load_state
-from twistedkv.state.apply import Loaded
+from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import Batch, Bucket
 from twistedkv.storage.wal.files import WAL
 
@@ -70,7 +70,7 @@ class RestoreTests(FileCase):
     def restore(self, *options: str) -> Result:
         return self.run_command("snapshot", "restore", str(self.file), "--data-dir", str(self.data_dir), *options)
 
-    def restored(self, *options: str) -> Loaded:
+    def restored(self, *options: str) -> LoadedState:
         """What a member finds in the new database."""
         result = self.restore(*options)
         self.assertEqual(result.exit_code, 0, result.output)

@@ -13,7 +13,7 @@ from twisted.trial.unittest import TestCase
 from tests.support.zones import Zone, srv
 from twistedkv.cli.connections.discovery import discover
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.options import Settings
+from twistedkv.cli.options import GlobalSettings
 
 reactor: Any = trial_reactor
 SECURE, PLAIN = b"_etcd-client-ssl._tcp.example.com", b"_etcd-client._tcp.example.com"
@@ -30,7 +30,7 @@ class DiscoveryTests(TestCase):
         self.resolver = Resolver(servers=[("127.0.0.1", listener.getHost().port)], reactor=reactor)
 
     async def discovered(self, **options: Any) -> tuple[str, ...]:
-        return await discover(Settings(discovery_srv="example.com", **options), self.resolver)
+        return await discover(GlobalSettings(discovery_srv="example.com", **options), self.resolver)
 
     async def test_records(self) -> None:
         """Servers with TLS come first, and then by priority."""

@@ -18,9 +18,9 @@ from twistedkv.errors import Code, EmptyKeyError, RPCError
 from twistedkv.pb.methods import COMPACT, PUT, RANGE
 from twistedkv.pb.rpc_pb2 import CompactionRequest, PutRequest, RangeRequest
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig, client_context
 from twistedkv.protocols.tls.layer import ServerContext
@@ -48,8 +48,8 @@ class BlockingTests(TestCase):
         ]
         table = MethodTable(ServerMethod(method, handler) for method, handler in handlers)
 
-        def make_grpc(peer: Peer) -> GrpcServerConnection:
-            return GrpcServerConnection(table, peer, Limits(), 1 << 21, lambda error, path: None)
+        def make_grpc(peer: CallPeer) -> GrpcServerConnection:
+            return GrpcServerConnection(table, peer, HTTP2Limits(), 1 << 21, lambda error, path: None)
 
         port = HTTPPort(reactor, make_grpc, record_http1, WriteBatch(reactor))
         self.addCleanup(port.stop, 0.0)

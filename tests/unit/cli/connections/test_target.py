@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.connections.target import Target
+from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError
-from twistedkv.cli.options import Settings
+from twistedkv.cli.options import GlobalSettings
 
 
 class TargetTests(SynchronousTestCase):
     def refusal(self, **options: object) -> tuple[str, int]:
         """The error and exit status for these options."""
-        chosen = Settings(is_complete=True, given=set(options), **options)  # type: ignore[arg-type]
-        error = self.assertRaises(CommandError, Target.of, chosen)
+        chosen = GlobalSettings(is_complete=True, given=set(options), **options)  # type: ignore[arg-type]
+        error = self.assertRaises(CommandError, CommandTarget.of, chosen)
         return str(error), error.status
 
     def test_certificates_that_are_missing(self) -> None:
@@ -29,4 +29,4 @@ class TargetTests(SynchronousTestCase):
     def test_no_endpoint(self) -> None:
         """``--endpoints=$UNSET`` does not mean the member on this machine."""
         self.assertEqual(self.refusal(endpoints=()), ("--endpoints is empty: no available endpoints", 2))
-        self.assertEqual(Target.of(Settings(is_complete=True)).endpoints[0].text, "127.0.0.1:2379")
+        self.assertEqual(CommandTarget.of(GlobalSettings(is_complete=True)).endpoints[0].text, "127.0.0.1:2379")

@@ -6,10 +6,10 @@ from shlex import split
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.curl.arguments import Operation, Options, parse_operations
+from twistedkv.cli.curl.arguments import CurlOperation, CurlOptions, parse_operations
 from twistedkv.cli.failures import CommandError
 
-_OPTIONS = Options("""Usage: curl [options...] <url>
+_OPTIONS = CurlOptions("""Usage: curl [options...] <url>
  -d, --data <data>   Send this
      --data-binary <data> Send this as it is
      --etag-save <file> Save the tag
@@ -27,7 +27,7 @@ _OPTIONS = Options("""Usage: curl [options...] <url>
 """)
 
 
-def _parse(line: str) -> list[Operation]:
+def _parse(line: str) -> list[CurlOperation]:
     return parse_operations(split(line), _OPTIONS)
 
 

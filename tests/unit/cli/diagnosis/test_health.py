@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member
-from twistedkv.admin.facts import ClusterFacts, Level, MemberFacts
+from twistedkv.admin.facts import ClusterFacts, MemberFacts, Severity
 from twistedkv.cli.diagnosis import health
 from twistedkv.cli.diagnosis.doctor import diagnose
 from twistedkv.client.transport.channel import Channel
@@ -51,7 +51,7 @@ class HealthTests(SynchronousTestCase):
     def lines(self, finding_them):
         """The findings that are not OK, with their advice."""
         findings = self.successResultOf(Deferred.fromCoroutine(finding_them))
-        lines = [f"{each.text} → {each.advice}" for each in findings if each.level is not Level.OK]
+        lines = [f"{each.text} → {each.advice}" for each in findings if each.level is not Severity.OK]
         self.assertNotIn("doctor", "".join(lines))
         return lines
 

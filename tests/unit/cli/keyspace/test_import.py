@@ -13,9 +13,9 @@ import click
 
 from tests.support.commands.changes import ChangeCase, Terminal
 from twistedkv.cli.keyspace import transfer
-from twistedkv.cli.options import Settings, cluster_options
+from twistedkv.cli.options import GlobalSettings, cluster_options
 from twistedkv.errors import NoLeaderError
-from twistedkv.keyspace.plans.applying import Application, UncertainError
+from twistedkv.keyspace.plans.applying import PlanExecutor, UncertainError
 
 
 class ImportCase(ChangeCase):
@@ -171,7 +171,7 @@ class ImportTests(ImportCase):
 
     def test_options_for_taking_back(self) -> None:
         """A cluster that was found through DNS is named, too, and a password never is."""
-        chosen = Settings(endpoints=("http://me:hunter2@a:1",), discovery_srv="example.com", user="me:hunter2")
+        chosen = GlobalSettings(endpoints=("http://me:hunter2@a:1",), discovery_srv="example.com", user="me:hunter2")
         chosen.given |= {"endpoints", "discovery_srv", "user"}
         self.assertEqual(
             cluster_options(chosen), ["--endpoints=http://***@a:1", "--discovery-srv=example.com", "--user=me"]
@@ -182,11 +182,11 @@ class ImportTests(ImportCase):
         said: list[str] = []
         self.patch(click, "echo", lambda text, err=False: said.append(text))
 
-        async def uncertain(application: Application) -> AsyncIterator[None]:
+        async def uncertain(application: PlanExecutor) -> AsyncIterator[None]:
             for _ in ():
                 yield
             raise UncertainError(0, 1, 1, NoLeaderError())
 
-        self.patch(Application, "transactions", uncertain)
+        self.patch(PlanExecutor, "transactions", uncertain)
         self.assertRaises(UncertainError, self.run_command, "import", self.file({"a": "1"}), "--yes")
         self.assertIn("tkv revert --to=1 a", said[-1])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from tests.support.memorycommands import MemoryCommandCase
-from twistedkv.cli.keyspace.scan import Scan
+from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
 
@@ -13,7 +13,7 @@ from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest
 class ScanTests(MemoryCommandCase):
     def scanned(self, prefix: bytes, revision: int) -> list[tuple[bytes, bytes]]:
         async def read() -> list[tuple[bytes, bytes]]:
-            scan = Scan(self.channel(), prefix, revision)
+            scan = RangeScan(self.channel(), prefix, revision)
             return [(pair.key, pair.value) async for pair in scan]
 
         return self.run_now(read())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.failures import CommandError, Status
+from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.kv.txn import parse_compare, parse_request, txn
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp
 
@@ -29,7 +29,7 @@ class CompareTests(SynchronousTestCase):
         for line in ("nonsense", 'size("k") = "1"', 'mod("k") = 1', 'mod("k") = "x"', 'mod("k") ~ "1"', 'mod(k) = "1"'):
             with self.subTest(line):
                 error = self.assertRaises(CommandError, parse_compare, line)
-                self.assertEqual(error.status, Status.INVALID_INPUT)
+                self.assertEqual(error.status, ExitStatus.INVALID_INPUT)
                 self.assertIn(line, str(error))
 
 
@@ -55,12 +55,12 @@ class RequestTests(SynchronousTestCase):
     def test_invalid_requests(self) -> None:
         """An unknown command or option is invalid input; arguments are checked as those of the command."""
         for line, status in (
-            ("watch key", Status.INVALID_INPUT),
-            ("get", Status.INVALID_INPUT),
-            ("get key --nonsense", Status.INVALID_INPUT),
-            ("put key value --ttl=5", Status.INVALID_INPUT),
-            ("get key --order sideways", Status.BAD_FEATURE),
-            ("del a b c", Status.BAD_ARGUMENTS),
+            ("watch key", ExitStatus.INVALID_INPUT),
+            ("get", ExitStatus.INVALID_INPUT),
+            ("get key --nonsense", ExitStatus.INVALID_INPUT),
+            ("put key value --ttl=5", ExitStatus.INVALID_INPUT),
+            ("get key --order sideways", ExitStatus.BAD_FEATURE),
+            ("del a b c", ExitStatus.BAD_ARGUMENTS),
         ):
             with self.subTest(line):
                 self.assertEqual(self.assertRaises(CommandError, self._parse, line).status, status)

@@ -1,8 +1,8 @@
 """``quota``, against a member in memory."""
 
 from tests.support.memorycommands import MemoryCommandCase
-from twistedkv.cli.failures import CommandError, Status, hint
-from twistedkv.cli.options import Settings
+from twistedkv.cli.failures import CommandError, ExitStatus, hint
+from twistedkv.cli.options import GlobalSettings
 from twistedkv.cli.quotas import commands
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import methods
@@ -39,7 +39,7 @@ class QuotaCommandTests(MemoryCommandCase):
     def test_remove(self):
         """A prefix that has no quota is an error, because the intended quota would still hold."""
         self.tkv("quota", "set", "/a/", "--keys=1")
-        self.assertEqual(self.refusal("quota", "remove", "a/").status, Status.ERROR)
+        self.assertEqual(self.refusal("quota", "remove", "a/").status, ExitStatus.ERROR)
         self.assertEqual(self.limits(), [{"keys": 1}])
         self.tkv("quota", "remove", "/a/")
         self.assertEqual(self.limits(), [])
@@ -98,18 +98,18 @@ class QuotaCommandTests(MemoryCommandCase):
         """Nothing is changed, and a password in the wrong --user is not printed."""
         self.call(methods.USER_ADD, AuthUserAddRequest(name="shop", options={"no_password": True}))
         for arguments, status in (
-            (["--keys=1"], Status.BAD_ARGUMENTS),
-            (["", "--keys=1"], Status.BAD_ARGUMENTS),
-            (["a/"], Status.BAD_ARGUMENTS),
-            (["a/", "--bytes", "100", "MB"], Status.BAD_ARGUMENTS),
-            (["a/", "--writes=1"], Status.BAD_ARGUMENTS),
-            (["--every-user", "--keys=1"], Status.BAD_ARGUMENTS),
-            (["--user=", "--writes=1"], Status.BAD_ARGUMENTS),
-            (["--user=\udcff", "--writes=1"], Status.BAD_ARGUMENTS),
-            (["a/", "--keys=1", "--user=root:secret"], Status.BAD_ARGUMENTS),
-            (["--user=shop", "--writes=1", "--user=root:secret"], Status.BAD_ARGUMENTS),
-            (["--user=root:secret", "--writes=1"], Status.ERROR),
-            (["a/", "--keys=1", "--bytes="], Status.BAD_FEATURE),
+            (["--keys=1"], ExitStatus.BAD_ARGUMENTS),
+            (["", "--keys=1"], ExitStatus.BAD_ARGUMENTS),
+            (["a/"], ExitStatus.BAD_ARGUMENTS),
+            (["a/", "--bytes", "100", "MB"], ExitStatus.BAD_ARGUMENTS),
+            (["a/", "--writes=1"], ExitStatus.BAD_ARGUMENTS),
+            (["--every-user", "--keys=1"], ExitStatus.BAD_ARGUMENTS),
+            (["--user=", "--writes=1"], ExitStatus.BAD_ARGUMENTS),
+            (["--user=\udcff", "--writes=1"], ExitStatus.BAD_ARGUMENTS),
+            (["a/", "--keys=1", "--user=root:secret"], ExitStatus.BAD_ARGUMENTS),
+            (["--user=shop", "--writes=1", "--user=root:secret"], ExitStatus.BAD_ARGUMENTS),
+            (["--user=root:secret", "--writes=1"], ExitStatus.ERROR),
+            (["a/", "--keys=1", "--bytes="], ExitStatus.BAD_FEATURE),
         ):
             error = self.refusal("quota", "set", *arguments)
             self.assertEqual(error.status, status, arguments)
@@ -123,7 +123,7 @@ class QuotaCommandTests(MemoryCommandCase):
         for arguments in (["list"], ["set", "a/", "--keys=1"], ["remove", "a/"]):
             error = self.assertRaises(KVError, self.run_command, "quota", *arguments)
             self.assertEqual(error.code, Code.UNIMPLEMENTED)
-            self.assertIn("help upgrading", hint(error.text, Settings()))
+            self.assertIn("help upgrading", hint(error.text, GlobalSettings()))
 
 
 def _no_other_members():

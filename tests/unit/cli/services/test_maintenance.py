@@ -8,7 +8,7 @@ from tests.support.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import listing
 from twistedkv.client import Client, Instance
-from twistedkv.client.discovery.statuses import CheckResult, Report, report_key
+from twistedkv.client.discovery.statuses import CheckResult, HealthReport, report_key
 from twistedkv.errors import PermissionDeniedError
 
 WELL, OTHER = Instance("web", "10.0.0.5:80", ["v2"], weight=3), Instance("web", "10.0.0.5:81")
@@ -22,7 +22,7 @@ class MaintenanceTests(MemoryCommandCase):
         for instance in (WELL, OTHER):
             self.put(instance.key.decode(), instance.encoded())
         failed = CheckResult("http", False, "status 500\n\x1b[2J", datetime.now(UTC) - timedelta(hours=3))
-        self.put(report_key(SICK).decode(), Report(SICK, (failed,)).encoded())
+        self.put(report_key(SICK).decode(), HealthReport(SICK, (failed,)).encoded())
 
     def states(self, *options: str) -> list[str]:
         return [each["state"] for each in self.tkv_json("service", "list", *options)]

@@ -10,7 +10,7 @@ from tests.support.readers import ReaderCase, ports, web
 from tests.support.services import ServingMember, methods_for_keys
 from twistedkv.client.discovery import catalog, entries
 from twistedkv.client.discovery.catalog import PERMISSION_CHECK_S, Catalog
-from twistedkv.client.discovery.contact import GRACE_S, Probe
+from twistedkv.client.discovery.contact import GRACE_S, ServerProbe
 from twistedkv.client.discovery.instances import SERVICES
 from twistedkv.client.discovery.merged import MAX_HOLD_S, MergedWatch
 from twistedkv.client.discovery.statuses import STATUSES, State
@@ -157,7 +157,7 @@ class ChangeTests(CatalogCase):
         calls: list[Call] = []
         self.before_calls(calls.append)
         channel = self.channel()
-        probe = Probe(channel)
+        probe = ServerProbe(channel)
         catalogs = [self.run_now(Catalog(channel, name, probe=probe).__aenter__()) for name in "abc"]
         calls.clear()
         self.run_now(catalogs.pop(0).__aexit__())

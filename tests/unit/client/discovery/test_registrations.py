@@ -10,8 +10,8 @@ from typing import Any
 from tests.support.logs import logged_warnings
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import Check, Client, Instance
-from twistedkv.client.discovery.registration import Offer, Registrations
-from twistedkv.client.discovery.statuses import Report, maintenance_key, parse_entry, report_key
+from twistedkv.client.discovery.registration import RegistrationSet, RegistrationSpec
+from twistedkv.client.discovery.statuses import HealthReport, maintenance_key, parse_entry, report_key
 from twistedkv.errors import NoLeaderError, NoSpaceError, PermissionDeniedError, TooManyOpsError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
@@ -56,8 +56,8 @@ class Case(MemoryClusterCase):
         self.cluster.advance(0 if ending.called else 6)
         self.successResultOf(ending)
 
-    def register(self, *offers: Offer) -> Any:
-        return self.enter(Registrations(self.kv.channel, "register", offers, TTL_S, DRAIN_S))
+    def register(self, *offers: RegistrationSpec) -> Any:
+        return self.enter(RegistrationSet(self.kv.channel, "register", offers, TTL_S, DRAIN_S))
 
     def get(self, key: bytes) -> Any:
         return next(iter(self.member.answer("Range", pb.RangeRequest(key=key), self.user).kvs), None)
@@ -107,7 +107,9 @@ class ReportTests(Case):
     def test_quiet(self) -> None:
         """While nothing changes, no transaction is sent, for healthy and for sick instances."""
         calls = self.count_calls(TXN)
-        self.register(Offer.of(WEB, [self.patient.check]), Offer.of(DB, [Patient("no pulse").check]))
+        self.register(
+            RegistrationSpec.of(WEB, [self.patient.check]), RegistrationSpec.of(DB, [Patient("no pulse").check])
+        )
         self.cluster.advance(10)
         before = calls[TXN]
         self.cluster.advance(60)
@@ -130,7 +132,7 @@ class ReportTests(Case):
         self.run_now(self.other.put(maintenance_key(WEB), "by hand"))
         before = self.revision()
         registration = self.enter(self.kv.register(WEB))
-        self.assertEqual((self.get(WEB.key), self.report(), self.revision()), (None, Report(WEB), before + 1))
+        self.assertEqual((self.get(WEB.key), self.report(), self.revision()), (None, HealthReport(WEB), before + 1))
         self.assertFalse(registration.is_registered)
         self.run_now(self.other.delete(maintenance_key(WEB)))
         self.cluster.advance(0.2)
@@ -141,7 +143,7 @@ class ReportTests(Case):
 
     def test_leaving(self) -> None:
         """The key goes in the revision in which the report says so, and the report stays until the end."""
-        registrations = self.register(Offer.of(WEB))
+        registrations = self.register(RegistrationSpec.of(WEB))
         before = self.revision()
         self.run_now(registrations.leave())
         self.cluster.advance(3 * TTL_S)
@@ -155,7 +157,7 @@ class ReportTests(Case):
         self.end(registration)
         request = pb.RangeRequest(key=report_key(WEB), revision=self.revision() - 1)
         (last,) = self.member.answer("Range", request).kvs
-        self.assertEqual(parse_entry(last.key, last.value), Report(WEB, is_leaving=True))
+        self.assertEqual(parse_entry(last.key, last.value), HealthReport(WEB, is_leaving=True))
         self.enter(registration)
         self.assertTrue(self.get(WEB.key) and not self.report().is_leaving)
 
@@ -169,7 +171,7 @@ class ReportTests(Case):
 class InterferenceTests(Case):
     def test_deleted(self) -> None:
         """Keys come back when they are deleted, or their lease is revoked."""
-        self.register(Offer.of(WEB))
+        self.register(RegistrationSpec.of(WEB))
         for key in (WEB.key, report_key(WEB)):
             self.run_now(self.other.delete(key))
             self.cluster.advance(0.2)
@@ -180,7 +182,7 @@ class InterferenceTests(Case):
 
     def test_overlap(self) -> None:
         """A successor takes the keys once it passes. The predecessor neither takes them back nor deletes them."""
-        predecessor, successor = self.register(Offer.of(WEB, [self.patient.check])), Patient("starting")
+        predecessor, successor = self.register(RegistrationSpec.of(WEB, [self.patient.check])), Patient("starting")
         first = self.get(WEB.key)
         self.enter(self.other.register(WEB, check=successor.check))
         self.assertEqual(self.get(WEB.key), first)
@@ -198,7 +200,7 @@ class InterferenceTests(Case):
 
     def test_successor_ends(self) -> None:
         """The first program has its keys again when the second one is gone."""
-        self.register(Offer.of(WEB))
+        self.register(RegistrationSpec.of(WEB))
         lease = self.get(WEB.key).lease
         self.end(self.enter(self.other.register(WEB)))
         self.cluster.advance(0.2)
@@ -214,7 +216,7 @@ class InterferenceTests(Case):
             original.handler(call)
 
         self.cluster.replace(ServerMethod(TXN, txn))
-        self.register(Offer.of(WEB, [self.patient.check]))
+        self.register(RegistrationSpec.of(WEB, [self.patient.check]))
         is_full, self.patient.fault = True, "no pulse"
         self.cluster.advance(2)
         self.assertIsNone(self.get(WEB.key))
@@ -223,7 +225,7 @@ class InterferenceTests(Case):
 class OutageTests(Case):
     def test_lease_survives(self) -> None:
         """The healthy instance moves to a new lease without a gap, and the one that fell sick leaves."""
-        self.register(Offer.of(WEB, [self.patient.check]), Offer.of(DB))
+        self.register(RegistrationSpec.of(WEB, [self.patient.check]), RegistrationSpec.of(DB))
         before = self.get(DB.key)
         stream = self.run_now(self.other.channel.stream(LEASE_KEEP_ALIVE))
         self.cluster.stop(1)
@@ -240,7 +242,7 @@ class OutageTests(Case):
 
     def test_lease_expires(self) -> None:
         """The keys are back soon after the network, except those that were disabled meanwhile."""
-        self.register(Offer.of(WEB), Offer.of(DB))
+        self.register(RegistrationSpec.of(WEB), RegistrationSpec.of(DB))
         self.cluster.stop(1)
         self.cluster.advance(2 * TTL_S)
         revision = self.run_now(self.other.put(maintenance_key(DB), ""))
@@ -250,7 +252,7 @@ class OutageTests(Case):
 
     def test_stop(self) -> None:
         """Leaving waits for a silent cluster only for the timeout, and is made up for when it answers."""
-        registrations = self.register(Offer.of(WEB))
+        registrations = self.register(RegistrationSpec.of(WEB))
         self.cluster.silent.add(1)
         leaving = self.begin(registrations.leave())
         self.cluster.advance(5.1)
@@ -279,10 +281,10 @@ class ChangeTests(Case):
     def test_changes(self) -> None:
         """Only what has changed is written, without a gap, and what was removed leaves for the time of the drain."""
         same, new = Instance("same", "a:1"), Instance("new", "a:1")
-        registrations = self.register(Offer.of(same), Offer.of(WEB), Offer.of(DB))
+        registrations = self.register(RegistrationSpec.of(same), RegistrationSpec.of(WEB), RegistrationSpec.of(DB))
         before = [self.get(same.key), self.get(report_key(same))], self.get(WEB.key)
         heavy = Instance("web", WEB.address, weight=5)
-        registrations.change([Offer.of(same), Offer.of(heavy), Offer.of(new)])
+        registrations.change([RegistrationSpec.of(same), RegistrationSpec.of(heavy), RegistrationSpec.of(new)])
         self.cluster.advance(DRAIN_S / 2)
         self.assertEqual(self.run_now(self.other.services()), [new, same, heavy])
         self.assertTrue(self.report(DB).is_leaving)
@@ -297,8 +299,8 @@ class ChangeTests(Case):
 
     def test_back_during_the_drain(self) -> None:
         """An instance that is offered again while it is leaving stays."""
-        registrations = self.register(Offer.of(WEB))
-        for offers in ([], [Offer.of(WEB)]):
+        registrations = self.register(RegistrationSpec.of(WEB))
+        for offers in ([], [RegistrationSpec.of(WEB)]):
             registrations.change(offers)
             self.cluster.advance(0.2)
         self.cluster.advance(2 * DRAIN_S)
@@ -306,21 +308,21 @@ class ChangeTests(Case):
 
     def test_edited_check(self) -> None:
         """A new check takes an instance out only when it has failed as often as an old one would have to."""
-        registrations = self.register(Offer.of(WEB, [self.patient.check]))
+        registrations = self.register(RegistrationSpec.of(WEB, [self.patient.check]))
         before, stumbling = self.get(WEB.key), Patient("once")
-        registrations.change([Offer.of(WEB, [stumbling.check])])
+        registrations.change([RegistrationSpec.of(WEB, [stumbling.check])])
         self.cluster.advance(0.2)
         stumbling.fault = ""
         self.cluster.advance(10)
         self.assertEqual(self.get(WEB.key), before)
-        registrations.change([Offer.of(WEB, [stumbling.check, Patient("always").check])])
+        registrations.change([RegistrationSpec.of(WEB, [stumbling.check, Patient("always").check])])
         self.cluster.advance(5)
         self.assertIsNone(self.get(WEB.key))
 
     def test_many(self) -> None:
         """Many services need one lease, two watches, and few revisions."""
         calls, before = self.count_calls(WATCH), self.revision()
-        self.register(*(Offer.of(Instance(f"s{number}", "a:1")) for number in range(250)))
+        self.register(*(RegistrationSpec.of(Instance(f"s{number}", "a:1")) for number in range(250)))
         self.assertEqual(len(self.run_now(self.other.services())), 250)
         leases = self.member.answer("LeaseLeases").leases
         self.assertEqual((len(leases), calls[WATCH], self.revision() - before), (1, 2, 3))
@@ -335,7 +337,7 @@ class ChangeTests(Case):
             original.handler(call)
 
         self.cluster.replace(ServerMethod(TXN, txn))
-        self.register(*(Offer.of(Instance("web", f"a:{port}")) for port in range(1, 21)))
+        self.register(*(RegistrationSpec.of(Instance("web", f"a:{port}")) for port in range(1, 21)))
         self.assertEqual(len(self.run_now(self.other.services())), 20)
 
 
@@ -371,7 +373,7 @@ class PermissionTests(Case):
         """The instances follow their checks, with one warning and few requests, and get reports after a grant."""
         self.grant("services/")
         calls = self.count_calls(TXN, WATCH)
-        self.register(Offer.of(WEB, [self.patient.check]), Offer.of(DB))
+        self.register(RegistrationSpec.of(WEB, [self.patient.check]), RegistrationSpec.of(DB))
         before, key = calls.total(), self.get(DB.key)
         self.cluster.advance(50)
         self.assertEqual((calls.total(), len(self.warnings), self.report()), (before, 1, None))
@@ -387,7 +389,7 @@ class PermissionTests(Case):
         """Many services are followed without a permission for all, and a refused one comes after its grant."""
         instances = [Instance(f"s{number}", "a:1") for number in range(10)]
         self.grant(*(f"{folder}/{each.service}/" for each in instances for folder in ("services", "service-status")))
-        self.register(Offer.of(DB), *map(Offer.of, instances))
+        self.register(RegistrationSpec.of(DB), *map(RegistrationSpec.of, instances))
         self.assertEqual([bool(self.get(each.key)) for each in (DB, *instances)], [False] + 10 * [True])
         self.member.answer("Put", pb.PutRequest(key=maintenance_key(instances[4])), "root")
         self.cluster.advance(0.2)
@@ -400,7 +402,9 @@ class PermissionTests(Case):
         """The other services stay without a gap and follow their checks, although they had the same lease."""
         cache = Instance("cache", "a:1")
         self.grant("services/web/", "services/db/", "services/cache/", "service-status/")
-        self.register(Offer.of(WEB, [self.patient.check]), Offer.of(DB), Offer.of(cache))
+        self.register(
+            RegistrationSpec.of(WEB, [self.patient.check]), RegistrationSpec.of(DB), RegistrationSpec.of(cache)
+        )
         before = self.get(cache.key)
         start, end = prefix_range(b"services/db/")
         request = pb.AuthRoleRevokePermissionRequest(role="app", key=start, range_end=end)

@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.client import Instance, instances_in
 from twistedkv.client.discovery.statuses import (
     CheckResult,
+    HealthReport,
     Maintenance,
-    Report,
     State,
     entries_in,
     maintenance_key,
@@ -25,8 +25,8 @@ EARLY, LATE = datetime(2026, 1, 1, tzinfo=UTC), datetime(2026, 1, 2, tzinfo=UTC)
 WEB = Instance("web", "[fd00::1]:80", ["v2"], EARLY, meta={"zone": "a"}, weight=3)
 FAILED = CheckResult("http", False, "status 500", LATE)
 LISTED = (WEB.key, WEB.encoded())
-SICK = (report_key(WEB), Report(WEB, (CheckResult("tcp", True, "", EARLY), FAILED)).encoded())
-LEAVING = (report_key(WEB), Report(WEB, is_leaving=True).encoded())
+SICK = (report_key(WEB), HealthReport(WEB, (CheckResult("tcp", True, "", EARLY), FAILED)).encoded())
+LEAVING = (report_key(WEB), HealthReport(WEB, is_leaving=True).encoded())
 DISABLED = (maintenance_key(WEB), Maintenance("web", WEB.address, "new disk", LATE).encoded())
 
 

@@ -16,11 +16,11 @@ from twistedkv.client.transport.connection import CALL_TIMEOUT_S, GrpcClient, co
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, EmptyKeyError, RPCError
 from twistedkv.pb import rpc_pb2
-from twistedkv.pb.methods import OPEN, Kind, Method
+from twistedkv.pb.methods import OPEN, Method, StreamingKind
 from twistedkv.protocols.grpc.server import GrpcServerConnection
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.port import HTTPPort
-from twistedkv.protocols.rpc import Call, MethodTable, Peer, ServerMethod
+from twistedkv.protocols.rpc import Call, CallPeer, MethodTable, ServerMethod
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
@@ -35,15 +35,15 @@ class ClientTests(SynchronousTestCase):
         table = MethodTable(
             ServerMethod(Method(path, rpc_pb2.PutRequest, rpc_pb2.PutRequest, access=OPEN, kind=kind), handler)
             for path, kind, handler in (
-                (ECHO, Kind.UNARY, lambda call: call.reply(call.message)),
-                (WAIT, Kind.UNARY, self.waiting.append),
-                (FAIL, Kind.UNARY, lambda call: call.fail(EmptyKeyError())),
-                (CHAT, Kind.BIDI, self.chat),
+                (ECHO, StreamingKind.UNARY, lambda call: call.reply(call.message)),
+                (WAIT, StreamingKind.UNARY, self.waiting.append),
+                (FAIL, StreamingKind.UNARY, lambda call: call.fail(EmptyKeyError())),
+                (CHAT, StreamingKind.BIDI, self.chat),
             )
         )
 
-        def make_grpc(peer: Peer) -> GrpcServerConnection:
-            return GrpcServerConnection(table, peer, Limits(), 1 << 20, self.failed)
+        def make_grpc(peer: CallPeer) -> GrpcServerConnection:
+            return GrpcServerConnection(table, peer, HTTP2Limits(), 1 << 20, self.failed)
 
         self.port = HTTPPort(self.reactor, make_grpc, record_http1, WriteBatch(self.reactor))
 

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.memorycluster import MemoryClusterCase
 from tests.support.pki import ensure_certificates
-from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint, SettingNames
 from twistedkv.pb.methods import RANGE
@@ -137,7 +137,7 @@ class HandshakeTests(MemoryClusterCase):
     def test_unknown_authority(self) -> None:
         """A certificate from an unknown CA is refused, unless verification is off."""
         self.serve()
-        other: Certificates = ensure_certificates(self.mktemp())
+        other: CertificateFiles = ensure_certificates(self.mktemp())
         tls = TLSConfig("", "", str(other.ca.certificate))
         self.assertReason(self.call(tls=tls), "unknown authority; specify its CA file (ca_file)")
         names = SettingNames("--cacert")

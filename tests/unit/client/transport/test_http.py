@@ -20,7 +20,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.certificates import authority, signed_pair
 from tests.support.fakes import Recorder, Wire
-from twistedkv.app.pki.files.directory import Pair
+from twistedkv.app.pki.files.directory import KeyPairFiles
 from twistedkv.client.transport.channel import CONNECT_TIMEOUT_S, TIMEOUT_S, Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.http import HTTPClient, HTTPResponse
@@ -177,7 +177,7 @@ class CertificateTests(HTTPCase):
         self.enterContext(warnings.catch_warnings())
         warnings.simplefilter("error", DeprecationWarning)
 
-    def pair(self, *names: str, issuer: Pair | None = None, **options: Any) -> Pair:
+    def pair(self, *names: str, issuer: KeyPairFiles | None = None, **options: Any) -> KeyPairFiles:
         return signed_pair(issuer or self.root, Path(self.mktemp()), *names, **options)
 
     def serve(self, *names: str, client_ca: str = "", **options: Any) -> None:

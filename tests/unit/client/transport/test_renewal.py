@@ -17,10 +17,10 @@ from tests.support.certificates import authority
 from tests.support.logs import logged_warnings
 from tests.support.memorycluster import MemoryClusterCase
 from tests.support.pki import ensure_certificates
-from twistedkv.app.pki.files.directory import Certificates, own_key, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer, subject_of
-from twistedkv.app.pki.files.span import Span
-from twistedkv.client.transport.renewal import LOOK_S, Renewal, check_file, is_check_due
+from twistedkv.app.pki.files.span import ClockRange
+from twistedkv.client.transport.renewal import LOOK_S, CertificateRenewer, check_file, is_check_due
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.certificates_pb2 import RenewResponse
 from twistedkv.pb.methods import PUT, RANGE, SNAPSHOT, WATCH
@@ -42,7 +42,7 @@ class RenewalTests(SynchronousTestCase):
         self.answer: Any = RenewResponse(certificate=b"new\n", authorities=self.new_ca)
         self.events: list[str] = []
         self.clock = Clock()
-        self.renewal = Renewal(self, self.files, self.clock)
+        self.renewal = CertificateRenewer(self, self.files, self.clock)
 
     async def unary(self, method: Any, request: Any) -> Any:
         self.events.append("ask")
@@ -66,10 +66,10 @@ class RenewalTests(SynchronousTestCase):
 
     def invited(self, age_days: int) -> None:
         """Make the certificate a copy of one from ``login``."""
-        pairs = Certificates.at(self.home / "old")
+        pairs = CertificateFiles.at(self.home / "old")
         issuer = Issuer(read_certificate(pairs.ca), own_key(pairs.ca))
         then = datetime.now(UTC) - timedelta(days=age_days)
-        made = issuer.issue(subject_of("shop", INVITED), own_key(pairs.client).public_key(), Span.of(then))
+        made = issuer.issue(subject_of("shop", INVITED), own_key(pairs.client).public_key(), ClockRange.of(then))
         self.certificate.write_bytes(made.public_bytes(PEM))
 
     def test_copy_of_a_login(self) -> None:
@@ -128,7 +128,7 @@ class RenewalTests(SynchronousTestCase):
         self.ca.write_bytes(other + old + b"# the end")
         for certificate, authorities in ((b"", old), (renewed, old + self.new_ca), (b"", self.new_ca)):
             self.answer = RenewResponse(certificate=certificate, authorities=authorities)
-            self.successResultOf(Renewal(self, self.files, self.clock).renew())
+            self.successResultOf(CertificateRenewer(self, self.files, self.clock).renew())
             self.assertEqual(self.ca.read_bytes(), other + authorities + b"# the end")
 
     def test_list_of_an_earlier_certificate(self) -> None:
@@ -146,14 +146,14 @@ class RenewalTests(SynchronousTestCase):
         """A file with both the certificate and the key keeps the key."""
         key = self.key.read_bytes()
         self.key.write_bytes(self.certificate.read_bytes() + key)
-        self.successResultOf(Renewal(self, TLSConfig(str(self.key), str(self.key)), self.clock).renew())
+        self.successResultOf(CertificateRenewer(self, TLSConfig(str(self.key), str(self.key)), self.clock).renew())
         self.assertEqual(self.key.read_bytes(), b"new\n" + key)
 
     def test_all_in_one_file(self) -> None:
         """A file with the certificate, its key and the CA is refused, and stays usable."""
         self.key.write_bytes(content := self.certificate.read_bytes() + self.key.read_bytes() + self.ca.read_bytes())
         files = TLSConfig(str(self.key), str(self.key), str(self.key))
-        self.failureResultOf(Renewal(self, files, self.clock).renew(), ValueError)
+        self.failureResultOf(CertificateRenewer(self, files, self.clock).renew(), ValueError)
         self.assertEqual(self.key.read_bytes(), content)
 
     def test_without_locks(self) -> None:

@@ -19,7 +19,7 @@ from twistedkv.protocols.grpc.client import GrpcClientConnection
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 
 Reply = tuple[int, str, bytes]
 
@@ -68,11 +68,11 @@ class H2Server:
 class Pair:
     """Our client and our server, connected in memory."""
 
-    def __init__(self, cut: int = 0, limits: Limits | None = None) -> None:
+    def __init__(self, cut: int = 0, limits: HTTP2Limits | None = None) -> None:
         self.service = ToyService()
         self.client = GrpcClientConnection()
         self.server = GrpcServerConnection(
-            self.service.table(), PEER, limits or Limits(), 2097152, self.service.log_failure
+            self.service.table(), PEER, limits or HTTP2Limits(), 2097152, self.service.log_failure
         )
         self.replies: list[Reply] = []
         self._cut = cut
@@ -201,7 +201,7 @@ class UnaryTests(SynchronousTestCase):
 
     def test_concurrency_of_the_server(self) -> None:
         """Calls above the server's MAX_CONCURRENT_STREAMS wait for others to end."""
-        pair = Pair(limits=Limits(concurrent_streams=2))
+        pair = Pair(limits=HTTP2Limits(concurrent_streams=2))
         for _ in range(5):
             pair.client.call(LATER, b"", pair.reply)
         pair.pump()
@@ -334,7 +334,7 @@ class StreamTests(SynchronousTestCase):
 
     def test_stream_that_waits_for_its_turn(self) -> None:
         """Messages sent before the server allows the stream are queued until it does."""
-        self.pair = Pair(limits=Limits(concurrent_streams=1))
+        self.pair = Pair(limits=HTTP2Limits(concurrent_streams=1))
         self.pair.client.call(LATER, b"", self.pair.reply)
         stream = self.pair.client.open_stream(WATCH, self.messages.append, self.end)
         stream.send(b"early")
@@ -373,7 +373,7 @@ class EndTests(SynchronousTestCase):
 
     def test_lost(self) -> None:
         """After a lost connection, current and later calls fail with UNAVAILABLE, exactly once."""
-        pair = Pair(limits=Limits(concurrent_streams=2))
+        pair = Pair(limits=HTTP2Limits(concurrent_streams=2))
         ends: list[tuple[int, str]] = []
         pair.client.call(LATER, b"", pair.reply)
         pair.client.open_stream(WATCH, lambda message: None, lambda code, text: ends.append((code, text)))

@@ -18,7 +18,7 @@ from twistedkv.pb import rpc_pb2
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http import MAX_DISCARDED_BYTES
 from twistedkv.protocols.http2.frames import ErrorCode, rst_stream
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.httpserver import REFUSAL_DELAY_S
 
 PUT = b'{"key":"Zm9v","value":"YmFy"}'
@@ -31,7 +31,7 @@ class Client:
         self.wire = wire or Wire()
         self.failures: list[BaseException] = []
         self.server = GrpcServerConnection(
-            *(self.wire.member.methods, PEER, Limits(), MAX_MESSAGE_BYTES),
+            *(self.wire.member.methods, PEER, HTTP2Limits(), MAX_MESSAGE_BYTES),
             lambda error, path, *_: self.failures.append(error),
             site=self.wire.site,
         )

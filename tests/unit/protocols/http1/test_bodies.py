@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.unit.protocols.peerdata import cut
 from twistedkv.protocols.http1.bodies import (
     LAST_CHUNK,
-    Body,
+    BodyDecoder,
     ChunkedBody,
     InvalidDataError,
     SizedBody,
@@ -20,7 +20,7 @@ from twistedkv.protocols.http1.bodies import (
 sizes = st.lists(st.integers(0, 20), max_size=20)
 
 
-def read(body: Body, pieces: list[bytes]) -> tuple[bytes, bytes]:
+def read(body: BodyDecoder, pieces: list[bytes]) -> tuple[bytes, bytes]:
     """Decode a body from these pieces; returns it and the data after it."""
     content = rest = b""
     for piece in pieces:

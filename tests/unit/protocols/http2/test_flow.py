@@ -14,7 +14,7 @@ from tests.support.grpcpeers import (
 )
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 
 
 class FlowTests(SynchronousTestCase):
@@ -112,7 +112,7 @@ class FlowTests(SynchronousTestCase):
 
     def test_writable_follows_the_client(self) -> None:
         """A stream that the client does not read becomes unwritable, and is notified once when it is writable again."""
-        client = H2Client(Limits(send_buffer_bytes=10_000))
+        client = H2Client(HTTP2Limits(send_buffer_bytes=10_000))
         client.auto_ack = False
         stream_id = client.open(WATCH)
         client.pump()
@@ -153,7 +153,7 @@ class FlowTests(SynchronousTestCase):
 
     def test_paused_call_stops_its_client(self) -> None:
         """A paused call receives no messages and gives no credit; other calls continue, and nothing is lost."""
-        client = H2Client(Limits(stream_window_bytes=20_000))
+        client = H2Client(HTTP2Limits(stream_window_bytes=20_000))
         stream_id = client.open(WATCH)
         client.pump()
         (call,) = client.service.calls
@@ -190,13 +190,13 @@ class FlowTests(SynchronousTestCase):
 
     def test_connection_credit_comes_in_large_pieces(self) -> None:
         """Credit for the connection is given when half of the window is used, not for each message."""
-        client = H2Client(Limits(connection_window_bytes=100_000))
+        client = H2Client(HTTP2Limits(connection_window_bytes=100_000))
         for _ in range(200):
             self.assertEqual(client.request(PUT, put_bytes(value=bytes(1000))).status, (0, ""))
 
     def test_window_overrun(self) -> None:
         """Exceeding a stream's window resets the stream; exceeding the connection's window closes it."""
-        client = H2Client(Limits(stream_window_bytes=1000))
+        client = H2Client(HTTP2Limits(stream_window_bytes=1000))
         stream_id = client.open(WATCH)
         client.pump()
         client.service.calls[0].pause()

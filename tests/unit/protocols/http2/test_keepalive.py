@@ -12,7 +12,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.grpcpeers import LATER, PUT, WATCH, H2Client, framed, put_bytes
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode, ProtocolError
-from twistedkv.protocols.http2.keepalive import IDLE_MIN_TIME_S, MAX_STRIKES, NO_MIN_TIME_S, Keepalive, PingLimiter
+from twistedkv.protocols.http2.keepalive import (
+    IDLE_MIN_TIME_S,
+    MAX_STRIKES,
+    NO_MIN_TIME_S,
+    KeepaliveSettings,
+    PingLimiter,
+)
 
 PING = frames.ping(b"12345678")
 ACK = frames.ping(b"12345678", ack=True)
@@ -78,7 +84,7 @@ class PolicedTests(SynchronousTestCase):
 
     def test_fourth_ping_with_a_stream(self) -> None:
         """With an open stream, the fourth ping below the minimum time gives GOAWAY and cancels the stream."""
-        client = H2Client(keepalive=Keepalive(min_time_s=1.0))
+        client = H2Client(keepalive=KeepaliveSettings(min_time_s=1.0))
         client.open(WATCH)
         client.pump()
         self.pings(client, 20, gap_s=1.0)
@@ -156,7 +162,7 @@ class PolicedTests(SynchronousTestCase):
 
     def test_unpoliced(self) -> None:
         """Without enforcement any number of pings is answered."""
-        client = H2Client(keepalive=Keepalive(policed=False))
+        client = H2Client(keepalive=KeepaliveSettings(policed=False))
         self.pings(client, 100)
         self.assertFalse(client.server.closing)
 
@@ -165,7 +171,7 @@ class SilenceTests(SynchronousTestCase):
     """Silent clients."""
 
     def setUp(self) -> None:
-        self.client = H2Client(keepalive=Keepalive(interval_s=60.0, timeout_s=20.0))
+        self.client = H2Client(keepalive=KeepaliveSettings(interval_s=60.0, timeout_s=20.0))
         self.server = self.client.server
         self.start_s = self.client.now_s
 
@@ -202,7 +208,7 @@ class SilenceTests(SynchronousTestCase):
 
     def test_our_pings_are_no_strikes(self) -> None:
         """A client that only answers our pings is not disconnected."""
-        client = H2Client(keepalive=Keepalive(interval_s=1.0, timeout_s=1.0))
+        client = H2Client(keepalive=KeepaliveSettings(interval_s=1.0, timeout_s=1.0))
         for _ in range(50):
             client.now_s += 1.0
             self.assertEqual(client.server.keep_alive(client.now_s), client.now_s + 1.0)
@@ -211,7 +217,7 @@ class SilenceTests(SynchronousTestCase):
 
     def test_zero_switches_it_off(self) -> None:
         """An interval or timeout of 0 disables our pings."""
-        for off in (Keepalive(interval_s=0.0), Keepalive(timeout_s=0.0)):
+        for off in (KeepaliveSettings(interval_s=0.0), KeepaliveSettings(timeout_s=0.0)):
             client = H2Client(keepalive=off)
             self.assertEqual(client.server.keep_alive(client.now_s + 1e9), inf)
             self.assertEqual(client.server.take_output(), b"")
@@ -224,7 +230,7 @@ class SilenceTests(SynchronousTestCase):
     @given(st.lists(st.floats(0.0, 100.0), max_size=30))
     def test_called_when_due(self, gaps_s: list[float]) -> None:
         """Calling it at the returned times gives up a client after interval plus timeout."""
-        client = H2Client(keepalive=Keepalive(interval_s=60.0, timeout_s=20.0))
+        client = H2Client(keepalive=KeepaliveSettings(interval_s=60.0, timeout_s=20.0))
         heard = [client.now_s]
         for gap_s in gaps_s:
             heard.append(heard[-1] + gap_s)

@@ -18,8 +18,8 @@ from tests.support.grpcpeers import (
 from twistedkv.errors import Code
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
-from twistedkv.protocols.http2.keepalive import Keepalive
-from twistedkv.protocols.http2.limits import LARGE_RESPONSES, MAX_WAITS, STREAM_POINTS, WINDOW_S, Limits
+from twistedkv.protocols.http2.keepalive import KeepaliveSettings
+from twistedkv.protocols.http2.limits import LARGE_RESPONSES, MAX_WAITS, STREAM_POINTS, WINDOW_S, HTTP2Limits
 
 
 class LimitTests(SynchronousTestCase):
@@ -35,7 +35,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_concurrent_streams(self) -> None:
         """Streams above the limit are refused, until another one has ended."""
-        client = H2Client(Limits(concurrent_streams=2))
+        client = H2Client(HTTP2Limits(concurrent_streams=2))
         client.h2.remote_settings.update({3: 1000})
         client.h2.remote_settings.acknowledge()
         ids = [client.send(LATER, b"") for _ in range(3)]
@@ -68,14 +68,16 @@ class LimitTests(SynchronousTestCase):
             frames.frame(frames.DATA, 0, 1),
         ]
         for flood in floods:
-            client = H2Client(Limits(control_frame_points=20 + STREAM_POINTS), keepalive=Keepalive(policed=False))
+            client = H2Client(
+                HTTP2Limits(control_frame_points=20 + STREAM_POINTS), keepalive=KeepaliveSettings(policed=False)
+            )
             client.open(WATCH)
             client.pump()
             self.check_held(client, partial(bytes, flood), 20)
 
     def test_control_frames_without_end(self) -> None:
         """A client that keeps sending too many control frames is disconnected in the end."""
-        client = H2Client(Limits(control_frame_points=200), keepalive=Keepalive(policed=False))
+        client = H2Client(HTTP2Limits(control_frame_points=200), keepalive=KeepaliveSettings(policed=False))
         client.server.receive(frames.ping(bytes(8)) * 200 * (MAX_WAITS + 2), client.now_s)
         for _ in range(MAX_WAITS):
             client.now_s += WINDOW_S
@@ -88,7 +90,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_requests_are_not_limited(self) -> None:
         """Any number of complete requests is served, also if they come in pieces."""
-        client = H2Client(Limits(control_frame_points=20))
+        client = H2Client(HTTP2Limits(control_frame_points=20))
         for _ in range(100):
             client.send_body(client.open(PUT), framed(put_bytes()), end_stream=True)
             client.pump()
@@ -96,7 +98,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_rapid_reset(self) -> None:
         """A client that opens streams and resets them has to wait (CVE-2023-44487)."""
-        client = H2Client(Limits(control_frame_points=200))
+        client = H2Client(HTTP2Limits(control_frame_points=200))
 
         def control_frame() -> bytes:
             client.h2.reset_stream(client.send(LATER, b""))
@@ -106,7 +108,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_made_you_reset(self) -> None:
         """The same for streams that we reset after the client's errors (CVE-2025-8671)."""
-        client = H2Client(Limits(control_frame_points=200))
+        client = H2Client(HTTP2Limits(control_frame_points=200))
 
         def control_frame() -> bytes:
             stream_id = client.send(LATER, b"")
@@ -116,7 +118,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_streams_without_end(self) -> None:
         """The same for streams that stay open."""
-        client = H2Client(Limits(control_frame_points=200))
+        client = H2Client(HTTP2Limits(control_frame_points=200))
 
         def control_frame() -> bytes:
             client.open(WATCH)
@@ -126,7 +128,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_header_list(self) -> None:
         """Header blocks that are too large, either encoded or decoded, are refused."""
-        client = H2Client(Limits(header_list_bytes=1000))
+        client = H2Client(HTTP2Limits(header_list_bytes=1000))
         client.open(PUT, token="x" * 500)
         client.pump()
         self.assertFalse(client.server.closing)
@@ -136,7 +138,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_continuation_flood(self) -> None:
         """Too many CONTINUATION frames, even if they are empty (CVE-2024-27316)."""
-        client = H2Client(Limits(continuation_frames=5))
+        client = H2Client(HTTP2Limits(continuation_frames=5))
         client.raw(frames.frame(frames.HEADERS, 0, 1) + frames.frame(frames.CONTINUATION, 0, 1) * 5)
         self.assertFalse(client.server.closing)
         client.raw(frames.frame(frames.CONTINUATION, 0, 1))
@@ -144,7 +146,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_unread_answers(self) -> None:
         """New requests are refused while too many responses are unread."""
-        client = H2Client(Limits(unsent_bytes=100_000))
+        client = H2Client(HTTP2Limits(unsent_bytes=100_000))
         client.auto_ack = False
         for _ in range(LARGE_RESPONSES + 1):
             client.send(LATER, b"")
@@ -158,7 +160,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_answers_to_requests_that_were_admitted_together(self) -> None:
         """Beyond the limit, a large response is replaced by an error, and a small one is still sent."""
-        client = H2Client(Limits(unsent_bytes=100_000))
+        client = H2Client(HTTP2Limits(unsent_bytes=100_000))
         client.auto_ack = False
         streams = [client.send(LATER, b"") for _ in range(30)]
         client.pump()
@@ -174,7 +176,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_unread_acks(self) -> None:
         """A client that does not read may not cause unlimited output outside of flow control."""
-        client = H2Client(Limits(unsent_bytes=1000), keepalive=Keepalive(policed=False))
+        client = H2Client(HTTP2Limits(unsent_bytes=1000), keepalive=KeepaliveSettings(policed=False))
         client.server.pause_output()
         for _ in range(100):
             client.server.receive(frames.ping(bytes(8)), client.now_s)
@@ -182,7 +184,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_incomplete_requests(self) -> None:
         """Incomplete requests and data for paused calls are limited across all streams."""
-        client = H2Client(Limits(held_bytes=50_000))
+        client = H2Client(HTTP2Limits(held_bytes=50_000))
         for _ in range(4):
             client.send_body(client.open(PUT), framed(bytes(20_000))[:15_000])
             client.pump()
@@ -190,7 +192,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_complete_messages_of_incomplete_requests(self) -> None:
         """A message counts until its request has ended."""
-        client = H2Client(Limits(held_bytes=50_000))
+        client = H2Client(HTTP2Limits(held_bytes=50_000))
         for _ in range(4):
             client.send_body(client.open(PUT), framed(bytes(15_000)))
             client.pump()
@@ -198,7 +200,7 @@ class LimitTests(SynchronousTestCase):
 
     def test_consumed_requests(self) -> None:
         """Consumed requests do not count towards the limit."""
-        client = H2Client(Limits(held_bytes=50_000))
+        client = H2Client(HTTP2Limits(held_bytes=50_000))
         for _ in range(4):
             self.assertEqual(client.request(PUT, put_bytes(value=bytes(40_000))).status, (0, ""))
         stream_id = client.open(WATCH)

@@ -9,7 +9,7 @@ from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode
 from twistedkv.protocols.http2.hpack import encode_block
-from twistedkv.protocols.http2.limits import Limits
+from twistedkv.protocols.http2.limits import HTTP2Limits
 
 BLOCK = encode_block(
     [
@@ -137,7 +137,7 @@ class ErrorTests(SynchronousTestCase):
         """A wrong preface, or a first frame other than SETTINGS, closes the connection (§3.4)."""
         for sent in (b"GET / HTTP/1.1\r\n", frames.PREFACE + frames.ping(bytes(8))):
             client = H2Client()
-            fresh = GrpcServerConnection(client.service.table(), PEER, Limits(), 100, client.service.log_failure)
+            fresh = GrpcServerConnection(client.service.table(), PEER, HTTP2Limits(), 100, client.service.log_failure)
             fresh.start()
             fresh.receive(sent, 0.0)
             self.assertTrue(fresh.closing)

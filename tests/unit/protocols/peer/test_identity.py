@@ -6,12 +6,12 @@ from dataclasses import replace
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.http1.heads import parse_head
 from twistedkv.protocols.peer.identity import (
     CLUSTER_ID_MISMATCH,
     INCOMPATIBLE,
-    Identity,
+    PeerIdentity,
     parse_id,
     sender_urls,
     sender_version,
@@ -21,8 +21,8 @@ from twistedkv.protocols.peer.msgappv2 import StreamKind
 
 class IdentityTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.identity = Identity(0xEC1C560B83D6320, 0xC1, "3.5.1", ("https://a:2380", "https://b:2380"))
-        head = parse_head(self.identity.stream_request(StreamKind.APPENDS, 0xB, Url("https", "::1", 2380))[:-4])
+        self.identity = PeerIdentity(0xEC1C560B83D6320, 0xC1, "3.5.1", ("https://a:2380", "https://b:2380"))
+        head = parse_head(self.identity.stream_request(StreamKind.APPENDS, 0xB, MemberURL("https", "::1", 2380))[:-4])
         self.target, self.fields = head.target, dict(head.fields)
 
     def test_request_fields(self) -> None:
@@ -36,7 +36,9 @@ class IdentityTests(SynchronousTestCase):
 
     def test_ignoring_hashes(self) -> None:
         """A member counts as ignoring the hashes of compactions only if it says so."""
-        request = replace(self.identity, ignores_hashes=True).stream_request(StreamKind.APPENDS, 1, Url("http", "a", 1))
+        request = replace(self.identity, ignores_hashes=True).stream_request(
+            StreamKind.APPENDS, 1, MemberURL("http", "a", 1)
+        )
         self.assertTrue(sender_version(dict(parse_head(request[:-4]).fields)).ignores_hashes)
         self.assertFalse(sender_version(self.fields).ignores_hashes)
 

@@ -12,10 +12,10 @@ from zope.interface import provider
 from tests.support.fakes import Recorder
 from tests.support.peernet import CLUSTER, Network, answer_later
 from tests.unit.protocols.peer.network import NetworkCase, snapshot
-from twistedkv.config.urls import Url
-from twistedkv.protocols.http import JSON, Answer, Fields
+from twistedkv.config.urls import MemberURL
+from twistedkv.protocols.http import JSON, CompleteResponse, HeaderFields
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, chunk
-from twistedkv.protocols.peer.identity import Identity
+from twistedkv.protocols.peer.identity import PeerIdentity
 from twistedkv.protocols.peer.msgappv2 import MessageEncoder
 
 
@@ -73,7 +73,7 @@ class PathTests(NetworkCase):
 
     def test_other_paths(self) -> None:
         """Other paths are handled by the member; a request waits for the response to the previous one."""
-        asked: list[tuple[str, str, bytes, Deferred[Answer]]] = []
+        asked: list[tuple[str, str, bytes, Deferred[CompleteResponse]]] = []
         self.one.serve(answer_later(asked))
         request = b"POST /leases HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc"
         chunked = (
@@ -81,7 +81,7 @@ class PathTests(NetworkCase):
         )
         self.ask(request + chunked)
         self.assertEqual([each[:3] for each in asked], [("POST", "/leases", b"abc")])
-        asked[0][3].callback(Answer(200, JSON, b"first"))
+        asked[0][3].callback(CompleteResponse(200, JSON, b"first"))
         self.network.settle()
         self.assertEqual(asked[1][:3], ("GET", "/members/hashkv", b"de"))
         asked[1][3].errback(ValueError("crash"))
@@ -92,7 +92,7 @@ class PathTests(NetworkCase):
 
     def test_other_clusters(self) -> None:
         """Members of different clusters refuse each other's requests, because an address may be reused."""
-        asked: list[tuple[str, str, bytes, Deferred[Answer]]] = []
+        asked: list[tuple[str, str, bytes, Deferred[CompleteResponse]]] = []
         self.network.add(9, 0xC2).serve(answer_later(asked))
         self.one.set_peer(9, [self.network.url(9)])
         for path in ("/members/hashkv", "/leases", "/version", "/members"):
@@ -103,13 +103,13 @@ class PathTests(NetworkCase):
 
     def test_answers_that_name_another_cluster(self) -> None:
         """Members of older releases answer every request; a response that names another cluster is an error."""
-        asked: list[tuple[str, str, bytes, Deferred[Answer]]] = []
+        asked: list[tuple[str, str, bytes, Deferred[CompleteResponse]]] = []
         self.network.add(9).serve(answer_later(asked))
         self.one.set_peer(9, [self.network.url(9)])
         for cluster, error in ((b"c1", None), (b"c2", ConnectionError)):
             answer = self.one.ask(9, "GET", "/members/hashkv")
             self.network.settle()
-            asked.pop()[3].callback(Answer(200, Fields([(b"X-Etcd-Cluster-Id", cluster)]), b"{}"))
+            asked.pop()[3].callback(CompleteResponse(200, HeaderFields([(b"X-Etcd-Cluster-Id", cluster)]), b"{}"))
             self.network.settle()
             if error is None:
                 self.assertEqual(self.successResultOf(answer).body, b"{}")
@@ -144,8 +144,8 @@ class PathTests(NetworkCase):
     def test_connection_goes_on_after_a_failed_snapshot(self) -> None:
         """The next request is answered, even if the rest of the database was not read."""
         self.first.slow_sinks = True
-        url = Url("http", "x", 1)
-        request = Identity(2, CLUSTER, "3.5.1", ("http://x",)).snapshot_request(url, 0)
+        url = MemberURL("http", "x", 1)
+        request = PeerIdentity(2, CLUSTER, "3.5.1", ("http://x",)).snapshot_request(url, 0)
         self.ask(request + chunk(MessageEncoder().encode(snapshot(1, 2))) + chunk(b"some"))
         assert self.client.transport is not None
         for data in (chunk(b"more") + LAST_CHUNK, b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n"):

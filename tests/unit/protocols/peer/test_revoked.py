@@ -8,12 +8,12 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.peernet import CLUSTER, Network
 from tests.support.pki import ensure_certificates
 from twistedkv.app.pki.cluster.records import id_of
-from twistedkv.app.pki.files.directory import Certificates, read_certificate
+from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 
 
-def _settings(files: Certificates, trusted: Certificates) -> TLSConfig:
+def _settings(files: CertificateFiles, trusted: CertificateFiles) -> TLSConfig:
     return TLSConfig(str(files.peer.certificate), str(files.peer.key), str(trusted.ca.certificate))
 
 
@@ -21,7 +21,7 @@ class RemovalTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.ours = ensure_certificates(self.mktemp(), ())
 
-    def is_told(self, server_files: Certificates, cluster: int = CLUSTER) -> bool:
+    def is_told(self, server_files: CertificateFiles, cluster: int = CLUSTER) -> bool:
         """Whether member 2 believes that it was removed, after it has dialled a server that has revoked its key."""
         server = ServerContext(_settings(server_files, self.ours), Clock(), ("http/1.1",))
         server.revoke([id_of(read_certificate(self.ours.peer))])

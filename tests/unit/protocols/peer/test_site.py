@@ -11,9 +11,9 @@ from twisted.trial.unittest import TestCase
 
 from tests.support.peernet import CLUSTER, FakeReceiver
 from tests.unit.protocols.peer.network import snapshot
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.http1.bodies import chunk
-from twistedkv.protocols.peer.identity import Identity
+from twistedkv.protocols.peer.identity import PeerIdentity
 from twistedkv.protocols.peer.msgappv2 import MessageEncoder
 from twistedkv.protocols.peer.peers import Peers
 
@@ -54,6 +54,6 @@ class PeerSocketTests(TestCase):
         failed = snapshot(1, 2)
         self.receiver.sink_failure = OSError("disk full")
         for cluster, message, status in ((7, failed, 412), (CLUSTER, refused, 403), (CLUSTER, failed, 500)):
-            head = Identity(2, cluster, "3.5.1", ("http://x",)).snapshot_request(Url("http", "x", 1), 0)
+            head = PeerIdentity(2, cluster, "3.5.1", ("http://x",)).snapshot_request(MemberURL("http", "x", 1), 0)
             answer = await self.exchange(head + chunk(MessageEncoder().encode(message)) + chunk(DATABASE))
             self.assertTrue(answer.startswith(b"HTTP/1.1 %d " % status), answer)

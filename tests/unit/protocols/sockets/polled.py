@@ -20,7 +20,7 @@ from tests.support.fakes import Recorder
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import DirectTransport
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.scheduling.fairness import Sender
+from twistedkv.scheduling.fairness import ConnectionClient
 
 reactor: Any = trial_reactor
 MAX_TURNS = 600  # the first hundred at once, the others a millisecond apart
@@ -32,7 +32,7 @@ class Told:
     """A polled connection that calls a function when it is readable, and another with the data that this returns."""
 
     def __init__(self, read: Callable[[], object], serve: Callable[[bytes], None] | None = None) -> None:
-        self.sender = Sender("one")
+        self.sender = ConnectionClient("one")
         self._read = read
         self._serve = serve
         self.reasons: list[Failure] = []

@@ -12,7 +12,7 @@ from tests.support.fakes import FakeGrpc, Recorder, record_http1
 from tests.support.pki import ensure_certificates
 from tests.unit.protocols.sockets.polled import BIG, MAX_TURNS, Client, Link, PlainCase, RealCase, Scripted, reactor
 from tests.unit.protocols.tls.configs import client_config, server_config
-from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.protocols.http2.frames import PREFACE
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.sockets.poller import Poller
@@ -118,7 +118,7 @@ class ReadingTests(PlainCase):
 
 
 class TLSTests(RealCase):
-    made: Certificates
+    made: CertificateFiles
 
     def setUp(self) -> None:
         super().setUp()

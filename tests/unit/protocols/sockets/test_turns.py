@@ -13,7 +13,7 @@ from tests.unit.protocols.sockets.polled import Told
 from twistedkv.protocols.sockets import poller
 from twistedkv.protocols.sockets.poller import MAX_HELD_S, SHARED_DELIVERED_BYTES, Poller
 from twistedkv.protocols.sockets.writebatch import WriteBatch
-from twistedkv.scheduling.fairness import Contention, Sender
+from twistedkv.scheduling.fairness import ConnectionClient, ContentionDetector
 from twistedkv.scheduling.turns import Slicer
 
 
@@ -22,7 +22,7 @@ class SharedCase(SynchronousTestCase):
 
     def setUp(self):
         self.reactor = MemoryReactorClock()
-        contention = Contention(lambda: 0.0)
+        contention = ContentionDetector(lambda: 0.0)
         contention.note("quiet")
         contention.note("noisy")
         self.write_batch = WriteBatch(self.reactor, Slicer(self.reactor, budget_s=0, pause_s=1, contention=contention))
@@ -51,7 +51,7 @@ class InputTests(SharedCase):
             self.received[theirs] += data
 
         connection = Told(partial(os.read, ours.fileno(), 1 << 16), serve)
-        connection.sender = Sender(client)
+        connection.sender = ConnectionClient(client)
         self.poller.add(ours.fileno(), connection)
         return theirs, ours.fileno()
 
@@ -101,7 +101,7 @@ class Output:
     """A connection that writes a piece in each of its turns."""
 
     def __init__(self, case, client, pieces):
-        self.sender = Sender(client)
+        self.sender = ConnectionClient(client)
         self._case, self._pieces = case, pieces
 
     def flush(self):

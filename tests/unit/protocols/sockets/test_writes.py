@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.httpfakes import FORM, GET, Wire, parse, put
 from tests.unit.protocols.requests import chunked
 from twistedkv.gocompat.forms import FORM_TYPE
-from twistedkv.protocols.http import CORS, JSON, MEASURED_BYTES, STATUS_LINES, Answer
+from twistedkv.protocols.http import CORS, JSON, MEASURED_BYTES, STATUS_LINES, CompleteResponse
 from twistedkv.protocols.http1.heads import parse_head
 from twistedkv.protocols.http1.responses import encode_response
 from twistedkv.protocols.httpserver import CHECK_INTERVAL_S, IDLE_TIMEOUT_S, MAX_WAITING_BYTES, REQUEST_TIMEOUT_S
@@ -319,7 +319,9 @@ class EncodingTests(SynchronousTestCase):
             for measured, close, has_body in product((True, False), repeat=3):
                 request = parse_head(b"%b / HTTP/1.1\r\nHost: x" % (b"GET" if has_body else b"HEAD"))
                 request = request._replace(close=close)
-                encoded = b"".join(encode_response(Answer(status, JSON, body, measured), request, CORS, b"now"))
+                encoded = b"".join(
+                    encode_response(CompleteResponse(status, JSON, body, measured), request, CORS, b"now")
+                )
                 head, _, shown = encoded.partition(b"\r\n\r\n")
                 lines = [*head.split(b"\r\n")[4:], *shown.split(b"\r\n")]  # behind those of CORS
                 framing = (

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 
-def server_config(made: Certificates, mutual: bool = True) -> TLSConfig:
+def server_config(made: CertificateFiles, mutual: bool = True) -> TLSConfig:
     ca = str(made.ca.certificate) if mutual else ""
     return TLSConfig(str(made.server.certificate), str(made.server.key), ca)
 
 
-def client_config(made: Certificates, with_certificate: bool = True) -> TLSConfig:
+def client_config(made: CertificateFiles, with_certificate: bool = True) -> TLSConfig:
     pair = (str(made.client.certificate), str(made.client.key)) if with_certificate else ("", "")
     return TLSConfig(*pair, trusted_ca_file=str(made.ca.certificate))

@@ -19,7 +19,7 @@ from tests.support.logs import logged_warnings
 from tests.support.peernet import Network
 from tests.support.pki import ensure_certificates, with_own_certificates
 from tests.support.revocation import revocation_list
-from twistedkv.app.pki.files.directory import Certificates, Pair
+from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.config.load import load_config
 from twistedkv.protocols.peer import origin
 from twistedkv.protocols.tls.certificates import is_good_for
@@ -232,7 +232,9 @@ class OwnCertificatesTests(SynchronousTestCase):
         made = ensure_certificates(config.own_certificates_directory)
         network = Network()
 
-        def contexts(client: Pair, server: Pair, names: tuple[str, ...]) -> tuple[ServerContext, ClientContext]:
+        def contexts(
+            client: KeyPairFiles, server: KeyPairFiles, names: tuple[str, ...]
+        ) -> tuple[ServerContext, ClientContext]:
             authority = str(made.ca.certificate)
             sides = [
                 TLSConfig(str(pair.certificate), str(pair.key), authority, allowed_common_names=names)
@@ -258,5 +260,5 @@ class OwnCertificatesTests(SynchronousTestCase):
         self.assertEqual(self.heard_from("client", "server"), [])
 
 
-def pair_of(made: Certificates, role: str) -> Pair:
+def pair_of(made: CertificateFiles, role: str) -> KeyPairFiles:
     return {"client": made.client, "server": made.server, "peer": made.peer}[role]

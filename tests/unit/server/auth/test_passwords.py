@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.services import QUICK, Threads
 from twistedkv.errors import RPCError, TooManyRequestsError
-from twistedkv.server.auth.passwords import MAX_AT_ONCE, MAX_QUEUED, MAX_WAITING_BYTES, Passwords, patient_threads
+from twistedkv.server.auth.passwords import MAX_AT_ONCE, MAX_QUEUED, MAX_WAITING_BYTES, PasswordHasher, patient_threads
 
 HANG_S = 30
 # of "pw", made by etcd 3.5.1
@@ -52,7 +52,7 @@ class ThreadTests(SynchronousTestCase):
 class PasswordsTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.threads = Threads()
-        self.passwords = Passwords(self.threads, QUICK)
+        self.passwords = PasswordHasher(self.threads, QUICK)
 
     def right(self, user: str, password: bytes, password_hash: str | None) -> bool:
         """The result, immediate or not."""
@@ -65,7 +65,7 @@ class PasswordsTests(SynchronousTestCase):
 
     def test_format_of_hashes(self) -> None:
         """Hashes have the format and cost of Go's, and different salts."""
-        made = self.successResultOf(Passwords(self.threads).hashed(b"pw"))
+        made = self.successResultOf(PasswordHasher(self.threads).hashed(b"pw"))
         self.assertRegex(made, r"^\$2a\$10\$[./A-Za-z0-9]{53}$")
         self.assertNotEqual(self.hashed(b"pw"), self.hashed(b"pw"))
 
@@ -197,7 +197,7 @@ class PasswordsTests(SynchronousTestCase):
         def in_thread(function: Any) -> Deferred[Any]:
             return fail(OSError("no thread")) if broken else self.threads(function)
 
-        self.passwords = Passwords(in_thread, QUICK)
+        self.passwords = PasswordHasher(in_thread, QUICK)
         made = bcrypt.hashpw(b"pw", bcrypt.gensalt(QUICK)).decode()
         self.assertFalse(self.right("u", b"pw", made))
         self.assertEqual(len(self.flushLoggedErrors(OSError)), 1)
@@ -210,7 +210,7 @@ class LimitTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.threads = Threads()
-        self.passwords = Passwords(self.threads, QUICK)
+        self.passwords = PasswordHasher(self.threads, QUICK)
         self.hash = self.successResultOf(self.passwords.hashed(b"pw"))
         self.threads.held = []
 

@@ -17,7 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.errors import RPCError
 from twistedkv.server.auth import tokens as tokens_module
-from twistedkv.server.auth.tokens import SimpleTokens, TokenOptionError, Tokens, open_tokens
+from twistedkv.server.auth.tokens import SimpleTokens, TokenOptionError, TokenProvider, open_tokens
 from twistedkv.state.auth.caller import Caller
 
 
@@ -68,7 +68,7 @@ class SignedTokensTests(SynchronousTestCase):
         self.directory.mkdir()
         self.now_s = time()
 
-    def open(self, option: str) -> Tokens:
+    def open(self, option: str) -> TokenProvider:
         return open_tokens(option.replace("DIR", str(self.directory)), 300, Clock().seconds, lambda: self.now_s)
 
     def pair(self, name: str, key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> None:

@@ -19,7 +19,7 @@ from twistedkv.config.load import load_config
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.backup.automatic import AutoBackup
-from twistedkv.server.backup.shipping import Shipper
+from twistedkv.server.backup.shipping import LogShipper
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.cluster.levels import level_entry
 from twistedkv.state.v2.records import records_of
@@ -47,7 +47,7 @@ class ShippingCase(WiredCase):
         self.clock.advance(1_699_999_200)  # the beginning of an hour
         self.place = Path(self.mktemp()).absolute()
         self.place.mkdir()
-        self.tasks: dict[int, tuple[Shipper, AutoBackup]] = {}
+        self.tasks: dict[int, tuple[LogShipper, AutoBackup]] = {}
         self.threads: dict[int, HeldWorker] = {}
         self.random = Random(1)
         self.answers = ""  # to the questions of a command

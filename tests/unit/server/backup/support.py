@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from tests.support.station import HeldWorker, Station
-from twistedkv.server.backup.archive import place_at
-from twistedkv.server.backup.place import BackupError, Place
+from twistedkv.server.backup.archive import open_store
+from twistedkv.server.backup.place import BackupError, BackupStore
 from twistedkv.server.tasks.background import DataTasks, data_tasks
 
 
 class MemoryPlace:
-    """A :class:`Place` that fails while ``is_down`` is true."""
+    """A :class:`BackupStore` that fails while ``is_down`` is true."""
 
     def __init__(self, wants_compression: bool = True) -> None:
         self.wants_compression = wants_compression
@@ -45,8 +45,10 @@ class MemoryPlace:
         return self.objects
 
 
-def tasks_of(station: Station, place: Place | None = None) -> DataTasks:
+def tasks_of(station: Station, place: BackupStore | None = None) -> DataTasks:
     """The tasks of a running member, not started yet. Each has a HeldWorker. The default place is ``--backup-dir``."""
     return data_tasks(
-        station.member, new_worker=lambda _: HeldWorker(), new_place=lambda config: place or place_at(config.backup_dir)
+        station.member,
+        new_worker=lambda _: HeldWorker(),
+        new_place=lambda config: place or open_store(config.backup_dir),
     )

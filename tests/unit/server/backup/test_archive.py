@@ -12,9 +12,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.types import BACKUP_KEEP
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import Backup, Taken
-from twistedkv.server.backup.place import BackupError, Directory
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.names import Backup, PendingSnapshot
+from twistedkv.server.backup.place import BackupError, DirectoryStore
 
 DAY_S = 86_400.0
 NOW_S = 1_798_088_400.0  # 2026-12-24 05:00:00
@@ -26,11 +26,11 @@ class ArchiveTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.path = Path(self.mktemp())
         self.path.mkdir()
-        self.archive = Archive(Directory(self.path), None)
+        self.archive = BackupArchive(DirectoryStore(self.path), None)
 
     def write(self, taken_s: float, keep: object = 10, member=ME, cluster=CLUSTER, series=SERIES) -> str:
         """Write a backup of revision 7, and return its name."""
-        backup = self.archive.add(Taken(taken_s, 0, 7, 9, member, cluster, series), [b"da", b"ta"])
+        backup = self.archive.add(PendingSnapshot(taken_s, 0, 7, 9, member, cluster, series), [b"da", b"ta"])
         self.archive.prune(backup, BACKUP_KEEP.parse(str(keep)))
         return backup.name
 
@@ -114,7 +114,7 @@ class ArchiveTests(SynchronousTestCase):
         """Its name does not."""
         for wants_compression, ending, unpack in ((True, ".db.gz", gzip.decompress), (False, ".db", bytes)):
             place = MemoryPlace(wants_compression)
-            self.archive = Archive(place, None)
+            self.archive = BackupArchive(place, None)
             name = self.write(NOW_S)
             self.assertTrue(name.endswith(ending), name)
             self.assertEqual(unpack(place.objects[name]), b"data")

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup import backlog
-from twistedkv.server.backup.backlog import BATCH_BYTES, ENTRY_BYTES, Backlog
+from twistedkv.server.backup.backlog import BATCH_BYTES, ENTRY_BYTES, ShippingBacklog
 
 LIMIT_BYTES = 10_000
 DATA_BYTES = 1000 - BATCH_BYTES - ENTRY_BYTES  # so that a batch of one entry takes 1,000 bytes
@@ -18,7 +18,7 @@ DATA_BYTES = 1000 - BATCH_BYTES - ENTRY_BYTES  # so that a batch of one entry ta
 class BacklogTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(backlog, "MAX_BYTES", LIMIT_BYTES)
-        self.backlog = Backlog()
+        self.backlog = ShippingBacklog()
         self.last = 0
 
     def add(self, batches: int = 1, entries: int = 1, data_bytes: int = DATA_BYTES) -> None:

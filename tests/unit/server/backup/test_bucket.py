@@ -11,7 +11,7 @@ from threading import Thread
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.pki import ensure_certificates
-from twistedkv.server.backup.bucket import Bucket
+from twistedkv.server.backup.bucket import S3Store
 from twistedkv.server.backup.place import BackupError
 
 
@@ -45,7 +45,7 @@ class BucketTests(SynchronousTestCase):
             "AWS_EC2_METADATA_DISABLED": "true",
         }
         self.patch(os, "environ", variables)
-        self.bucket = Bucket("s3://backups/kv")
+        self.bucket = S3Store("s3://backups/kv")
 
     def write_key(self, name: str) -> None:
         self.keys.write_text(f"[default]\naws_access_key_id={name}\naws_secret_access_key=secret\n")
@@ -97,5 +97,5 @@ class BucketTests(SynchronousTestCase):
     def test_prefixes(self) -> None:
         """Those that a server may take for another one are refused."""
         for prefix in ("/kv", "a//b", "./kv", "a/../b"):
-            self.assertRaises(BackupError, Bucket, f"s3://backups/{prefix}")
-        self.assertEqual(str(Bucket("s3://backups/a.b/..c/")), "s3://backups/a.b/..c")
+            self.assertRaises(BackupError, S3Store, f"s3://backups/{prefix}")
+        self.assertEqual(str(S3Store("s3://backups/a.b/..c/")), "s3://backups/a.b/..c")

@@ -8,22 +8,22 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.server.backup import location
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.location import locate
-from twistedkv.server.backup.names import Taken
+from twistedkv.server.backup.names import PendingSnapshot
 from twistedkv.server.backup.place import BackupError
 
 
 class LocationTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.places: dict[str, MemoryPlace] = {}
-        self.patch(location, "Bucket", self.place)
+        self.patch(location, "S3Store", self.place)
 
     def place(self, url: str) -> MemoryPlace:
         return self.places.setdefault(url.rstrip("/"), MemoryPlace())
 
     def add_backup(self, url: str) -> None:
-        Archive(self.place(url), None).add(Taken(0, 0, 1, 1, 1, 1, ""), [b"data"])
+        BackupArchive(self.place(url), None).add(PendingSnapshot(0, 0, 1, 1, 1, 1, ""), [b"data"])
 
     def meanings(self, url: str) -> list[str]:
         """The name of the single snapshot, or an empty one for a place: without and with an option such as --at."""

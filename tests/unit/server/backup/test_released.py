@@ -16,10 +16,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.replay import restore_moment
 from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.load import load_config
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.changes import Applied, read_piece, write_piece
-from twistedkv.server.backup.names import Taken, folder_of
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.changes import AppliedBatch, read_piece, write_piece
+from twistedkv.server.backup.names import PendingSnapshot, folder_of
+from twistedkv.server.backup.spans import RestoreTarget
 from twistedkv.storage.backend import MAX_MAIN, last_of
 from twistedkv.storage.memory import MemoryBackend
 
@@ -35,9 +35,9 @@ class ReleasedTests(SynchronousTestCase):
             for each in tar:
                 if each.isfile():
                     self.place.objects[each.name.removeprefix("./")] = tar.extractfile(each).read()
-        self.archive = Archive(self.place, None)
+        self.archive = BackupArchive(self.place, None)
 
-    def restored(self, target: Target) -> tuple[list[bytes], bool]:
+    def restored(self, target: RestoreTarget) -> tuple[list[bytes], bool]:
         """The values of the key so far, and whether the moment is vague."""
         backend = MemoryBackend()
         found = restore_moment(self.archive, target, backend, load_config({}, {}))
@@ -45,11 +45,11 @@ class ReleasedTests(SynchronousTestCase):
 
     def test_moments(self) -> None:
         """They are found by time, revision and index, and a time that is not exact is recognized."""
-        self.assertEqual(self.restored(Target()), (VALUES, False))
-        self.assertEqual(self.restored(Target(time_ms=BEGAN_MS + 13_000)), (VALUES[:1], False))
-        self.assertEqual(self.restored(Target(time_ms=BEGAN_MS + 26_000)), (VALUES[:2], True))
-        self.assertEqual(self.restored(Target(revision=5)), (VALUES[:3], False))
-        self.assertEqual(self.restored(Target(last=3)), ([], False))
+        self.assertEqual(self.restored(RestoreTarget()), (VALUES, False))
+        self.assertEqual(self.restored(RestoreTarget(time_ms=BEGAN_MS + 13_000)), (VALUES[:1], False))
+        self.assertEqual(self.restored(RestoreTarget(time_ms=BEGAN_MS + 26_000)), (VALUES[:2], True))
+        self.assertEqual(self.restored(RestoreTarget(revision=5)), (VALUES[:3], False))
+        self.assertEqual(self.restored(RestoreTarget(last=3)), ([], False))
 
     def test_pieces_are_written_alike(self) -> None:
         """Names and content are equal. The compressed bytes may differ, because they depend on the version of zlib."""
@@ -58,8 +58,10 @@ class ReleasedTests(SynchronousTestCase):
         self.assertEqual(len(pieces), 3)
         for piece in pieces:
             content = read_piece(self.archive, SERIES, piece)
-            batches = [Applied([each.entry], each.time_ms, each.is_exact, piece.revision) for each in content.changes]
-            write_piece(Archive(ours, None), batches, series=SERIES, member_id=1, options=content.options)
+            batches = [
+                AppliedBatch([each.entry], each.time_ms, each.is_exact, piece.revision) for each in content.changes
+            ]
+            write_piece(BackupArchive(ours, None), batches, series=SERIES, member_id=1, options=content.options)
             name = folder_of(SERIES) + piece.name
             self.assertEqual(gzip.decompress(ours.objects[name]), gzip.decompress(self.place.objects[name]))
 
@@ -67,5 +69,5 @@ class ReleasedTests(SynchronousTestCase):
         """So are their bases."""
         ours = MemoryPlace(wants_compression=False)
         began_s = BEGAN_MS / 1000
-        Archive(ours, None).add(Taken(began_s, began_s + 0.0205, 1, 3, 1, 9, SERIES), [])
+        BackupArchive(ours, None).add(PendingSnapshot(began_s, began_s + 0.0205, 1, 3, 1, 9, SERIES), [])
         self.assertEqual(set(ours.objects), {name for name in self.place.objects if name.endswith(".db")})

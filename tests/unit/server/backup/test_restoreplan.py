@@ -9,20 +9,20 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.load import load_config
 from twistedkv.raft.messages import Entry
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.changes import Applied, options_of, write_link, write_piece
-from twistedkv.server.backup.names import Link, Taken
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.changes import AppliedBatch, options_of, write_link, write_piece
+from twistedkv.server.backup.names import PendingSnapshot, SeriesLink
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.restoreplan import AmbiguousError, choose, newest_snapshot
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.spans import RestoreTarget
 
 A, B, C = (letter * 16 for letter in "abc")
 START_S, YEAR_S = 1_800_000_000, 365 * 86_400
 OPTIONS = options_of(load_config({}, {}))
 
 
-def at(second: float) -> Target:
-    return Target(time_ms=int((START_S + second) * 1000))
+def at(second: float) -> RestoreTarget:
+    return RestoreTarget(time_ms=int((START_S + second) * 1000))
 
 
 class ChoiceCase(SynchronousTestCase):
@@ -30,19 +30,19 @@ class ChoiceCase(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.place = MemoryPlace()
-        self.archive = Archive(self.place, None)
+        self.archive = BackupArchive(self.place, None)
         self.last = dict.fromkeys((A, B, C), 1)
         self.clusters = {A: 1, B: 2, C: 3}
 
     def snapshot(self, second: float, series: str = A) -> str:
         time_s, last = START_S + second, self.last[series]
-        return self.archive.add(Taken(time_s, time_s, last, last, 1, self.clusters[series], series), []).name
+        return self.archive.add(PendingSnapshot(time_s, time_s, last, last, 1, self.clusters[series], series), []).name
 
     def piece(self, *seconds: float, series: str = A, is_exact: bool = True) -> None:
         batches = []
         for second in seconds:
             index = self.last[series] = self.last[series] + 1
-            batches.append(Applied([Entry(1, index, b"")], at(second).time_ms, is_exact, index))
+            batches.append(AppliedBatch([Entry(1, index, b"")], at(second).time_ms, is_exact, index))
         write_piece(self.archive, batches, series=series, member_id=1, options=OPTIONS)
 
 
@@ -93,7 +93,7 @@ class TimeTests(ChoiceCase):
         self.piece(40)
         self.assertEqual([self.index_at(each) for each in (5, 15, 25, 35, 45)], [1, 2, 3, 4, 5])
         self.assertEqual(newest_snapshot(self.archive).name, newest)
-        self.assertEqual(choose(self.archive, Target()).time_ms, at(40).time_ms)
+        self.assertEqual(choose(self.archive, RestoreTarget()).time_ms, at(40).time_ms)
 
     def test_members_that_differ_a_little(self) -> None:
         """That is no reason to ask, and neither is a change that was shipped late without an exact time."""
@@ -147,10 +147,10 @@ class SeriesTests(ChoiceCase):
 
     def restore(self, series: str, parent: str, last: int, second: float) -> None:
         self.last[series] = last
-        write_link(self.archive, series, Link(parent, last, at(second).time_ms))
+        write_link(self.archive, series, SeriesLink(parent, last, at(second).time_ms))
         self.snapshot(second, series)
 
-    def meant(self, target: Target) -> list[str]:
+    def meant(self, target: RestoreTarget) -> list[str]:
         try:
             return [choose(self.archive, target).series]
         except AmbiguousError as error:
@@ -159,42 +159,44 @@ class SeriesTests(ChoiceCase):
     def test_an_unrelated_series(self) -> None:
         """It never wins by being later, or by having more changes."""
         self.snapshot(100, B)
-        self.assertEqual([self.meant(each) for each in (Target(), at(200), at(50))], [[A, B], [A, B], [A]])
+        self.assertEqual([self.meant(each) for each in (RestoreTarget(), at(200), at(50))], [[A, B], [A, B], [A]])
         self.assertRaises(AmbiguousError, newest_snapshot, self.archive)
-        self.assertEqual([each.series for each in choose(self.archive, Target(revision=3)).others], [B])
+        self.assertEqual([each.series for each in choose(self.archive, RestoreTarget(revision=3)).others], [B])
         self.piece(110, 120, 130, series=B)
-        self.assertEqual(self.meant(Target()), [A, B])
-        self.assertEqual(choose(self.archive, Target(), A).pieces[-1].last, 3)
+        self.assertEqual(self.meant(RestoreTarget()), [A, B])
+        self.assertEqual(choose(self.archive, RestoreTarget(), A).pieces[-1].last, 3)
 
     def test_one_restore_after_the_other(self) -> None:
         """Each series has its time, and the last one has the newest moment."""
         self.restore(B, A, 3, 100)
         self.restore(C, B, 3, 200)
-        self.assertEqual([self.meant(each) for each in (at(15), at(50), at(150), Target())], [[A], [A], [B], [C]])
+        self.assertEqual(
+            [self.meant(each) for each in (at(15), at(50), at(150), RestoreTarget())], [[A], [A], [B], [C]]
+        )
 
     def test_a_restore_of_an_earlier_moment(self) -> None:
         """It takes the place of the original once it is used."""
         self.restore(B, A, 2, 100)
-        self.assertEqual(self.meant(Target()), [A, B])
+        self.assertEqual(self.meant(RestoreTarget()), [A, B])
         self.piece(110, series=B)
-        self.assertEqual(self.meant(Target()), [B])
+        self.assertEqual(self.meant(RestoreTarget()), [B])
 
     def test_a_trial_beside_the_original(self) -> None:
         """It does not take the place of a cluster that has gone on, with or without changes."""
         self.restore(B, A, 3, 100)
         self.piece(300, series=B)
         self.snapshot(200)
-        self.assertEqual(self.meant(Target()), [A, B])
+        self.assertEqual(self.meant(RestoreTarget()), [A, B])
 
     def test_a_cluster_that_changes_its_series(self) -> None:
         """The new series is the newer one, whatever the clocks say."""
         self.clusters[B] = self.clusters[A]
         self.restore(B, A, 3, -YEAR_S)
-        self.assertEqual(self.meant(Target()), [B])
+        self.assertEqual(self.meant(RestoreTarget()), [B])
 
     def test_deleted_backups_of_a_successor(self) -> None:
         """The end of its parent does not stand in for them."""
-        write_link(self.archive, B, Link(A, 3, at(100).time_ms))
+        write_link(self.archive, B, SeriesLink(A, 3, at(100).time_ms))
         self.snapshot(500, B)
         self.assertIn("begin later", str(self.assertRaises(BackupError, choose, self.archive, at(300))))
 
@@ -205,8 +207,8 @@ class CopyTests(ChoiceCase):
         name = self.snapshot(0)
         self.piece(10)
         self.place.wants_compression = False
-        self.assertEqual(choose(self.archive, Target()).snapshot.backup.name, name)
+        self.assertEqual(choose(self.archive, RestoreTarget()).snapshot.backup.name, name)
         self.place.objects[name.removesuffix(".gz")] = b""
-        plan = choose(self.archive, Target())
+        plan = choose(self.archive, RestoreTarget())
         self.assertEqual((plan.snapshot.backup.name + ".gz", len(plan.pieces)), (name, 1))
         self.assertEqual(len(self.archive.backups()), 1)

@@ -6,10 +6,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.types import BACKUP_KEEP
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import Piece, Taken, folder_of
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.names import LogSegment, PendingSnapshot, folder_of
 from twistedkv.server.backup.retention import MAX_FACTOR
-from twistedkv.server.backup.spans import spans_of
+from twistedkv.server.backup.spans import recovery_windows
 
 SERIES = "a" * 16
 START_S, HOUR_S, DAY_S = 1_800_000_000, 3600, 86_400
@@ -18,7 +18,7 @@ OFFSETS_S = (-400 * DAY_S, -DAY_S, DAY_S, 400 * DAY_S)
 
 class WrongClockTests(SynchronousTestCase):
     def begin(self, keep: str) -> None:
-        self.archive = Archive(MemoryPlace(), None)
+        self.archive = BackupArchive(MemoryPlace(), None)
         self.keep = BACKUP_KEEP.parse(keep)
         self.last = 0
 
@@ -26,8 +26,8 @@ class WrongClockTests(SynchronousTestCase):
         """Write a change and a snapshot, and return their index."""
         self.last += 1
         time_s, last = START_S + second, self.last
-        self.archive.place.write(folder_of(SERIES) + Piece(last, last, last, time_s * 1000, 0, 1).name, [])
-        self.archive.prune(self.archive.add(Taken(time_s, time_s, last, last, 1, 1, SERIES), []), self.keep)
+        self.archive.place.write(folder_of(SERIES) + LogSegment(last, last, last, time_s * 1000, 0, 1).name, [])
+        self.archive.prune(self.archive.add(PendingSnapshot(time_s, time_s, last, last, 1, 1, SERIES), []), self.keep)
         return last
 
     def kept(self) -> set[int]:
@@ -35,7 +35,7 @@ class WrongClockTests(SynchronousTestCase):
 
     def assert_restorable(self, first: int) -> None:
         """All moments from this index on."""
-        span = spans_of(self.archive)[-1]
+        span = recovery_windows(self.archive)[-1]
         self.assertTrue(span.snapshots and span.start.last <= first and span.end.last == self.last, span)
 
     def test_one_start(self) -> None:

@@ -20,11 +20,11 @@ from twistedkv.cli.admin import restorepoints
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from twistedkv.server.backup import backlog, shipping
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.names import Piece, Taken, folder_of
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.names import LogSegment, PendingSnapshot, folder_of
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.restoreplan import choose
-from twistedkv.server.backup.spans import Target, spans_of
+from twistedkv.server.backup.spans import RestoreTarget, recovery_windows
 from twistedkv.server.ids import META_CLUSTER
 from twistedkv.state.apply import META_PARENT
 from twistedkv.state.cluster.levels import level_entry
@@ -347,7 +347,7 @@ class MemoryPlaceTests(WiredCase):
         self.patch(backlog, "MAX_BYTES", 20_000)
         self.patch(shipping, "PIECE_BYTES", 4_000)
         self.place = MemoryPlace()
-        self.archive = Archive(self.place, None)
+        self.archive = BackupArchive(self.place, None)
         self.cluster(1, backup_dir="unused", **OPTIONS)
         self.alone = self.leader()
         tasks = tasks_of(self.alone, self.place)
@@ -372,17 +372,19 @@ class MemoryPlaceTests(WiredCase):
 
     def assert_restores(self, index: int) -> None:
         backend = MemoryBackend()
-        restored = restore_moment(self.archive, Target(last=index), backend, self.alone.member.config)
+        restored = restore_moment(self.archive, RestoreTarget(last=index), backend, self.alone.member.config)
         self.assertEqual((restored.moment.last, state_in(backend)), (index, self.states[index]))
 
     def test_a_series_that_ends_before_it_began(self) -> None:
         """After the clock was set back, the newest moment is still that of the last snapshot."""
-        archive, series = Archive(MemoryPlace(), None), "a" * 16
+        archive, series = BackupArchive(MemoryPlace(), None), "a" * 16
         for time_s, last in ((2000, 5), (1000, 6)):
-            archive.add(Taken(time_s, time_s, revision=last, last=last, member_id=1, cluster_id=1, series=series), [])
-        piece = Piece(last=6, first=6, revision=6, time_ms=1000_000, checksum=0, member=1)
+            archive.add(
+                PendingSnapshot(time_s, time_s, revision=last, last=last, member_id=1, cluster_id=1, series=series), []
+            )
+        piece = LogSegment(last=6, first=6, revision=6, time_ms=1000_000, checksum=0, member=1)
         archive.write(folder_of(series) + piece.name, [])
-        self.assertEqual(choose(archive, Target()).snapshot.moment.last, 6)
+        self.assertEqual(choose(archive, RestoreTarget()).snapshot.moment.last, 6)
 
     def test_a_burst(self) -> None:
         """More than the limit between two checks leaves no gap, as long as the place keeps up."""
@@ -390,7 +392,7 @@ class MemoryPlaceTests(WiredCase):
         self.put(40)
         self.assertLess(self.clock.seconds() - began_s, shipping.CHECK_S)
         self.run_for(11.0)
-        self.assertEqual(len(spans_of(self.archive)), 1)
+        self.assertEqual(len(recovery_windows(self.archive)), 1)
         for index in list(self.states)[::13]:
             self.assert_restores(index)
 

@@ -9,10 +9,10 @@ from tests.support.wires import WiredCase
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.server.backup import trust
-from twistedkv.server.backup.archive import Archive
+from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.trust import TrustCopy, TrustFile, read_trust, trust_files, write_trust
-from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER, level_entry
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY, level_entry
 from twistedkv.state.cluster.register import revocation
 
 SERIES = "a" * 16
@@ -25,9 +25,9 @@ class TrustBackupTests(WiredCase):
         self.place = MemoryPlace()
         self.cluster(1, backup_dir="unused")
         self.alone = self.leader()
-        self.done(self.alone.propose(level_entry(CERTIFICATE_REGISTER, SERIES)))
+        self.done(self.alone.propose(level_entry(CERTIFICATE_REGISTRY, SERIES)))
         self.task = tasks_of(self.alone, self.place).trust
-        self.archive = self.task.archive = Archive(self.place, keyring(OLD))
+        self.archive = self.task.archive = BackupArchive(self.place, keyring(OLD))
         self.pki = self.task.directory = Path(self.mktemp())
         self.pki.mkdir()
         self.task.startService()
@@ -67,7 +67,7 @@ class TrustBackupTests(WiredCase):
         """The new key alone opens the file."""
         self.archive.keyring.adopt(keyring(NEW))
         self.run_for(SOON_S)
-        self.archive = Archive(self.place, keyring(NEW))
+        self.archive = BackupArchive(self.place, keyring(NEW))
         self.assertEqual(self.revoked(), set())
 
     def test_place_that_is_down(self) -> None:

@@ -28,7 +28,7 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.raft.messages import HardState
 from twistedkv.server.bootstrap.firststart import ANSWER_TIMEOUT_S, create_wal, force_alone, found_or_join
-from twistedkv.server.bootstrap.founding import BootstrapError, Founding, new_cluster
+from twistedkv.server.bootstrap.founding import BootstrapError, BootstrapPlan, new_cluster
 from twistedkv.state.cluster.members import MemberInfo, cluster_id, member_id
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
@@ -67,7 +67,7 @@ class _Case(SynchronousTestCase):
         }
         return load_config(flags, {})
 
-    def found(self, config: Config, **arguments: Any) -> Deferred[Founding]:
+    def found(self, config: Config, **arguments: Any) -> Deferred[BootstrapPlan]:
         return Deferred.fromCoroutine(found_or_join(config, self.network.reactor, self.network.tls[1], **arguments))
 
     def serve(
@@ -96,7 +96,7 @@ class _Case(SynchronousTestCase):
             for port in ports
         ]
 
-    def refusal(self, waiting: Deferred[Founding]) -> str:
+    def refusal(self, waiting: Deferred[BootstrapPlan]) -> str:
         self.network.settle()
         text = str(self.failureResultOf(waiting, BootstrapError).value)
         self.assertNotIn("\n", text)
@@ -311,7 +311,7 @@ class CreateLogTests(SynchronousTestCase):
 
     def test_joining(self) -> None:
         """The log of a joining member has only its ids."""
-        create_wal(self.location(), Founding(5, 6, (), HardState(), {}))
+        create_wal(self.location(), BootstrapPlan(5, 6, (), HardState(), {}))
         metadata, hard_state, entries = self.open()
         self.assertEqual((metadata.NodeID, metadata.ClusterID, hard_state, entries), (5, 6, HardState(), []))
 

@@ -19,10 +19,10 @@ from twistedkv.raft import confchange
 from twistedkv.raft.messages import Entry, EntryType, HardState, SnapshotMeta
 from twistedkv.server.bootstrap.founding import (
     BootstrapError,
-    Forced,
-    Founding,
+    BootstrapPlan,
+    ForcedNewCluster,
     RunningCluster,
-    Versions,
+    VersionResponse,
     check_advertised,
     check_named,
     check_not_started,
@@ -118,9 +118,9 @@ def running(text: str, ids: Iterable[int] = range(11, 100), cluster: int = 0xC) 
 
 
 class JoinTests(_Case):
-    def join(self, *clusters: RunningCluster, versions: Sequence[str] = ("3.5.0",)) -> Founding:
+    def join(self, *clusters: RunningCluster, versions: Sequence[str] = ("3.5.0",)) -> BootstrapPlan:
         answers = [
-            cluster._replace(url=f"https://10.0.0.{number}:2380", versions=Versions("3.5.1", version))
+            cluster._replace(url=f"https://10.0.0.{number}:2380", versions=VersionResponse("3.5.1", version))
             for cluster in clusters
             for number, version in zip((1, 3), versions or ("",), strict=False)
         ]
@@ -184,10 +184,11 @@ class JoinTests(_Case):
             cluster = running(OURS)
             pairs = zip((1, 3), told, strict=False)
             return [
-                cluster._replace(url=f"https://10.0.0.{each}:2380", versions=Versions(*told)) for each, told in pairs
+                cluster._replace(url=f"https://10.0.0.{each}:2380", versions=VersionResponse(*told))
+                for each, told in pairs
             ]
 
-        def join(*told: Any, stranger: RunningCluster | None = None) -> Founding:
+        def join(*told: Any, stranger: RunningCluster | None = None) -> BootstrapPlan:
             others = [stranger] if stranger else []
             return joined(parse_cluster(OURS), "b", [*answers(*told), *others])
 
@@ -199,7 +200,7 @@ class JoinTests(_Case):
         )
         for told in (("3.5.1", "3.5.0"), ("3.5.33", "3.0.0", 2)):
             self.assertEqual(join(told).member_id, 12)
-        old = Versions("3.4.23", "3.4.0")
+        old = VersionResponse("3.4.23", "3.4.0")
         stranger = running(OURS, cluster=0xD)._replace(url="https://10.0.0.3:2380", versions=old)
         self.assertEqual(join(("3.5.1", "3.5.0"), stranger=stranger).member_id, 12)
 
@@ -232,7 +233,9 @@ class AnswerTests(_Case):
 
     def test_versions(self) -> None:
         """Versions are read as etcd writes them."""
-        self.assertEqual(parse_versions(b'{"etcdserver":"3.5.1","etcdcluster":"3.5.0"}'), Versions("3.5.1", "3.5.0"))
+        self.assertEqual(
+            parse_versions(b'{"etcdserver":"3.5.1","etcdcluster":"3.5.0"}'), VersionResponse("3.5.1", "3.5.0")
+        )
         self.assertRaises(ValueError, parse_versions, b'{"etcdserver":"3.5.1"}')
         self.assertRaises(ValueError, parse_versions, b"[]")
 
@@ -240,13 +243,13 @@ class AnswerTests(_Case):
 class ForceNewClusterTests(_Case):
     def force(
         self, entries: Sequence[Entry], commit: int, applied: int = 0, me: int = 1, vote: int = 0, term: int = 2
-    ) -> Forced:
+    ) -> ForcedNewCluster:
         membership = Replay().apply(entries[:applied]).members
         return force_new_cluster(
             entries, HardState(term, vote, commit), SnapshotMeta(), membership, applied, me, urls(me)
         )
 
-    def outcome(self, entries: Sequence[Entry], forced: Forced) -> Replay:
+    def outcome(self, entries: Sequence[Entry], forced: ForcedNewCluster) -> Replay:
         """Apply the whole log from its beginning."""
         first = forced.entries[0].index if forced.entries else len(entries) + 1
         whole = [*entries[: first - 1], *forced.entries]
@@ -278,7 +281,7 @@ class ForceNewClusterTests(_Case):
         whole = [*entries, *forced.entries]
         for applied in (3, len(whole)):
             again = self.force(whole, commit=forced.hard_state.commit, applied=applied)
-            self.assertEqual(again, Forced([], forced.hard_state))
+            self.assertEqual(again, ForcedNewCluster([], forced.hard_state))
 
     def test_all_other_members_are_removed(self) -> None:
         """Learners are removed, too, and members whose addition was not committed."""
@@ -370,7 +373,7 @@ class ForceNewClusterTests(_Case):
             if old != new:
                 self.assertEqual((confchange.decode(old), new), (remove(me), Entry(old.term, old.index, b"")))
         whole = [*entries[: first - 1], *forced.entries]
-        self.assertEqual(self.force(whole, len(whole), applied, me), Forced([], forced.hard_state))
+        self.assertEqual(self.force(whole, len(whole), applied, me), ForcedNewCluster([], forced.hard_state))
 
 
 @st.composite

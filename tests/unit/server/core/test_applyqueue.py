@@ -35,7 +35,7 @@ from twistedkv.server.core.applyqueue import RETRY_S, ApplyQueue
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence import database as statekeeper
 from twistedkv.server.persistence.database import MemberDatabase
-from twistedkv.server.persistence.sweeper import Sweeper
+from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.waiters import RequestWaiters
 from twistedkv.state.apply import META_APPLIED_INDEX, Alarms, Applier
@@ -120,7 +120,7 @@ class ApplyingTests(SynchronousTestCase):
             TimeRecorder(self.clock.seconds),
             keyring=None,
         )
-        self.sweeper = Sweeper(self.store, self.database.run_after_flush, self.clock, -1, Metrics())
+        self.sweeper = CompactionSweeper(self.store, self.database.run_after_flush, self.clock, -1, Metrics())
         self.apply_queue = ApplyQueue(
             applier=self.applier,
             waiting=self.waiting,

@@ -23,7 +23,7 @@ from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
 from twistedkv.server.ids import META_MEMBER
 from twistedkv.state.apply import META_APPLIED_INDEX, META_INSTALLED
 from twistedkv.storage.backend import Bucket
-from twistedkv.storage.wal.files import WAL, Recovered
+from twistedkv.storage.wal.files import WAL, RecoveredLog
 
 ME, LEADER = 1, 2
 
@@ -98,7 +98,7 @@ class SnapshotInstallerTests(SynchronousTestCase):
         self.successResultOf(receiving.write(copy.read(copy.size_bytes)))
         self.successResultOf(receiving.finish())
 
-    def log(self) -> Recovered:
+    def log(self) -> RecoveredLog:
         """Read the log on disk after the member has stopped."""
         wal, recovered = WAL.open(self.station.directory, keyring=None)
         wal.close()
@@ -424,7 +424,7 @@ class FinishTests(SynchronousTestCase):
     def tearDown(self) -> None:
         self.wal.close()
 
-    def open(self) -> Recovered:
+    def open(self) -> RecoveredLog:
         self.wal.close()
         self.wal, recovered = WAL.open(self.directory, segment_bytes=SEGMENT_BYTES, disk=FaultyDisk(), keyring=None)
         return recovered

@@ -12,7 +12,7 @@ from twistedkv.errors import LeaseNotFoundError, TooManyRequestsError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.server.core.leaseclock import CHECKPOINT_S, MAX_REVOKED_PER_SCAN, LeaseClock
-from twistedkv.server.metrics.metrics import LEASE_SECONDS, Distribution
+from twistedkv.server.metrics.metrics import LEASE_SECONDS, Histogram
 from twistedkv.state.lease import Lessor
 
 
@@ -44,7 +44,7 @@ class LeaseClockTests(SynchronousTestCase):
             self.clock,
             lambda: self.now_s,
             1.0,
-            Distribution(LEASE_SECONDS),
+            Histogram(LEASE_SECONDS),
             checkpoints,
             self.failures.append,
             self.slicer,

@@ -29,7 +29,7 @@ from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, Message, MessageType
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core import proposals
-from twistedkv.server.core.proposals import Proposals
+from twistedkv.server.core.proposals import ProposalQueue
 from twistedkv.server.ids import RequestIds
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.sizelimit import SizeLimit
@@ -44,7 +44,7 @@ TIMEOUT_S, ELECTION_S = 7.0, 1.0
 class Again:
     """A waiter that makes another request when it fails."""
 
-    def __init__(self, asked: Proposals, waiter: Waiter) -> None:
+    def __init__(self, asked: ProposalQueue, waiter: Waiter) -> None:
         self._asked = asked
         self._waiter = waiter
 
@@ -77,7 +77,7 @@ class ProposalsCase(SynchronousTestCase):
             ConfState((ME, OTHER, THIRD)),
             1,
         )
-        self.proposals = Proposals(
+        self.proposals = ProposalQueue(
             node=self.node,
             peers=self.peers,
             membership=Membership({each: MemberInfo(each, (f"http://192.0.2.{each}:1",)) for each in (1, 2, 3)}),

@@ -10,21 +10,21 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.calls import SlowCall
 from twistedkv.errors import Code, StoppedError
 from twistedkv.pb.methods import RANGE
-from twistedkv.protocols.rpc import Peer, ServerMethod
-from twistedkv.scheduling.fairness import Sender
+from twistedkv.protocols.rpc import CallPeer, ServerMethod
+from twistedkv.scheduling.fairness import ConnectionClient
 from twistedkv.server.core import readmemory
-from twistedkv.server.core.readmemory import CONNECTION_READS, PACE_POLLS, POLL_S, ReadMemory, Reservation
+from twistedkv.server.core.readmemory import CONNECTION_READS, PACE_POLLS, POLL_S, ReadMemory, ReadReservation
 
 MIB = 1 << 20
 METHOD = ServerMethod(RANGE, lambda call: None)
 
 
-def connection() -> Peer:
+def connection() -> CallPeer:
     """All of these are equal, like those of a Unix socket."""
-    return Peer("", 0, None, False)
+    return CallPeer("", 0, None, False)
 
 
-def runs(reservation: Reservation) -> bool:
+def runs(reservation: ReadReservation) -> bool:
     return reservation.turn is None
 
 
@@ -36,12 +36,12 @@ class ReadMemoryTests(SynchronousTestCase):
         self.memory = ReadMemory(self.clock)
         self.pool = self.memory.large
 
-    def reserve(self, size_bytes: int, peer: Peer | None = None) -> Reservation:
+    def reserve(self, size_bytes: int, peer: CallPeer | None = None) -> ReadReservation:
         call = SlowCall(METHOD)
         call.peer = peer or connection()
         return self.memory.reserve(call, size_bytes)
 
-    def respond(self, reservation: Reservation) -> Reservation:
+    def respond(self, reservation: ReadReservation) -> ReadReservation:
         """End a read with a response of the size that it has reserved, which the client has not read yet."""
         self.assertTrue(runs(reservation))
         reservation.call.unread_bytes = reservation.wanted_bytes
@@ -67,8 +67,8 @@ class ReadMemoryTests(SynchronousTestCase):
         self.assertTrue(runs(second))
 
     def test_many_connections_give_a_client_no_more_turns(self) -> None:
-        def connection_of(client: str) -> Peer:
-            return connection()._replace(sender=Sender(client))
+        def connection_of(client: str) -> CallPeer:
+            return connection()._replace(sender=ConnectionClient(client))
 
         noisy = [self.reserve(100 * MIB, connection_of("noisy")) for _ in range(20)]
         quiet = self.reserve(100 * MIB, connection_of("quiet"))
@@ -140,7 +140,7 @@ class ReadMemoryTests(SynchronousTestCase):
         """While reads come, grow and are cancelled, the limit holds. All end, and nothing is left."""
         for seed in range(20):
             random, peers = Random(seed), [connection() for _ in range(8)]
-            reads: list[Reservation] = []
+            reads: list[ReadReservation] = []
             calls: list[SlowCall] = []
             for step in range(5_000):
                 if step < 100:

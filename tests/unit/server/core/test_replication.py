@@ -22,11 +22,11 @@ from twistedkv.pb.raft_pb2 import (
     ConfChangeUpdateNode,
     ConfChangeV2,
 )
-from twistedkv.protocols.peer.receiver import Receiver
+from twistedkv.protocols.peer.receiver import PeerReceiver
 from twistedkv.raft import confchange
 from twistedkv.raft.messages import Entry, Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.raft.progress import ProgressState
-from twistedkv.server.core.replication import Replication
+from twistedkv.server.core.replication import Replicator
 from twistedkv.server.snapshot.sender import SNAPSHOT_RETRY_S
 from twistedkv.state.cluster.members import MemberInfo, Membership
 
@@ -36,7 +36,7 @@ ME = 1
 class Peers(NoPeers):
     """Records messages, refuses invalid URLs, and can report a message as lost while it is being sent."""
 
-    def __init__(self, receiver: Receiver) -> None:
+    def __init__(self, receiver: PeerReceiver) -> None:
         super().__init__(receiver)
         self.loses = False
 
@@ -59,7 +59,7 @@ class ReplicationCase(SynchronousTestCase):
         founders = [founder(each) for each in (1, 2, 3)]
         self.station = Station(ME, Path(self.mktemp()), founders, {"max-learners": "3"})
         self.member = self.station.open(self.clock, Peers)
-        self.replication: Replication = self.member.cluster.replication
+        self.replication: Replicator = self.member.cluster.replication
         self.peers = self.member.cluster.peers
         self.member.start()
         self.clock.advance(0)

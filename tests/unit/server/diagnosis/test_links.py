@@ -8,10 +8,10 @@ from twisted.internet.error import ConnectionDone
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.wires import founder
-from twistedkv.protocols.peer.interfaces import Reply
+from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.server.diagnosis.links import LinkTester
 
-_NOT_FOUND = Reply(404, {}, b"404 page not found")
+_NOT_FOUND = PeerReply(404, {}, b"404 page not found")
 
 
 class LinkTesterTests(SynchronousTestCase):
@@ -32,10 +32,10 @@ class LinkTesterTests(SynchronousTestCase):
 
     def test_who_responds(self):
         """It must be that member, or one that only tells the ID of the cluster, as etcd does."""
-        self.assertEqual(self.error_after(Reply(200, {}, b"2")), "")
-        self.assertEqual(self.error_after(_NOT_FOUND, Reply(200, {"x-etcd-cluster-id": "c"}, b"[]")), "")
-        self.assertIn("member 3a", self.error_after(Reply(200, {}, b"3a")))
-        self.assertIn("not the peer port", self.error_after(*[Reply(200, {}, b"<html>")] * 2))
+        self.assertEqual(self.error_after(PeerReply(200, {}, b"2")), "")
+        self.assertEqual(self.error_after(_NOT_FOUND, PeerReply(200, {"x-etcd-cluster-id": "c"}, b"[]")), "")
+        self.assertIn("member 3a", self.error_after(PeerReply(200, {}, b"3a")))
+        self.assertIn("not the peer port", self.error_after(*[PeerReply(200, {}, b"<html>")] * 2))
 
     def test_no_response(self):
         """Each error has a reason, because an empty one means success."""
@@ -52,5 +52,5 @@ class LinkTesterTests(SynchronousTestCase):
         response = Deferred()
         self.responses.append(response)
         first, second = self.tester.test(), self.tester.test()
-        response.callback(Reply(200, {}, b"2"))
+        response.callback(PeerReply(200, {}, b"2"))
         self.assertEqual([link.error for each in (first, second) for link in self.successResultOf(each)], ["", ""])

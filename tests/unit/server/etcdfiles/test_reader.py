@@ -37,7 +37,7 @@ from twistedkv.server.etcdfiles.bbolt import LEAF_BYTES, PAGE_BYTES
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.server.snapshot.load import load_state
-from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED, Loaded
+from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED, LoadedState
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX
 from twistedkv.state.v2.text import decode, encode
@@ -158,7 +158,7 @@ class ContentTests(SynchronousTestCase):
 class V2StoreTests(SynchronousTestCase):
     """The v2 store in the message."""
 
-    def loaded(self, source: SnapshotReader) -> Loaded:
+    def loaded(self, source: SnapshotReader) -> LoadedState:
         """The state loaded after installing a snapshot."""
         return load_state(installed(source), load_config({"data-dir": "d"}, {}))
 

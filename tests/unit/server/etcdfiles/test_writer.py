@@ -23,7 +23,7 @@ from twistedkv.server.etcdfiles import writer as snapshot
 from twistedkv.server.etcdfiles.bbolt import BoltReader
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state, crc32c_of
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.persistence.sweeper import Sweeper
+from twistedkv.server.persistence.sweeper import CompactionSweeper
 from twistedkv.server.persistence.writebehind import WriteBehind
 from twistedkv.state.apply import META_APPLIED_INDEX, META_APPLIED_TERM, META_INSTALLED
 from twistedkv.state.cluster.members import MemberInfo, Membership
@@ -57,7 +57,7 @@ class Source:
         self.write_behind = WriteBehind(
             self.backend, self.worker, self._take, self.clock, self.failures.append, lambda _: None
         )
-        self.sweeper = Sweeper(self.store, self.run_after_flush, self.clock, -1, Metrics())
+        self.sweeper = CompactionSweeper(self.store, self.run_after_flush, self.clock, -1, Metrics())
         self.store.record(Bucket.MEMBERS, b"%x" % ME.id, ME.to_json())
 
     def run_after_flush(self, function: Any, *arguments: Any) -> Deferred[Any]:

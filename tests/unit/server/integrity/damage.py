@@ -6,8 +6,8 @@ from sqlalchemy import create_engine
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.replayed import fill
-from twistedkv.server.integrity.check import Content, check_database
-from twistedkv.server.integrity.faults import Faults, Repair
+from twistedkv.server.integrity.check import DatabaseSummary, check_database
+from twistedkv.server.integrity.faults import FaultCollector, RepairAction
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.storage.backend import FROM_KEY, BackendError, pack
 from twistedkv.storage.sql.backend import SQLBackend
@@ -15,8 +15,8 @@ from twistedkv.storage.sql.schema import buckets
 
 
 class FaultCase(SynchronousTestCase):
-    def check(self, backend: SQLBackend) -> tuple[Content | None, Faults]:
-        faults = Faults()
+    def check(self, backend: SQLBackend) -> tuple[DatabaseSummary | None, FaultCollector]:
+        faults = FaultCollector()
         self.progress: list[tuple[int, int]] = []
         content = check_database("it", backend, faults, lambda *done: self.progress.append(done), keyring=None)
         return content, faults
@@ -52,7 +52,7 @@ class SQLDamage:
         """A binary value in SQL."""
         return f"CAST('{text}' AS {self.blob})"
 
-    def assert_found(self, repair: Repair, *texts: str) -> None:
+    def assert_found(self, repair: RepairAction, *texts: str) -> None:
         """Check that these are the faults."""
         _, faults = self.check(self.make_backend())
         self.assertEqual(faults.lines(), [*(f"- {text}" for text in texts), repair.value])
@@ -70,14 +70,14 @@ class SQLDamage:
         """A changed value is found by its checksum."""
         self.run_sql(f"UPDATE revisions SET value = {self.literal('valuE')} WHERE revision = {pack(4)}")
         self.assert_found(
-            Repair.REPLACE, "the database is damaged: revision 4 in revisions does not match its checksum"
+            RepairAction.REPLACE, "the database is damaged: revision 4 in revisions does not match its checksum"
         )
 
     def test_version(self) -> None:
         """The versions of a key count its changes."""
         self.run_sql(f"UPDATE revisions SET version = 7 WHERE revision = {pack(4)}")
         self.assert_found(
-            Repair.REPLACE,
+            RepairAction.REPLACE,
             "revisions: revision 4 of key 'a' has version 7 and create revision 2 instead of 2 and 2",
         )
 
@@ -85,7 +85,7 @@ class SQLDamage:
         """All versions of a key have the revision at which it was created."""
         self.run_sql(f"UPDATE revisions SET create_revision = 3 WHERE revision = {pack(4)}")
         self.assert_found(
-            Repair.REPLACE,
+            RepairAction.REPLACE,
             "revisions: revision 4 of key 'a' has version 2 and create revision 3 instead of 2 and 2",
         )
 
@@ -107,7 +107,7 @@ class SQLDamage:
     def test_deletion_without_a_key(self) -> None:
         """Only a key that exists can be deleted."""
         self.run_sql(f"UPDATE revisions SET key = {self.literal('z')} WHERE revision = {pack(3)}", *self.reindex)
-        self.assert_found(Repair.REPLACE, "revisions: revision 5 of key 'b' deletes a key that does not exist")
+        self.assert_found(RepairAction.REPLACE, "revisions: revision 5 of key 'b' deletes a key that does not exist")
 
     def test_missing_revisions(self) -> None:
         """No revision after the compact one may be missing, not even the last."""
@@ -116,7 +116,7 @@ class SQLDamage:
             *self.reindex,
         )
         self.assert_found(
-            Repair.REPLACE,
+            RepairAction.REPLACE,
             "revisions: revision 3 is missing",
             "revisions: revision 5 is missing",
             "revisions: revision 6 lacks some of its changes",
@@ -126,12 +126,14 @@ class SQLDamage:
     def test_stored_revision(self) -> None:
         """There are no rows after the stored revision."""
         self.run_sql(f"UPDATE bucket_meta SET value = {self.literal('6')} WHERE key = {self.literal('revision')}")
-        self.assert_found(Repair.REPLACE, "revisions: there are rows up to revision 8, but the last write ended at 6")
+        self.assert_found(
+            RepairAction.REPLACE, "revisions: there are rows up to revision 8, but the last write ended at 6"
+        )
 
     def test_wrong_entry(self) -> None:
         """An entry of the index by key has the fields of its row."""
         self.run_sql(f"UPDATE key_revisions SET lease = 5 WHERE revision = {pack(4)}")
-        self.assert_found(Repair.INDEX, "key_revisions: rows that differ from those in revisions: 1")
+        self.assert_found(RepairAction.INDEX, "key_revisions: rows that differ from those in revisions: 1")
 
     def test_index(self) -> None:
         """The index by key may lag behind, but not have gaps or entries without a row."""
@@ -142,7 +144,7 @@ class SQLDamage:
             f"INSERT INTO key_revisions (key, revision) VALUES ({self.literal('b')}, {pack(2)})",
         )
         self.assert_found(
-            Repair.INDEX,
+            RepairAction.INDEX,
             "key_revisions: missing rows: 2, the first for revision 2",
             "key_revisions: rows that are not in revisions: 1",
         )
@@ -156,7 +158,7 @@ class SQLDamage:
     def test_lease(self) -> None:
         """A key's lease exists."""
         self.run_sql("DELETE FROM bucket_leases")
-        self.assert_found(Repair.LEASES, "key 'e' has lease 77, which does not exist")
+        self.assert_found(RepairAction.LEASES, "key 'e' has lease 77, which does not exist")
 
     def test_records(self) -> None:
         """Every record can be decoded, and belongs to its key."""
@@ -177,7 +179,7 @@ class SQLDamage:
                 self.run_sql(saved, f"UPDATE bucket_{table} SET {damage.format(**literals)}")
                 _, faults = self.check(self.make_backend())
                 self.assertRegex(faults.lines()[0], f"^- {text}")
-                self.assertEqual(faults.lines()[-1], Repair.REPLACE.value)
+                self.assertEqual(faults.lines()[-1], RepairAction.REPLACE.value)
                 self.run_sql(
                     f"DELETE FROM bucket_{table}", f"INSERT INTO bucket_{table} SELECT * FROM saved", "DROP TABLE saved"
                 )
@@ -187,14 +189,16 @@ class SQLDamage:
         """The numbers that tell where the log continues are there, and fit each other."""
         meta = f"UPDATE bucket_meta SET value = {{}} WHERE key = {self.literal('applied_term')}"
         self.run_sql(meta.format(self.literal("-1")))
-        self.assert_found(Repair.REPLACE, "meta: the record 'applied_term' cannot be read: '-1' is not a valid number")
+        self.assert_found(
+            RepairAction.REPLACE, "meta: the record 'applied_term' cannot be read: '-1' is not a valid number"
+        )
         self.run_sql(
             meta.format(self.literal("3")),
             f"INSERT INTO bucket_meta (key, value) VALUES ({self.literal('compact_revision')}, {self.literal('9')})",
             f"DELETE FROM bucket_meta WHERE key = {self.literal('applied_index')}",
         )
         self.assert_found(
-            Repair.REPLACE,
+            RepairAction.REPLACE,
             "meta: the record 'applied_index' is missing",
             "meta: compact_revision is 9, but revision is only 8",
         )
@@ -203,18 +207,20 @@ class SQLDamage:
         """A cluster has members, and none of them was removed."""
         self.run_sql("INSERT INTO bucket_members_removed (key, value) SELECT key, value FROM bucket_members")
         self.assert_found(
-            Repair.REPLACE,
+            RepairAction.REPLACE,
             "members: member a is also in members_removed",
             "members: member b is also in members_removed",
         )
         self.run_sql("DELETE FROM bucket_members_removed", "DELETE FROM bucket_members")
-        self.assert_found(Repair.REPLACE, "members: there is no voting member")
+        self.assert_found(RepairAction.REPLACE, "members: there is no voting member")
 
     def test_later_cluster(self) -> None:
         """A cluster of later releases needs a later release."""
         key = self.literal("twistedkvFeatureLevel")
         self.run_sql(f"INSERT INTO bucket_cluster (key, value) VALUES ({key}, {self.literal('99')})")
-        self.assert_found(Repair.UPGRADE, f"cluster: it has feature level 99, and this release supports {OWN_LEVEL}")
+        self.assert_found(
+            RepairAction.UPGRADE, f"cluster: it has feature level 99, and this release supports {OWN_LEVEL}"
+        )
 
     def test_times(self) -> None:
         """Time does not go back, and no revision after the last one has a time."""
@@ -222,7 +228,7 @@ class SQLDamage:
             "DELETE FROM revision_times", "INSERT INTO revision_times VALUES (2, 100), (4, 99), (5, 101), (9, 102)"
         )
         self.assert_found(
-            Repair.TIMES,
+            RepairAction.TIMES,
             "revision_times: revision 4 is not later than revision 2",
             "revision_times: revision 9 has a time, but the last one is 8",
         )
@@ -235,7 +241,7 @@ class SQLDamage:
             f"UPDATE bucket_meta SET value = {self.literal('6')} WHERE key = {self.literal('revision')}",
         )
         self.assert_found(
-            Repair.REPLACE,
+            RepairAction.REPLACE,
             "revisions: there are rows up to revision 8, but the last write ended at 6",
             "revision_times: revision 8 has a time, but the last one is 6",
         )
@@ -245,12 +251,12 @@ class SQLDamage:
         self.run_sql("DELETE FROM schema_version")
         _, faults = self.check(self.make_backend())
         self.assertIn("schema_version is empty", faults.lines()[0])
-        self.assertEqual(faults.lines()[1:], [Repair.REPLACE.value])
+        self.assertEqual(faults.lines()[1:], [RepairAction.REPLACE.value])
 
     def test_tables(self) -> None:
         """A missing table is named."""
         self.run_sql("DROP TABLE bucket_auth")
-        self.assert_found(Repair.REPLACE, "the table bucket_auth is missing")
+        self.assert_found(RepairAction.REPLACE, "the table bucket_auth is missing")
 
     def test_later_schema(self) -> None:
         """The tables of a later release are not interpreted."""
@@ -275,7 +281,7 @@ class SQLDamage:
         content, faults = self.check(self.make_backend())
         self.assertEqual((content and content.rows, faults.lines()), (8, []))
         self.run_sql("DELETE FROM leases")
-        self.assert_found(Repair.LEASES, "key 'e' has lease 77, which does not exist")
+        self.assert_found(RepairAction.LEASES, "key 'e' has lease 77, which does not exist")
 
     def test_many_faults(self) -> None:
         """Only the first faults are listed, and the others counted."""

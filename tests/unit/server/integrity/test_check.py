@@ -16,7 +16,7 @@ from sqlalchemy import make_url
 from tests.support.examples import examples
 from tests.support.replayed import founded, random_log
 from tests.unit.server.integrity.damage import FaultCase, SQLDamage
-from twistedkv.server.integrity.faults import Repair
+from twistedkv.server.integrity.faults import RepairAction
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.sqlite import SQLite
@@ -61,7 +61,7 @@ class SQLiteCheckTests(SQLDamage, FaultCase):
         """A value that somebody has changed to a text is found: a member could not read it."""
         self.run_sql("UPDATE revisions SET value = 'text' WHERE version = 1", "UPDATE bucket_auth SET key = 'text'")
         self.assert_found(
-            Repair.REPLACE,
+            RepairAction.REPLACE,
             "bucket_auth: the column key has values that are not of type blob",
             "revisions: the column value has values that are not of type blob",
         )
@@ -78,7 +78,7 @@ class SQLiteCheckTests(SQLDamage, FaultCase):
             file.write(bytes(100))
         content, faults = self.check(self.make_backend())
         self.assertIsNone(content)
-        self.assertEqual(faults.lines()[-1], Repair.REPLACE.value)
+        self.assertEqual(faults.lines()[-1], RepairAction.REPLACE.value)
 
     def test_no_file(self) -> None:
         """A missing file is not created."""

@@ -9,7 +9,7 @@ from tests.unit.server.lease.stalling import stall_applying
 from twistedkv.errors import NoLeaderError
 from twistedkv.pb.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest
-from twistedkv.protocols.http import Answer
+from twistedkv.protocols.http import CompleteResponse
 from twistedkv.server.lease.peerapi import APPLY_TIMEOUT_S, ENDED_TIMEOUT_S, LeaseSite
 from twistedkv.server.lease.primary import PrimaryLessor
 from twistedkv.server.peersite import PeerRequest
@@ -29,17 +29,17 @@ class LeaseSiteTests(PlayedCase):
         self.applier.lessor.attach(7, b"k")
         self.site = LeaseSite(PrimaryLessor(self.member), self.clock, self.member.host.slicer)
 
-    def renew(self, lease_id: int = 7) -> Deferred[Answer]:
+    def renew(self, lease_id: int = 7) -> Deferred[CompleteResponse]:
         return self.post(LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
 
-    def post(self, body: bytes) -> Deferred[Answer]:
+    def post(self, body: bytes) -> Deferred[CompleteResponse]:
         return self.site.renew(PeerRequest("/leases", body))
 
-    def time_to_live(self, lease_id: int = 7, keys: bool = False) -> Deferred[Answer]:
+    def time_to_live(self, lease_id: int = 7, keys: bool = False) -> Deferred[CompleteResponse]:
         request = LeaseInternalRequest(LeaseTimeToLiveRequest=LeaseTimeToLiveRequest(ID=lease_id, keys=keys))
         return self.site.time_to_live(PeerRequest("/leases", request.SerializeToString()))
 
-    def of(self, answered: Deferred[Answer]) -> tuple[int, bytes]:
+    def of(self, answered: Deferred[CompleteResponse]) -> tuple[int, bytes]:
         """Status and body."""
         answer = self.successResultOf(answered)
         return answer.status, answer.body

@@ -7,7 +7,7 @@ from functools import partial
 from twisted.internet.defer import Deferred, succeed
 
 from tests.support.membercase import PlayedCase, learner, started, waiting
-from twistedkv.protocols.http import ERROR_TEXT, PAGE_NOT_FOUND, Answer
+from twistedkv.protocols.http import ERROR_TEXT, PAGE_NOT_FOUND, CompleteResponse
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.peersite import MAX_BODY_BYTES, PeerRequest
 from twistedkv.server.tasks.background import peer_site
@@ -24,13 +24,15 @@ class PeerSiteCase(PlayedCase):
         self.play(started(ME), started(2), learner(LEARNER))
         self.site = peer_site(self.member, Reconfiguration(self.member, self.clock.seconds))
 
-    def ask(self, method: str, path: str, body: bytes = b"") -> Answer:
+    def ask(self, method: str, path: str, body: bytes = b"") -> CompleteResponse:
         return self.successResultOf(self.site.answer(method, path, body))
 
-    def check(self, answer: Answer, status: int, body: bytes, fields: tuple[tuple[bytes, bytes], ...]) -> None:
+    def check(
+        self, answer: CompleteResponse, status: int, body: bytes, fields: tuple[tuple[bytes, bytes], ...]
+    ) -> None:
         self.assertEqual((answer.status, answer.body, answer.fields.pairs), (status, body, fields))
 
-    def refused(self, answer: Answer, status: int, text: bytes) -> None:
+    def refused(self, answer: CompleteResponse, status: int, text: bytes) -> None:
         """Check an error in Go's format, with the cluster id in the header."""
         self.check(answer, status, text + b"\n", (*ERROR_TEXT.pairs, CLUSTER))
 
@@ -58,7 +60,7 @@ class PathTests(PeerSiteCase):
         """A handler gets the requests to its path and, if that ends with a slash, to all paths below it."""
         seen: list[tuple[str, PeerRequest]] = []
 
-        def take(name: str, request: PeerRequest) -> Deferred[Answer]:
+        def take(name: str, request: PeerRequest) -> Deferred[CompleteResponse]:
             seen.append((name, request))
             return succeed(PAGE_NOT_FOUND)
 
@@ -72,7 +74,7 @@ class PathTests(PeerSiteCase):
     def test_a_failing_handler(self) -> None:
         """Its exception is passed to the connection, which logs it and responds."""
 
-        def broken(request: PeerRequest) -> Deferred[Answer]:
+        def broken(request: PeerRequest) -> Deferred[CompleteResponse]:
             raise LookupError("broken")
 
         self.site.add("GET", "/broken", broken)

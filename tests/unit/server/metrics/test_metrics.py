@@ -11,7 +11,7 @@ from tests.unit.server.metrics.samples import samples
 from twistedkv.errors import Code
 from twistedkv.pb.methods import DEFRAGMENT
 from twistedkv.protocols.rpc import ServerMethod
-from twistedkv.server.metrics.metrics import Applied, Distribution, Metrics
+from twistedkv.server.metrics.metrics import ApplyLabels, Histogram, Metrics
 
 
 class MetricsTests(SynchronousTestCase):
@@ -142,7 +142,7 @@ class MetricsTests(SynchronousTestCase):
 
     def test_applies_are_told_apart_by_operation(self) -> None:
         """Each operation and result has its own histogram."""
-        self.metrics.applied(Applied("v3", "Put", True), 1, 0.00015)
+        self.metrics.applied(ApplyLabels("v3", "Put", True), 1, 0.00015)
         labels = {"version": "v3", "op": "Put", "success": "true"}
         self.assertEqual(self.value("etcd_server_apply_duration_seconds_bucket", **labels, le="0.0001"), 0)
         self.assertEqual(self.value("etcd_server_apply_duration_seconds_bucket", **labels, le="0.0002"), 1)
@@ -181,7 +181,7 @@ class DistributionTests(SynchronousTestCase):
         """Values below, between, equal to and above the bounds."""
         from prometheus_client.metrics_core import Metric
 
-        distribution, metric = Distribution((1.0, 2.0)), Metric("m", "", "histogram")
+        distribution, metric = Histogram((1.0, 2.0)), Metric("m", "", "histogram")
         for value in (0.0, 1.0, 1.5, 2.0, 3.0):
             distribution.observe(value)
         distribution.add_to(metric, {})

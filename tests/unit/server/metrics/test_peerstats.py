@@ -12,18 +12,18 @@ from twisted.trial.unittest import SynchronousTestCase
 from twistedkv.server.metrics.peerstats import (
     CAPACITY,
     NO_MINIMUM_MS,
-    Appends,
+    AppendLatency,
+    AppendRates,
+    AppendStats,
     FollowerStats,
-    Latency,
     PeerStats,
-    Rates,
 )
 
 
 class AppendsTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock = Clock()
-        self.appends = Appends(self.clock.seconds)
+        self.appends = AppendStats(self.clock.seconds)
 
     def note(self, writes: int, count: int = 1, size: int = 100) -> None:
         """Record these writes, a tenth of a second apart."""
@@ -40,9 +40,9 @@ class AppendsTests(SynchronousTestCase):
 
     def test_a_lone_append_has_no_rate(self) -> None:
         """A single append has no rate."""
-        self.assertEqual(self.appends.rates(), Rates(0, 0))
+        self.assertEqual(self.appends.rates(), AppendRates(0, 0))
         self.note(1)
-        self.assertEqual(self.appends.rates(), Rates(0, 0))
+        self.assertEqual(self.appends.rates(), AppendRates(0, 0))
         self.assertEqual(self.appends.count, 1)
 
     def test_rates_end_a_second_after_the_last_append(self) -> None:
@@ -51,7 +51,7 @@ class AppendsTests(SynchronousTestCase):
         self.clock.advance(1.0)
         self.assertGreater(self.appends.rates().appends_per_s, 0)
         self.clock.advance(0.01)
-        self.assertEqual(self.appends.rates(), Rates(0, 0))
+        self.assertEqual(self.appends.rates(), AppendRates(0, 0))
         self.note(2)
         self.assertAlmostEqual(self.appends.rates().appends_per_s, 20)
         self.assertEqual(self.appends.count, 13)
@@ -72,7 +72,7 @@ class AppendsTests(SynchronousTestCase):
 class FollowerStatsTests(SynchronousTestCase):
     def test_a_follower_that_got_nothing(self) -> None:
         """Without appends the minimum latency is 2^63, as in etcd."""
-        self.assertEqual(FollowerStats().latency(), Latency(0, 0, 0, NO_MINIMUM_MS, 0))
+        self.assertEqual(FollowerStats().latency(), AppendLatency(0, 0, 0, NO_MINIMUM_MS, 0))
 
     def test_times_are_in_milliseconds(self) -> None:
         """Latencies are in milliseconds, rounded to nanoseconds."""

@@ -18,7 +18,7 @@ from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.lease import Lessor
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, RevisionTime
 from twistedkv.storage.memory import MemoryBackend
-from twistedkv.storage.mvcc.fetching import Query
+from twistedkv.storage.mvcc.fetching import StorageQuery
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.store import Store
 
@@ -81,7 +81,7 @@ class HangTests(SynchronousTestCase):
         database = writer_of(new_applier(), MemoryBackend(), worker, Clock())
         calls = [database.run_after_flush(bool) for _ in range(MAX_CALLS)]
         self.failureResultOf(database.run_after_flush(bool), BackendError)
-        self.assertNoResult(database.ask(Query(bool, 100)))
+        self.assertNoResult(database.ask(StorageQuery(bool, 100)))
         calls[0].cancel()
         self.failureResultOf(calls[0], CancelledError)
         accepted = database.run_after_flush(bool)

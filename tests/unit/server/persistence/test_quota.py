@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.station import RecordedResult
 from twistedkv.errors import NoSpaceError, RequestTimeoutError
-from twistedkv.server.persistence.quota import MAX_REFUSED_BYTES, Quota
+from twistedkv.server.persistence.quota import MAX_REFUSED_BYTES, DatabaseQuota
 from twistedkv.storage.backend import BackendError, Size
 
 NO_ANSWER = "cannot measure the size of the database: no connection"
@@ -24,7 +24,7 @@ class QuotaTests(SynchronousTestCase):
         self.answers = True  # the database
         self.alarms: list[Deferred[None]] = []
         clock = Clock()
-        self.quota = Quota(1_000, self.measure, lambda: 100, lambda: self.exempt_bytes, self.raise_alarm, clock)
+        self.quota = DatabaseQuota(1_000, self.measure, lambda: 100, lambda: self.exempt_bytes, self.raise_alarm, clock)
         self.quota.start()
         self.addCleanup(self.quota.stop)
         self.clock = clock

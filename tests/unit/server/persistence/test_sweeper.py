@@ -15,7 +15,7 @@ from tests.support.hashes import hash_kv
 from twistedkv.errors import RequestTimeoutError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence import sweeper
-from twistedkv.server.persistence.sweeper import MAX_HASHES, MAX_HELD_S, PhysicalCompaction, Sweeper
+from twistedkv.server.persistence.sweeper import MAX_HASHES, MAX_HELD_S, CompactionSweeper, PhysicalCompaction
 from twistedkv.server.waiters import DeferredWaiter
 from twistedkv.storage.backend import MAX_MAIN, BackendError, Bucket, pack
 from twistedkv.storage.memory import MemoryBackend
@@ -39,7 +39,7 @@ class SweeperTests(SynchronousTestCase):
             self.store.begin()
             self.store.put(b"key", b"%d" % number, 0)
             self.store.end()
-        self.sweeper = Sweeper(self.store, self.read, self.clock, -1, Metrics())
+        self.sweeper = CompactionSweeper(self.store, self.read, self.clock, -1, Metrics())
 
     def read(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
         if self.trouble is not None:
@@ -102,7 +102,7 @@ class SweeperTests(SynchronousTestCase):
             return failure
 
         batch: Deferred[Any] = Deferred()
-        self.sweeper = Sweeper(self.store, lambda *_: batch.addErrback(stop), self.clock, -1, Metrics())
+        self.sweeper = CompactionSweeper(self.store, lambda *_: batch.addErrback(stop), self.clock, -1, Metrics())
         self.store.compact(251)
         self.sweeper.sweep()
         batch.errback(BackendError("damaged"))
@@ -178,7 +178,7 @@ class SweeperTests(SynchronousTestCase):
         self.sweeper.sweep()
         self.sweeper.stop()
         self.assertEqual(self.clock.getDelayedCalls(), [])
-        again = Sweeper(self.store, self.read, self.clock, self.sweeper.done, Metrics())
+        again = CompactionSweeper(self.store, self.read, self.clock, self.sweeper.done, Metrics())
         again.sweep()
         self.clock.pump([0.01] * 10)
         self.assertEqual(self.rows(), 2)
@@ -209,7 +209,7 @@ class HashTests(SynchronousTestCase):
         self.clock = Clock()
         self.backend = MemoryBackend()
         self.store = Store(KeyIndex(1 << 20))
-        self.sweeper = Sweeper(self.store, self.read, self.clock, -1, Metrics())
+        self.sweeper = CompactionSweeper(self.store, self.read, self.clock, -1, Metrics())
 
     def read(self, function: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
         self.backend.write(self.store.take_batch())
@@ -297,7 +297,7 @@ class ReplacedTests(SynchronousTestCase):
             self.store.end()
         self.asked: list[Deferred[Any]] = []  # batches that the storage thread has not answered
         self.hashing = False  # whether it takes time
-        self.sweeper = Sweeper(self.store, self.read, self.clock, 0, Metrics())
+        self.sweeper = CompactionSweeper(self.store, self.read, self.clock, 0, Metrics())
 
     def tearDown(self) -> None:
         self.sweeper.stop()

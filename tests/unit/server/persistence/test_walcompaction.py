@@ -19,7 +19,7 @@ from twistedkv.server.persistence import walwriter
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.wal.files import WAL, Recovered
+from twistedkv.storage.wal.files import WAL, RecoveredLog
 
 COUNT, CATCH_UP = 20, 5
 
@@ -88,7 +88,7 @@ class WALCompactorTests(SynchronousTestCase):
         self.successResultOf(self.compactor.truncate(meta))
         self.assertEqual(self.reopen().snapshot.index, 3)
 
-    def reopen(self) -> Recovered:
+    def reopen(self) -> RecoveredLog:
         """Close the log on disk, and read it again."""
         self.wal.close()
         self.wal, recovered = WAL.open(self.directory, segment_bytes=1 << 12, disk=self.disk, keyring=None)

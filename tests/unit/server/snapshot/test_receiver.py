@@ -13,7 +13,7 @@ from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.metrics.metrics import Metrics
-from twistedkv.server.snapshot.receiver import DIRECTORY, MAX_WAITING, IncomingSnapshots, Receiving
+from twistedkv.server.snapshot.receiver import DIRECTORY, MAX_WAITING, IncomingSnapshot, IncomingSnapshots
 
 
 class IncomingTests(SynchronousTestCase):
@@ -46,7 +46,7 @@ class IncomingTests(SynchronousTestCase):
         directory = self.data_dir / DIRECTORY
         return sorted(path.read_bytes() for path in directory.iterdir()) if directory.exists() else []
 
-    def begin(self, index: int, crc32c: int | None = None) -> Receiving:
+    def begin(self, index: int, crc32c: int | None = None) -> IncomingSnapshot:
         message = Message(MessageType.SNAPSHOT, 1, sender=2, term=2, snapshot=Snapshot(SnapshotMeta(index, 2)))
         return self.incoming.begin(message, crc32c, self.arrived.append)
 

@@ -10,7 +10,7 @@ from tests.support.askedpeers import Asked
 from tests.support.membercase import PlayedCase, started
 from twistedkv.pb.rpc_pb2 import CORRUPT, CompactionRequest, PutRequest
 from twistedkv.server.tasks.background import BackgroundTasks
-from twistedkv.server.tasks.corruption import HASHKV_PATH, Hash, hash_at
+from twistedkv.server.tasks.corruption import HASHKV_PATH, MemberHash, hash_at
 from twistedkv.storage.backend import BackendError
 
 ME, B, C = 0xA, 0xB, 0xC
@@ -46,10 +46,10 @@ class ComparisonCase(PlayedCase):
 
         self.patch(self.station.backend, "records", fail)
 
-    def hash(self, revision: int = 0) -> Hash:
+    def hash(self, revision: int = 0) -> MemberHash:
         return self.successResultOf(Deferred.fromCoroutine(hash_at(self.member, revision)))
 
-    def body(self, found: Hash, hash_revision: int = 0) -> bytes:
+    def body(self, found: MemberHash, hash_revision: int = 0) -> bytes:
         """The answer of a member with this hash."""
         fields = f'"header":{{"revision":{found.revision}}},"hash":{found.hash}'
         fields += f',"compact_revision":{found.compact_revision}'

@@ -10,20 +10,24 @@ from tests.support.membercase import PlayedCase, started
 from twistedkv.pb.membership_pb2 import DowngradeInfoSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.tasks.background import BackgroundTasks
-from twistedkv.server.tasks.clusterversion import INTERVAL_S, Versions, decide, is_over
+from twistedkv.server.tasks.clusterversion import INTERVAL_S, VersionResponse, decide, is_over
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL, OWN_LEVEL
 from twistedkv.state.cluster.members import MemberInfo
 
 ME, B, C = 0xA, 0xB, 0xC
-OLD, OURS, NEW = Versions("3.4.18", "3.4.0"), Versions("3.5.1", "3.5.0"), Versions("3.8.0", "3.5.0")
-LATEST = Versions("3.7.4", "3.7.0")
+OLD, OURS, NEW = (
+    VersionResponse("3.4.18", "3.4.0"),
+    VersionResponse("3.5.1", "3.5.0"),
+    VersionResponse("3.8.0", "3.5.0"),
+)
+LATEST = VersionResponse("3.7.4", "3.7.0")
 
 
 class DecideTests(SynchronousTestCase):
     """The rules. etcd cluster_util.go, decideClusterVersion; membership/downgrade.go."""
 
-    def decided(self, current: str, *told: Versions | None, downgrade: Downgrade = Downgrade()) -> str:  # noqa: B008
+    def decided(self, current: str, *told: VersionResponse | None, downgrade: Downgrade = Downgrade()) -> str:  # noqa: B008
         return decide(current, dict(enumerate(told)), downgrade)
 
     def test_the_first_version(self) -> None:
@@ -31,7 +35,7 @@ class DecideTests(SynchronousTestCase):
         self.assertEqual(self.decided("", OURS), "3.5.0")
         self.assertEqual(self.decided("", OURS, NEW, OLD), "3.4.0")
         self.assertEqual(self.decided("", OURS, None), "3.0.0")
-        self.assertEqual(self.decided("", OURS, Versions("x", "")), "3.0.0")
+        self.assertEqual(self.decided("", OURS, VersionResponse("x", "")), "3.0.0")
         self.assertEqual(self.decided(""), "3.0.0")
 
     def test_it_rises_with_the_last_member(self) -> None:
@@ -42,7 +46,7 @@ class DecideTests(SynchronousTestCase):
         self.assertEqual(self.decided("3.4.0", OURS, OLD), "")
         self.assertEqual(self.decided("3.5.0", OURS, OURS), "")
         self.assertEqual(self.decided("2.3.0", OURS), "")
-        self.assertEqual(self.decided("3.9.0", Versions("3.10.0", "")), "3.10.0")
+        self.assertEqual(self.decided("3.9.0", VersionResponse("3.10.0", "")), "3.10.0")
 
     def test_it_falls_only_during_a_downgrade(self) -> None:
         """It falls to the target version while all members still run a newer one, and no further."""
@@ -69,7 +73,7 @@ class DecideTests(SynchronousTestCase):
     def test_a_downgrade_ends_when_all_members_use_its_target(self) -> None:
         """It does not end while a member runs another version or does not answer."""
         going_on = Downgrade("3.5.0", True)
-        self.assertTrue(is_over(going_on, {1: OURS, 2: Versions("3.5.33", "3.6.0")}))
+        self.assertTrue(is_over(going_on, {1: OURS, 2: VersionResponse("3.5.33", "3.6.0")}))
         self.assertFalse(is_over(going_on, {1: OURS, 2: LATEST}))
         self.assertFalse(is_over(going_on, {1: OURS, 2: None}))
         self.assertFalse(is_over(Downgrade(), {1: OURS}))
@@ -98,7 +102,7 @@ class ClusterVersionTests(PlayedCase):
         ])  # fmt: skip
         return asked
 
-    def tell(self, asked: Asked, versions: Versions) -> None:
+    def tell(self, asked: Asked, versions: VersionResponse) -> None:
         asked.answer(200, b'{"etcdserver":"%b","etcdcluster":"%b"}' % tuple(each.encode() for each in versions[:2]))
         self.turn()
 
@@ -122,20 +126,20 @@ class ClusterVersionTests(PlayedCase):
     def test_all_members_answer(self) -> None:
         """The lowest version becomes the cluster version after the last answer."""
         b, c = self.begin()
-        self.tell(b, Versions("3.4.18", "not_decided"))
+        self.tell(b, VersionResponse("3.4.18", "not_decided"))
         self.assertEqual(self.current, "")
-        self.tell(c, Versions("3.5.1", "not_decided"))
+        self.tell(c, VersionResponse("3.5.1", "not_decided"))
         self.assertEqual(self.current, "3.4.0")
 
     def test_a_member_does_not_answer(self) -> None:
         """The lowest possible version is used first, and the right one when the member answers."""
         b, c = self.begin()
-        self.tell(b, Versions("3.5.1", "not_decided"))
+        self.tell(b, VersionResponse("3.5.1", "not_decided"))
         c.reply.errback(ConnectionError("refused"))
         self.assertEqual(self.current, "3.0.0")
         self.clock.advance(INTERVAL_S)
         for each in self.asked():
-            self.tell(each, Versions("3.5.1", "3.0.0"))
+            self.tell(each, VersionResponse("3.5.1", "3.0.0"))
         self.assertEqual(self.current, "3.5.0")
 
     def test_invalid_answers(self) -> None:
@@ -165,7 +169,7 @@ class ClusterVersionTests(PlayedCase):
             self.assertEqual(self.applier.feature_level, 1)
             self.clock.advance(INTERVAL_S)
             for each, answer in zip(self.asked(), answers, strict=True):
-                self.tell(each, answer) if isinstance(answer, Versions) else each.answer(200, answer)
+                self.tell(each, answer) if isinstance(answer, VersionResponse) else each.answer(200, answer)
         self.clock.advance(INTERVAL_S)
         b, c = self.asked()
         b.reply.errback(ConnectionError("refused"))
@@ -232,7 +236,7 @@ class ClusterVersionTests(PlayedCase):
         self.make(ME, B, C)
         self.applier.cluster_version, self.applier.downgrade = "3.6.0", Downgrade("3.5.0", True)
         self.versions.startService()
-        newer, older = Versions("3.6.14", "3.6.0"), Versions("3.5.33", "3.5.0")
+        newer, older = VersionResponse("3.6.14", "3.6.0"), VersionResponse("3.5.33", "3.5.0")
         for told, going_on in (((newer, newer), True), ((newer, older), True), ((older, older), False)):
             for each, versions in zip(self.asked(), told, strict=True):
                 self.tell(each, versions)
@@ -288,7 +292,7 @@ class ClusterVersionTests(PlayedCase):
         asked = self.begin()
         for _ in range(3):
             self.tell(asked[0], NEW)
-            self.tell(asked[1], Versions("3.5.9", "3.5.0"))
+            self.tell(asked[1], VersionResponse("3.5.9", "3.5.0"))
             self.clock.advance(INTERVAL_S)
             asked = self.asked()
         self.assertEqual(warnings, ["member b runs version 3.8.0, which is newer than this release supports"])

@@ -6,7 +6,7 @@ import json
 
 from tests.support.askedpeers import Asked
 from tests.unit.server.tasks.comparisoncase import ME, B, C, ComparisonCase
-from twistedkv.server.tasks.corruption import Hash
+from twistedkv.server.tasks.corruption import MemberHash
 
 
 class CompactionHashCheckTests(ComparisonCase):
@@ -81,7 +81,7 @@ class CompactionHashCheckTests(ComparisonCase):
         c.answer(200, self.body(self.hash(4)))
         b, c = self.asked_for(3)
         b.answer(200, self.body(self.hash(3)))
-        c.answer(200, self.body(Hash(4, 1, 3)))  # it has started later, and hashes what the compaction has left
+        c.answer(200, self.body(MemberHash(4, 1, 3)))  # it has started later, and hashes what the compaction has left
         self.assertEqual((self.alarms(), self.peers.take()), ([], []))
         self.clock.advance(60)
         self.asked_for(4)

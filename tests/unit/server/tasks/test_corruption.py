@@ -9,26 +9,28 @@ from twisted.internet.defer import Deferred
 from tests.support.hashes import hash_kv
 from tests.unit.server.tasks.comparisoncase import ME, B, C, ComparisonCase
 from twistedkv.errors import CompactedError, FutureRevisionError
-from twistedkv.protocols.http import Answer
-from twistedkv.protocols.peer.interfaces import Version
+from twistedkv.protocols.http import CompleteResponse
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.tasks import corruption
 from twistedkv.server.tasks.background import peer_site
 from twistedkv.server.tasks.corruption import (
     HASHKV_PATH,
-    Hash,
     InconsistentDataError,
+    MemberHash,
     hash_at,
 )
 from twistedkv.storage.backend import SUB_BITS, BackendError, Batch
 
-IGNORING = Version(3, 5, is_ours=True, ignores_hashes=True)
+IGNORING = PeerVersion(3, 5, is_ours=True, ignores_hashes=True)
 
 
 class HashAtTests(ComparisonCase):
     """Hashes at a revision."""
 
-    def hash_during(self, revision: int, change: Callable[[], None], behind_a_write: bool = False) -> Deferred[Hash]:
+    def hash_during(
+        self, revision: int, change: Callable[[], None], behind_a_write: bool = False
+    ) -> Deferred[MemberHash]:
         """Start hashing, and make a change before the database responds.
 
         Args:
@@ -43,8 +45,8 @@ class HashAtTests(ComparisonCase):
         worker.release()
         return hashing
 
-    def expected(self, revision: int, compacted: int) -> Hash:
-        return Hash(revision, hash_kv(self.station.backend, revision, compacted), compacted)
+    def expected(self, revision: int, compacted: int) -> MemberHash:
+        return MemberHash(revision, hash_kv(self.station.backend, revision, compacted), compacted)
 
     def test_current_and_old_revisions(self) -> None:
         """Equal data have equal hashes, regardless of later changes."""
@@ -53,7 +55,7 @@ class HashAtTests(ComparisonCase):
         self.assertNotEqual(self.hash().hash, early.hash)
         self.assertIn(b"etcd_mvcc_hash_rev_duration_seconds_count 2\n", self.member.metrics.exposition())
         self.start(b"1", b"2")
-        self.assertEqual(self.hash(), Hash(3, early.hash, -1))
+        self.assertEqual(self.hash(), MemberHash(3, early.hash, -1))
 
     def test_missing_revisions(self) -> None:
         """Revisions before the compact revision and after the current one are refused."""
@@ -71,8 +73,8 @@ class HashAtTests(ComparisonCase):
         self.put(b"4")
         between = self.hash(5)
         self.compact(5)
-        self.assertEqual(self.hash(3), Hash(5, early, -1))
-        self.assertEqual(self.hash(5), Hash(5, between.hash, 3))
+        self.assertEqual(self.hash(3), MemberHash(5, early, -1))
+        self.assertEqual(self.hash(5), MemberHash(5, between.hash, 3))
         self.assertEqual(self.hash().compact_revision, 5)
 
     def test_a_compaction_during_the_hashing(self) -> None:
@@ -99,7 +101,7 @@ class HashAtTests(ComparisonCase):
 class CompactionHashTests(ComparisonCase):
     """A compaction computes a hash only if a member may compare it."""
 
-    def is_hashed(self, of_c: Version | None) -> bool:
+    def is_hashed(self, of_c: PeerVersion | None) -> bool:
         """Whether a compaction is hashed if B ignores hashes, and C has this version."""
         self.patch(self.peers, "version", {B: IGNORING, C: of_c}.get)
         self.put()
@@ -110,7 +112,7 @@ class CompactionHashTests(ComparisonCase):
 
     def test_by_the_other_members(self) -> None:
         """A member that was never connected, runs etcd, or has not said that it ignores hashes may compare them."""
-        versions = (None, Version(3, 6), Version(3, 5, is_ours=True), IGNORING)
+        versions = (None, PeerVersion(3, 6), PeerVersion(3, 5, is_ours=True), IGNORING)
         self.assertEqual([self.is_hashed(each) for each in versions], [True, True, True, False])
 
     def test_by_the_own_option(self) -> None:
@@ -122,7 +124,7 @@ class CompactionHashTests(ComparisonCase):
 class HashSiteTests(ComparisonCase):
     """Statuses, texts and JSON are those of a real etcd."""
 
-    def ask(self, body: bytes) -> Answer:
+    def ask(self, body: bytes) -> CompleteResponse:
         site = peer_site(self.member, Reconfiguration(self.member, self.clock.seconds))
         return self.successResultOf(site.answer("GET", HASHKV_PATH, body))
 
@@ -195,7 +197,7 @@ class InitialCheckTests(ComparisonCase):
     def test_members_that_cannot_be_compared(self) -> None:
         """Different compactions, missing revisions and missing answers are no evidence of a difference."""
         for status, body in (
-            (200, self.body(Hash(4, 1, 3))),
+            (200, self.body(MemberHash(4, 1, 3))),
             (400, b"mvcc: required revision has been compacted\n"),
             (400, b"mvcc: required revision is a future revision\n"),
             (500, b""),
@@ -253,7 +255,7 @@ class PeriodicCheckTests(ComparisonCase):
         """A member with a later revision or compaction than the leader's is corrupt."""
         b, c = self.asked()
         b.answer(200, self.body(self.ours._replace(revision=5)))
-        c.answer(200, self.body(Hash(4, 1, 3)))
+        c.answer(200, self.body(MemberHash(4, 1, 3)))
         self.assertEqual(self.alarms(), [B, C])
 
     def test_changes_during_the_check(self) -> None:
@@ -262,7 +264,7 @@ class PeriodicCheckTests(ComparisonCase):
         self.put(b"4")
         b.answer(200, self.body(self.ours._replace(revision=5)))
         self.compact(3)
-        c.answer(200, self.body(Hash(5, 1, 3)))
+        c.answer(200, self.body(MemberHash(5, 1, 3)))
         self.assertEqual(self.alarms(), [])
 
     def test_members_that_do_not_answer(self) -> None:

@@ -14,8 +14,8 @@ from tests.support.station import Station
 from tests.support.storage.databases import sqlite_at
 from tests.support.wires import WiredCase, added, founder
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.spans import Target
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.spans import RestoreTarget
 from twistedkv.server.tasks.encryption import FILE_S, RETRY_S
 from twistedkv.storage.backend import MAX_MAIN, BackendError, last_of
 from twistedkv.storage.encryption import database
@@ -239,12 +239,12 @@ class KeyChangerTests(WiredCase):
         """A change causes a backup out of turn, so the new key alone restores the newest moment."""
         self.alone.options["backup-dir"] = "unused"
         self.filled(OLD)
-        archive = Archive(self.place, keyring(NEW))
+        archive = BackupArchive(self.place, keyring(NEW))
         self.assertEqual(sum("wrote a backup" in each for each in self.logged(LogLevel.info)), 1)
         write_keys(self.key_file, NEW, OLD)
         self.until_changed(NEW)
         self.run_for(12.0)
         restored = MemoryBackend()
-        restore_moment(archive, Target(), restored, self.alone.member.config)
+        restore_moment(archive, RestoreTarget(), restored, self.alone.member.config)
         self.assertEqual([row.value for row in restored.scan(0, last_of(MAX_MAIN), 100)], VALUES)
         self.assertFalse([name for name, content in self.place.objects.items() if MARKER in content])

@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.server.tasks.scrub import Scrub
+from twistedkv.server.tasks.scrub import DatabaseScrubber
 from twistedkv.storage.backend import BackendError
 
 
@@ -36,7 +36,7 @@ class ScrubTests(SynchronousTestCase):
     def test_error(self) -> None:
         """An error is logged once as an error, and the pass is repeated until it succeeds. Then there is a pause."""
         clock, database = Clock(), Database()
-        Scrub(database, clock).startService()
+        DatabaseScrubber(database, clock).startService()
         with capturedLogs() as events:
             clock.pump([1] * 60)
         self.assertEqual([event["log_level"] for event in events], [LogLevel.error])

@@ -9,7 +9,7 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.membership_pb2 import ClusterVersionSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from twistedkv.pb.rpc_pb2 import PutRequest
-from twistedkv.protocols.peer.interfaces import Version
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.raft.messages import Entry, EntryType
 from twistedkv.server.versions.reported import OtherVersions, ReportedRelease
 from twistedkv.state.apply import Alarms, Applier
@@ -33,13 +33,13 @@ class ReportedReleaseTests(SynchronousTestCase):
     def test_members_of_etcd(self) -> None:
         """It is the release of the oldest member of etcd, even while that is disconnected, until it is removed."""
         self.assertEqual(self.release.server, SERVER_VERSION)
-        self.peers.versions = {B: Version(3, 5, is_ours=True)}
+        self.peers.versions = {B: PeerVersion(3, 5, is_ours=True)}
         self.assertEqual(self.release.server, SERVER_VERSION)
-        self.peers.versions = {B: Version(3, 5, is_ours=True), C: Version(3, 6)}
+        self.peers.versions = {B: PeerVersion(3, 5, is_ours=True), C: PeerVersion(3, 6)}
         self.assertEqual(self.release.server, "3.6.14")
-        self.peers.versions = {B: Version(3, 5)}
+        self.peers.versions = {B: PeerVersion(3, 5)}
         self.assertEqual(self.release.server, "3.5.33")
-        self.peers.versions = {B: Version(3, 8)}
+        self.peers.versions = {B: PeerVersion(3, 8)}
         self.assertEqual(self.release.server, "3.6.14")
         del self.applier.membership.members[C]
         self.assertEqual(self.release.server, SERVER_VERSION)
@@ -70,9 +70,9 @@ class ReportedReleaseTests(SynchronousTestCase):
             entries = [Entry(1, 1, b""), Entry(1, 2, data)]
             for told, taken in (
                 (None, taken_by_35),
-                (Version(3, 5), taken_by_35),
-                (Version(3, 5, is_ours=True), True),
-                (Version(3, 6), True),
+                (PeerVersion(3, 5), taken_by_35),
+                (PeerVersion(3, 5, is_ours=True), True),
+                (PeerVersion(3, 6), True),
             ):
                 self.peers.versions = {} if told is None else {B: told}
                 self.assertEqual(others.can_take(B, entries), taken, (data, told))

@@ -16,7 +16,7 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddNode
-from twistedkv.protocols.peer.interfaces import Version
+from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType
 from twistedkv.server.persistence import writebehind
 from twistedkv.server.tasks.background import BackgroundTasks
@@ -32,7 +32,7 @@ ATTRIBUTES = Request(Method="PUT", Path=b"/0/members/1/attributes", Val=b'{"name
 
 
 class V2GuardTests(WiredCase):
-    def join(self, version: Version) -> Station:
+    def join(self, version: PeerVersion) -> Station:
         """Add a member of this version and start it; it joins when it can."""
         self.wires.versions[NEW] = version
         context = MemberInfo(NEW, founder(NEW).peer_urls).to_json()
@@ -73,7 +73,7 @@ class V2GuardTests(WiredCase):
         leader = self.leader()
         self.set(leader)
         self.delete(leader, b"/1/k")
-        new = self.join(Version(3, 6))
+        new = self.join(PeerVersion(3, 6))
         self.enter(new)
         self.assertEqual(self.wires.snapshots, [(NEW, True)])
         self.assertEqual(self.old_entries(new), [])
@@ -85,7 +85,7 @@ class V2GuardTests(WiredCase):
         node = self.leader().member.wal.node
         node.propose([encode_entry(77, ATTRIBUTES.SerializeToString())])  # as if a leader of etcd 3.5 had written it
         self.run_for(0.1)
-        new = self.join(Version(3, 6))
+        new = self.join(PeerVersion(3, 6))
         self.enter(new)
         self.assertEqual(self.wires.snapshots, [(NEW, True)])
         self.assertEqual((len(self.old_entries(self.leader())), self.old_entries(new)), (1, []))
@@ -94,7 +94,7 @@ class V2GuardTests(WiredCase):
         """v2 keys cannot be changed on any member, even while the new one is down, until it is removed."""
         self.cluster(2)
         leader, (follower,) = self.leader(), self.followers()
-        new = self.join(Version(3, 7))
+        new = self.join(PeerVersion(3, 7))
         self.enter(new)
         self.run_for(0.2)
         self.crash(new)
@@ -109,7 +109,7 @@ class V2GuardTests(WiredCase):
     def test_after_a_restart(self) -> None:
         """v2 keys cannot be changed after a restart either, before the new member has connected."""
         ours = self.cluster(2)
-        new = self.join(Version(3, 7))
+        new = self.join(PeerVersion(3, 7))
         self.enter(new)
         self.run_for(2 * writebehind.DELAY_S)
         self.restart(ours, without=new)
@@ -126,7 +126,7 @@ class V2GuardTests(WiredCase):
     def test_after_a_snapshot(self) -> None:
         """A member still knows the versions of the others after a snapshot has replaced its database."""
         self.cluster(2, snapshot_count="20", experimental_snapshot_catchup_entries="5")
-        self.enter(self.join(Version(3, 6)))
+        self.enter(self.join(PeerVersion(3, 6)))
         self.run_for(2 * writebehind.DELAY_S)
         follower = next(each for each in self.followers() if each.member_id != NEW)
         self.crash(follower)
@@ -143,7 +143,7 @@ class V2GuardTests(WiredCase):
         self.set(self.leader())
         self.delete(self.leader(), b"/1/k")
         self.crash(self.leader())
-        new = self.join(Version(3, 7))
+        new = self.join(PeerVersion(3, 7))
         self.enter(new)
         before = self.leader()
         waiting = [each.put_v2(b"/k") for each in self.followers() if each is not new]
@@ -161,7 +161,7 @@ class V2GuardTests(WiredCase):
         """A change of v2 keys that arrives during a leadership transfer is not passed on to a leader of etcd 3.7."""
         self.cluster(3)
         old, follower = self.leader(), self.followers()[0]
-        new = self.join(Version(3, 7))
+        new = self.join(PeerVersion(3, 7))
         self.run_for(1.0)
         old.member.wal.node.transfer_leader(NEW)
         answer = follower.put_v2(b"/k")
@@ -174,7 +174,7 @@ class V2GuardTests(WiredCase):
         """v2 keys cannot be changed while a member of etcd 3.7 leads, even if it does not count as started yet."""
         self.cluster(3)
         old = self.leader()
-        new = self.join(Version(3, 7))
+        new = self.join(PeerVersion(3, 7))
         self.run_for(1.0)
         old.member.wal.node.transfer_leader(NEW)
         self.until(lambda: old.member.leader == NEW)
@@ -187,7 +187,7 @@ class V2GuardTests(WiredCase):
         old, behind = self.leader(), self.followers()[0]
         self.run_for(1.0)
         self.crash(behind)
-        new = self.join(Version(3, 7))
+        new = self.join(PeerVersion(3, 7))
         self.enter(new)
         old.member.wal.node.transfer_leader(NEW)
         self.until(lambda: old.member.leader == NEW)
@@ -203,7 +203,7 @@ class V2GuardTests(WiredCase):
         self.clock.advance(NOW_S)
         (first,) = self.cluster(1)
         self.done(first.put_v2(b"/k", Expiration=(NOW_S + 5) * 10**9))
-        new = self.join(Version(3, 6))
+        new = self.join(PeerVersion(3, 6))
         self.enter(new)
         expiry = BackgroundTasks(first.member).getServiceNamed("v2-expiry")
         expiry.startService()
@@ -226,13 +226,13 @@ class V2GuardTests(WiredCase):
             Request(Method="PUT", Path=b"/2/roles", Dir=True, PrevExist=False),
         ):
             self.propose_v2(self.leader(), request)
-        self.enter(self.join(Version(3, 6)))
+        self.enter(self.join(PeerVersion(3, 6)))
 
     def test_without_the_v2_api(self) -> None:
         """If clients cannot use the v2 API, a new member does not wait for the deletion of its keys."""
         self.cluster(2, enable_v2="false")
         self.set(self.leader())
-        new = self.join(Version(3, 6))
+        new = self.join(PeerVersion(3, 6))
         self.enter(new)
         self.assertEqual(self.old_entries(new), [])
         self.assertIsNone(new.member.state.applier.v2.node("/1/k"))
@@ -243,7 +243,7 @@ class V2GuardTests(WiredCase):
         leader, (follower,) = self.leader(), self.followers()
         self.set(leader)
         self.assertEqual(leader.member.cluster.guard.waiting_text(), "")
-        new = self.join(Version(3, 7))
+        new = self.join(PeerVersion(3, 7))
         self.publish(new)
         self.run_for(3.0)
         self.set(follower)
@@ -258,7 +258,7 @@ class V2GuardTests(WiredCase):
         """A single member cannot commit without the second one, so that one joins, and the v2 keys remain."""
         (first,) = self.cluster(1)
         self.set(first)
-        new = self.join(Version(3, 6))
+        new = self.join(PeerVersion(3, 6))
         self.assert_refused(first.put_v2(b"/k"), "have to start first")
         self.enter(new)
         self.assertEqual(self.old_entries(new), [])
@@ -269,7 +269,7 @@ class V2GuardTests(WiredCase):
         """If all members have the v2 API, a new one gets log and keys."""
         (first,) = self.cluster(1)
         self.set(first)
-        new = self.join(Version(3, 5))
+        new = self.join(PeerVersion(3, 5))
         self.enter(new)
         self.assertEqual((len(self.old_entries(new)), self.wires.snapshots), (1, []))
         self.set(new)
@@ -278,7 +278,7 @@ class V2GuardTests(WiredCase):
         """A leader drops v2 keys that members of etcd 3.5 forward. It converts their attributes for etcd 3.7."""
         self.cluster(2)
         leader, (follower,) = self.leader(), self.followers()
-        self.enter(self.join(Version(3, 7)))
+        self.enter(self.join(PeerVersion(3, 7)))
         requests = [encode_entry(each, sent.SerializeToString()) for each, sent in enumerate((KEY, ATTRIBUTES), 77)]
         entries = [Entry(0, 0, data) for data in requests]
         leader.member.cluster.replication.received(

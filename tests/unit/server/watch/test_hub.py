@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.watchworld import WatchWorld, create, events_of
 from twistedkv.errors import CompactedError
 from twistedkv.pb.kv_pb2 import Event
-from twistedkv.server.watch.catchup import CROWD_WAIT_S, RETRY_S
+from twistedkv.server.watch.catchup import LARGE_GROUP_WAIT_S, RETRY_S
 from twistedkv.state.watch.events import RESPONSE_BYTES
 from twistedkv.storage.mvcc.store import KeyChange
 
@@ -59,7 +59,7 @@ class BehindTests(SynchronousTestCase):
         for position, (_, stream) in enumerate(clients):
             stream.create(create(b"k%d" % (position % 7), start_revision=1 + position))
         world.settle()
-        world.clock.advance(CROWD_WAIT_S)
+        world.clock.advance(LARGE_GROUP_WAIT_S)
         self.assertEqual(world.database.calls, 2)  # the rows, and the compact revision
         for position, (client, _) in enumerate(clients):
             revisions = [event.kv.mod_revision for event in events_of(client.read())]

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.watchworld import StreamCall, WatchWorld, create, events_of
 from twistedkv.scheduling.slices import SliceSize
-from twistedkv.server.watch.catchup import CROWD, CROWD_WAIT_S
+from twistedkv.server.watch.catchup import LARGE_GROUP, LARGE_GROUP_WAIT_S
 from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S
 from twistedkv.server.watch.stream import WatchStream
 from twistedkv.state.watch.events import SHARED_BYTES
@@ -66,7 +66,7 @@ class TurnTests(SynchronousTestCase):
         """Run a turn, after the wait for more watches if there is one."""
         if self.world.turn():
             return True
-        self.world.clock.advance(CROWD_WAIT_S)
+        self.world.clock.advance(LARGE_GROUP_WAIT_S)
         return self.world.turn()
 
     def messages(self) -> int:
@@ -257,9 +257,9 @@ class CostTests(SynchronousTestCase):
             world.write(change)
         client, stream = world.open()
         for number, (key, _) in enumerate(keys(600, None)):
-            if number and number % (2 * CROWD) == 0:
+            if number and number % (2 * LARGE_GROUP) == 0:
                 world.settle()
-                world.clock.advance(CROWD_WAIT_S * 0.9)
+                world.clock.advance(LARGE_GROUP_WAIT_S * 0.9)
             stream.create(create(key, start_revision=2))
         client.read()
         client.most_unread = 1
@@ -267,7 +267,7 @@ class CostTests(SynchronousTestCase):
         while world.hub.behind or client.unread:
             received += len(client.read())
             stream.unpark()
-            world.clock.advance(CROWD_WAIT_S)
+            world.clock.advance(LARGE_GROUP_WAIT_S)
         self.assertEqual((received, world.database.calls), (600, 2))
 
     def test_a_crowd_is_not_awaited_for_ever(self) -> None:
@@ -276,9 +276,9 @@ class CostTests(SynchronousTestCase):
         world.write((b"k", b""))
         client, stream = world.open()
         for _ in range(12):
-            for _ in range(CROWD):
+            for _ in range(LARGE_GROUP):
                 stream.create(create(start_revision=2))
-            world.clock.advance(CROWD_WAIT_S)
+            world.clock.advance(LARGE_GROUP_WAIT_S)
         self.assertEqual(revisions(client), [2])
 
     def test_a_large_revision_is_read_in_short_calls(self) -> None:

@@ -11,7 +11,7 @@ from twistedkv import errors
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, Role, UserAddOptions
 from twistedkv.state.auth.caller import Caller
-from twistedkv.state.auth.store import AuthStore, Permissions
+from twistedkv.state.auth.store import AuthStore, UserPermissions
 from twistedkv.storage.backend import Bucket
 
 _HASH = base64.b64encode(b"$2b$hash").decode()
@@ -248,6 +248,6 @@ class PermissionsTests(SynchronousTestCase):
                 ]
             ),
         ]
-        read, write = Permissions.of(roles)
+        read, write = UserPermissions.of(roles)
         self.assertEqual([read.covers(key, b"") for key in (b"r", b"w", b"x")], [True, False, True])
         self.assertEqual([write.covers(key, b"") for key in (b"r", b"w", b"x")], [False, True, True])

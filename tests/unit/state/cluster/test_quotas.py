@@ -9,7 +9,7 @@ from tests.unit.state.appliers import new_applier
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.state.cluster.levels import QUOTAS, level_entry
-from twistedkv.state.cluster.quotas import Quotas, quota_entry
+from twistedkv.state.cluster.quotas import QuotaStore, quota_entry
 
 
 class QuotaTests(SynchronousTestCase):
@@ -23,7 +23,7 @@ class QuotaTests(SynchronousTestCase):
     def assert_quotas(self, *expected):
         """They are the same in memory and after a restart."""
         stored = {key: value for (_, key), value in self.applier.store.batch.records.items() if value is not None}
-        self.assertEqual((self.applier.quotas.all(), Quotas(stored).all()), (list(expected), list(expected)))
+        self.assertEqual((self.applier.quotas.all(), QuotaStore(stored).all()), (list(expected), list(expected)))
 
     def grant(self, lease_id):
         self.applier.apply(InternalRaftRequest(header={"username": "shop"}, lease_grant={"ID": lease_id, "TTL": 60}))

@@ -6,8 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.unit.state.appliers import new_applier
 from twistedkv.pb.certificates_pb2 import CLIENTS, Authority, Issued, Progress, Record
-from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER, level_entry
-from twistedkv.state.cluster.register import Register, RegisterChangedError, revocation
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY, level_entry
+from twistedkv.state.cluster.register import CertificateRegistry, RegistryChangedError, revocation
 from twistedkv.storage.backend import Bucket
 
 SHOP = Issued(key="aa", name="shop")
@@ -15,7 +15,7 @@ SHOP = Issued(key="aa", name="shop")
 
 class RegisterTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.register = Register()
+        self.register = CertificateRegistry()
         self.stored = {b"clusterVersion": b"3.5.0"}
 
     def write(self, bucket: Bucket, key: bytes, value: bytes | None) -> None:
@@ -33,7 +33,7 @@ class RegisterTests(SynchronousTestCase):
         late = self.register.entry([Record(authority=Authority(stage=CLIENTS)), Record(issued=SHOP)])
         other = self.register.entry([Record(issued=Issued(key="bb"))])
         self.change(revocation(SHOP))
-        self.assertRaises(RegisterChangedError, self.register.apply, late.range, self.write)
+        self.assertRaises(RegistryChangedError, self.register.apply, late.range, self.write)
         self.assertEqual((self.register.authority, self.register.changes), (Authority(), 1))
         self.register.apply(other.range, self.write)
         self.assertEqual((self.register.issued("bb"), self.register.revoked), (Issued(key="bb"), {"aa"}))
@@ -50,9 +50,9 @@ class RegisterTests(SynchronousTestCase):
         """The stored records give the same register, with the same versions, which replaces an older one."""
         authority, progress, gone = Authority(stage=CLIENTS), Progress(member=1, keys=["cc"]), Issued(key="bb")
         self.change(Record(authority=authority), Record(progress=progress), revocation(SHOP), Record(issued=gone))
-        older = Register(self.stored | {})
+        older = CertificateRegistry(self.stored | {})
         self.change(Record(issued=gone, is_deleted=True), revocation(Issued(key="dd")))
-        older.restore(Register(self.stored))
+        older.restore(CertificateRegistry(self.stored))
         self.assertEqual((older.authority, older.progress(1), older.issued("bb")), (authority, progress, None))
         self.assertEqual((older.revoked, older.changes), ({"aa", "dd"}, 1))
         self.assertEqual(older.entry([Record(issued=SHOP)]), self.register.entry([Record(issued=SHOP)]))
@@ -65,7 +65,7 @@ class RegisterTests(SynchronousTestCase):
         self.change(Record(progress=Progress(member=2, keys=["shared", "other"])))
         self.register.remove_member(1, [2, 3], self.write)
         self.register.remove_member(3, [2], self.write)
-        stored = Register(self.stored)
+        stored = CertificateRegistry(self.stored)
         self.assertEqual((stored.revoked, stored.progress(1)), ({"own", "copied", "joining"}, Progress()))
 
     def test_needs_its_level(self) -> None:
@@ -74,7 +74,7 @@ class RegisterTests(SynchronousTestCase):
         entry, revision = applier.register.entry([Record(issued=SHOP)]), applier.store.revision
         applier.apply(entry)
         for _ in range(2):
-            applier.apply(level_entry(CERTIFICATE_REGISTER, "0" * 16))
+            applier.apply(level_entry(CERTIFICATE_REGISTRY, "0" * 16))
         self.assertEqual(applier.register.all_issued(), [])
         applier.apply(entry)
         self.assertEqual((applier.register.all_issued(), applier.store.revision), ([SHOP], revision))

@@ -13,7 +13,7 @@ from tests.support.v2trees import START_NS, change_tree, content, new_store, tol
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.clusternodes import read_cluster
 from twistedkv.state.v2.errors import V2Error
-from twistedkv.state.v2.events import Action
+from twistedkv.state.v2.events import V2Action
 from twistedkv.state.v2.history import V2History
 from twistedkv.state.v2.records import count_changes, load_or_create, load_store, record_changes, records_of
 from twistedkv.state.v2.tree import V2Store
@@ -130,7 +130,7 @@ class RoundTripTests(SynchronousTestCase):
         kept.drain()
         hub = kept.load().hub
         self.assertEqual(told(hub.history), told(kept.hub.history))
-        self.assertEqual({event.action for event in hub.history.events}, set(Action) - {Action.GET})
+        self.assertEqual({event.action for event in hub.history.events}, set(V2Action) - {V2Action.GET})
 
 
 class DrainTests(SynchronousTestCase):

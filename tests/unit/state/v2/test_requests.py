@@ -15,7 +15,7 @@ from twistedkv.pb.membership_pb2 import Attributes, ClusterMemberAttrSetRequest,
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.events import Action, V2Event
+from twistedkv.state.v2.events import V2Action, V2Event
 from twistedkv.state.v2.requests import ValueSet, apply_request, decode_entry, encode_entry, upgrade_entry
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
@@ -163,11 +163,11 @@ class CarryOutTests(SynchronousTestCase):
 
     def test_puts(self) -> None:
         """A PUT sets, creates, updates or swaps, depending on its conditions."""
-        self.assertIs(self.do("PUT", Val=b"a").action, Action.SET)
+        self.assertIs(self.do("PUT", Val=b"a").action, V2Action.SET)
         self.assertIs(self.refused("PUT", PrevExist=False), V2Code.NODE_EXISTS)
-        self.assertIs(self.do("PUT", b"/1/new", PrevExist=False, PrevValue=b"x").action, Action.CREATE)
-        self.assertIs(self.do("PUT", PrevExist=True, Val=b"b").action, Action.UPDATE)
-        self.assertIs(self.do("PUT", PrevValue=b"b", Val=b"c").action, Action.COMPARE_AND_SWAP)
+        self.assertIs(self.do("PUT", b"/1/new", PrevExist=False, PrevValue=b"x").action, V2Action.CREATE)
+        self.assertIs(self.do("PUT", PrevExist=True, Val=b"b").action, V2Action.UPDATE)
+        self.assertIs(self.do("PUT", PrevValue=b"b", Val=b"c").action, V2Action.COMPARE_AND_SWAP)
         self.assertIs(self.refused("PUT", PrevExist=True, PrevIndex=99), V2Code.TEST_FAILED)
         self.assertTrue(self.do("PUT", b"/1/d", Dir=True).node.is_dir)
 
@@ -183,10 +183,10 @@ class CarryOutTests(SynchronousTestCase):
         self.assertEqual(self.do("QGET", b"/1/q", Recursive=True, Sorted=True).node.key, "/1/q")
         self.assertEqual(self.directory.counters.recursive_gets_succeeded, 1)
         self.assertIs(self.refused("DELETE", b"/1/q", Dir=True), V2Code.DIR_NOT_EMPTY)
-        self.assertIs(self.do("DELETE", b"/1/q", Recursive=True).action, Action.DELETE)
+        self.assertIs(self.do("DELETE", b"/1/q", Recursive=True).action, V2Action.DELETE)
         self.do("PUT", Val=b"v")
         self.assertIs(self.refused("DELETE", PrevValue=b"w"), V2Code.TEST_FAILED)
-        self.assertIs(self.do("DELETE", PrevIndex=self.directory.index).action, Action.COMPARE_AND_DELETE)
+        self.assertIs(self.do("DELETE", PrevIndex=self.directory.index).action, V2Action.COMPARE_AND_DELETE)
         self.assertIs(self.refused("PATCH"), V2Code.RAFT_INTERNAL)
 
     def test_sync_expires_keys(self) -> None:

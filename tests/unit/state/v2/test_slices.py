@@ -17,7 +17,7 @@ from twistedkv.state.v2 import records, text
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.large import apply_in_slices, is_large
-from twistedkv.state.v2.nodes import Node, nested
+from twistedkv.state.v2.nodes import V2Node, nested
 from twistedkv.state.v2.records import record_changes, record_if_many
 from twistedkv.state.v2.requests import ValueSet, apply_request
 from twistedkv.state.v2.tree import V2Store
@@ -114,9 +114,9 @@ class ListingTests(SynchronousTestCase):
 
     def test_estimated_size_of_a_listing(self) -> None:
         """A sample stands for all files of a directory. The files below count only if the listing is recursive."""
-        files = {str(number): Node(f"/d/{number}", "v" * 10_000, None, 1, 1, 0) for number in range(500)}
-        directory = Node("/d", "", files, 1, 1, 0)
-        root = Node("/", "", {"d": directory}, 1, 1, 0)
+        files = {str(number): V2Node(f"/d/{number}", "v" * 10_000, None, 1, 1, 0) for number in range(500)}
+        directory = V2Node("/d", "", files, 1, 1, 0)
+        root = V2Node("/", "", {"d": directory}, 1, 1, 0)
         size = SLICE._replace(items=50)
         self.assertApproximates(directory.listing_bytes(False, size), 5_000_000, 250_000)
         self.assertApproximates(root.listing_bytes(True, size), 5_000_000, 250_000)

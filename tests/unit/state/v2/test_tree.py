@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from tests.support.treecase import NOON_NS, SECOND_NS, DirectoryCase
 from twistedkv.state.v2.errors import V2Code, V2Error
-from twistedkv.state.v2.events import PERMANENT, Action, NodeView, V2Event
+from twistedkv.state.v2.events import PERMANENT, NodeView, V2Action, V2Event
 from twistedkv.state.v2.tree import CLUSTER, KEYS
 
 
@@ -36,7 +36,7 @@ class SetTests(DirectoryCase):
         """Setting a new key creates it, and the event has no previous node."""
         event = self.tree.set("/1/foo", False, "bar")
         self.assertEqual(event.node, NodeView("/1/foo", "bar", False, PERMANENT, (), 1, 1))
-        self.assertEqual((event.action, event.previous, event.is_created), (Action.SET, None, True))
+        self.assertEqual((event.action, event.previous, event.is_created), (V2Action.SET, None, True))
         self.assertEqual((event.etcd_index, event.index, event.refresh, event.shown_ns), (1, 1, False, None))
         self.assertEqual(self.sink.told, ["notify set /1/foo 1"])
 
@@ -142,7 +142,7 @@ class CreateTests(DirectoryCase):
     def test_makes_a_node(self) -> None:
         """A create makes a file or directory, and its missing parents."""
         event = self.tree.create("/1/a/foo", False, "bar", NOON_NS)
-        self.assertEqual((event.action, event.previous, event.is_created), (Action.CREATE, None, True))
+        self.assertEqual((event.action, event.previous, event.is_created), (V2Action.CREATE, None, True))
         self.assertEqual(event.node, NodeView("/1/a/foo", "bar", False, NOON_NS, (), 1, 1))
         self.assertTrue(self.tree.create("/1/b", True, "").node.is_dir)
         self.assertEqual(self.sink.told, ["notify create /1/a/foo 1", "notify create /1/b 2"])
@@ -188,7 +188,7 @@ class UpdateTests(DirectoryCase):
         """An update keeps the created index; without a TTL it removes the expiry."""
         self.tree.set("/1/foo", False, "a")
         event = self.tree.update("/1/foo", "b", NOON_NS)
-        self.assertEqual((event.action, event.is_created), (Action.UPDATE, False))
+        self.assertEqual((event.action, event.is_created), (V2Action.UPDATE, False))
         self.assertEqual(event.node, NodeView("/1/foo", "b", False, NOON_NS, (), 2, 1))
         self.assertEqual(event.previous, NodeView("/1/foo", "a", False, PERMANENT, (), 1, 1))
         self.assertEqual(self.tree.update("/1/foo", "").node, NodeView("/1/foo", "", False, PERMANENT, (), 3, 1))
@@ -249,7 +249,7 @@ class CompareTests(DirectoryCase):
     def test_swap(self) -> None:
         """A key with the expected value, index or both is changed, and keeps its created index."""
         event = self.tree.compare_and_swap("/1/foo", "a", 0, "b", NOON_NS + 1)
-        self.assertEqual(event.action, Action.COMPARE_AND_SWAP)
+        self.assertEqual(event.action, V2Action.COMPARE_AND_SWAP)
         self.assertEqual(event.node, NodeView("/1/foo", "b", False, NOON_NS + 1, (), 3, 2))
         self.assertEqual(event.previous, NodeView("/1/foo", "a", False, NOON_NS, (), 2, 2))
         self.assertEqual(self.tree.compare_and_swap("/1/foo", "", 3, "c").node[1:6], ("c", False, PERMANENT, (), 4))
@@ -265,7 +265,7 @@ class CompareTests(DirectoryCase):
     def test_delete(self) -> None:
         """A key with the expected value, index or both is removed."""
         event = self.tree.compare_and_delete("/1/foo", "a", 2)
-        self.assertEqual(event.action, Action.COMPARE_AND_DELETE)
+        self.assertEqual(event.action, V2Action.COMPARE_AND_DELETE)
         self.assertEqual(event.node, NodeView("/1/foo", None, False, PERMANENT, (), 3, 2))
         self.assertEqual(event.previous, NodeView("/1/foo", "a", False, NOON_NS, (), 2, 2))
         self.assertEqual(self.sink.told[-2:], ["removed /1/foo 3", "notify compareAndDelete /1/foo 3"])
@@ -309,7 +309,7 @@ class DeleteTests(DirectoryCase):
         for is_dir, recursive in ((False, False), (True, False), (False, True)):
             created = self.tree.set("/1/foo", False, "bar", NOON_NS).index
             event = self.tree.delete("/1/foo", is_dir, recursive)
-            self.assertEqual(event.action, Action.DELETE)
+            self.assertEqual(event.action, V2Action.DELETE)
             self.assertEqual(event.node, NodeView("/1/foo", None, False, PERMANENT, (), created + 1, created))
             self.assertEqual(event.previous, NodeView("/1/foo", "bar", False, NOON_NS, (), created, created))
             self.assertEqual(
@@ -393,7 +393,7 @@ class ExpireTests(DirectoryCase):
         self.tree.set("/1/foo", False, "x", NOON_NS)
         self.tree.set("/1/dir", True, "", NOON_NS + 1)
         self.tree.expire(NOON_NS + 1)
-        self.assertEqual([event.action for event in events[2:]], [Action.EXPIRE, Action.EXPIRE])
+        self.assertEqual([event.action for event in events[2:]], [V2Action.EXPIRE, V2Action.EXPIRE])
         self.assertEqual(events[2].node, NodeView("/1/foo", None, False, PERMANENT, (), 3, 1))
         self.assertEqual(events[2].previous, NodeView("/1/foo", "x", False, NOON_NS, (), 1, 1))
         self.assertEqual(events[3].node, NodeView("/1/dir", None, True, PERMANENT, (), 4, 2))
@@ -425,7 +425,7 @@ class GetTests(DirectoryCase):
         self.tree.set("/1/foo", False, "bar", NOON_NS)
         self.tree.set("/1/other", False, "")
         event = self.tree.get("/1/foo", True, True)
-        self.assertEqual((event.action, event.previous, event.etcd_index), (Action.GET, None, 2))
+        self.assertEqual((event.action, event.previous, event.etcd_index), (V2Action.GET, None, 2))
         self.assertEqual(event.node, NodeView("/1/foo", "bar", False, NOON_NS, (), 1, 1))
         self.assertFalse(event.is_created)
 

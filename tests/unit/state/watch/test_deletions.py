@@ -8,11 +8,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
-from twistedkv.state.watch.budget import Budget
+from twistedkv.state.watch.budget import SliceBudget
 from twistedkv.state.watch.events import WatchOptions
 from twistedkv.state.watch.groups import Watch, WatchGroups
 from twistedkv.storage.mvcc.index import KeyIndex
-from twistedkv.storage.mvcc.spliced import Insertion, Spliced
+from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 from twistedkv.storage.mvcc.store import ChangeSet, Store
 
 KEYS = sorted([b"%d" % number for number in range(150)] + [b"1\0", b"1\xff", b"\xff"])
@@ -62,9 +62,9 @@ class LargeDeleteTests(SynchronousTestCase):
         for seed in range(40):
             dice = Random(seed)
             lazy = deletion(dice.choice((2, 16, 512)), dice.choice((0, 1_000, 1 << 20)))
-            self.assertIsInstance(lazy.changes, Spliced)
+            self.assertIsInstance(lazy.changes, SplicedSequence)
             groups = groups_of(*(random_options(dice) for _ in range(30)))
-            budget = Budget(SliceSize(dice.choice((1, 7, 1_000)), 100))
+            budget = SliceBudget(SliceSize(dice.choice((1, 7, 1_000)), 100))
             in_runs, singly = (
                 {
                     group: (events.revisions, events.changes, events.lacks_previous)
@@ -76,13 +76,13 @@ class LargeDeleteTests(SynchronousTestCase):
 
     def test_unwatched_keys_get_no_changes(self) -> None:
         """A watch of other keys does not make a delete expensive."""
-        changes = Spliced([], [Insertion(0, len(KEYS), self.fail, KEYS)], [])
+        changes = SplicedSequence([], [Insertion(0, len(KEYS), self.fail, KEYS)], [])
         groups = groups_of(WatchOptions(b"a", b"b"), WatchOptions(b"1a", b"1z"), WatchOptions(b"1", b"", deletes=False))
-        self.assertEqual(at_once(groups.match([ChangeSet(2, changes)], Budget(SLICE))), {})
+        self.assertEqual(at_once(groups.match([ChangeSet(2, changes)], SliceBudget(SLICE))), {})
 
     def test_slices(self) -> None:
         """The keys count towards a slice, and so do the groups that get them."""
         for count, least in ((1, 2), (500, 30)):
             groups = groups_of(*(WatchOptions(b"\0%d" % number, FROM_KEY) for number in range(count)))
-            budget = Budget(SliceSize(50, 100))
+            budget = SliceBudget(SliceSize(50, 100))
             self.assertGreaterEqual(len([budget.refill() for _ in groups.match([deletion(512)], budget)]), least)

@@ -9,47 +9,47 @@ from twistedkv.pb.kv_pb2 import Event as EventMessage
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import ResponseHeader, WatchResponse
 from twistedkv.scheduling.slices import SLICE, SliceSize, Steps, at_once
-from twistedkv.state.watch.budget import Budget
+from twistedkv.state.watch.budget import SliceBudget
 from twistedkv.state.watch.events import (
     RESPONSE_BYTES,
     RESPONSE_REVISIONS,
     SHARED_BYTES,
-    Events,
-    Response,
+    EncodedResponse,
+    EventList,
     ResponseEncoder,
     WatchOptions,
     id_field,
 )
-from twistedkv.storage.mvcc.chunks import Evicted
+from twistedkv.storage.mvcc.chunks import EvictedValue
 from twistedkv.storage.mvcc.store import KeyChange
 
 HEADER = ResponseHeader(cluster_id=1, member_id=2, revision=9, raft_term=3)
 OLD, NEW, GONE = KeyValue(key=b"k", value=b"old"), KeyValue(key=b"k", value=b"new"), KeyValue(key=b"k")
 
 
-def puts(*sizes: tuple[int, int]) -> Events:
+def puts(*sizes: tuple[int, int]) -> EventList:
     """An event for each revision and size of a value."""
     pairs = [KeyValue(key=b"k", mod_revision=revision, value=bytes(size)) for revision, size in sizes]
     changes = [KeyChange(b"k", pair.SerializeToString(), None, False) for pair in pairs]
-    return Events([revision for revision, _ in sizes], changes)
+    return EventList([revision for revision, _ in sizes], changes)
 
 
-def parsed(responses: list[Response], watch_id: int = 7) -> list[WatchResponse]:
+def parsed(responses: list[EncodedResponse], watch_id: int = 7) -> list[WatchResponse]:
     return [WatchResponse.FromString(b"".join((each.header, id_field(watch_id), *each.parts))) for each in responses]
 
 
 class EncodingTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.encoder = ResponseEncoder(HeaderEncoder(1, 2), fragment_bytes=1_000)
-        self.budget = Budget(SLICE)
+        self.budget = SliceBudget(SLICE)
 
-    def steps(self, events: Events, compacted: int = -1, **options: bool) -> Steps[list[Response]]:
+    def steps(self, events: EventList, compacted: int = -1, **options: bool) -> Steps[list[EncodedResponse]]:
         places, header = range(len(events.changes)), self.encoder.header(9, 3)
         return self.encoder.with_events(
             events, places, WatchOptions(b"k", b"", **options), header, compacted, self.budget
         )
 
-    def responses(self, events: Events, compacted: int = -1, **options: bool) -> list[Response]:
+    def responses(self, events: EventList, compacted: int = -1, **options: bool) -> list[EncodedResponse]:
         return at_once(self.steps(events, compacted, **options))
 
     def test_events(self) -> None:
@@ -60,7 +60,7 @@ class EncodingTests(SynchronousTestCase):
             KeyChange(b"k", new, old, False),
             KeyChange(b"k", gone, new, True),
         )
-        events = Events([2, 3, 4], list(changes))
+        events = EventList([2, 3, 4], list(changes))
         for watch_id, prev_kv in ((0, False), (7, True), (300, True)):
             expected = [
                 EventMessage(kv=OLD),
@@ -74,7 +74,7 @@ class EncodingTests(SynchronousTestCase):
 
     def test_evicted_previous_pair(self) -> None:
         """A previous pair that is only in the database is never left out in silence."""
-        events = Events([3], [KeyChange(b"k", NEW.SerializeToString(), Evicted(0, 500), False)])
+        events = EventList([3], [KeyChange(b"k", NEW.SerializeToString(), EvictedValue(0, 500), False)])
         self.assertRaises(ValueError, self.responses, events, prev_kv=True)
 
     def test_large_responses(self) -> None:
@@ -106,7 +106,7 @@ class EncodingTests(SynchronousTestCase):
     def test_slices(self) -> None:
         """A slice ends after its number of events, or of bytes."""
         for size, slices in ((SliceSize(10, 1 << 20), 10), (SliceSize(1_000, 2_000), 50)):
-            self.budget = Budget(size)
+            self.budget = SliceBudget(size)
             steps = self.steps(puts(*[(2, 1_000)] * 100))
             self.assertEqual(len([self.budget.refill() for _ in steps]), slices)
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
-from twistedkv.state.watch.budget import Budget
+from twistedkv.state.watch.budget import SliceBudget
 from twistedkv.state.watch.events import WatchOptions
 from twistedkv.state.watch.groups import Watch, WatchGroups
-from twistedkv.storage.mvcc.chunks import Evicted
+from twistedkv.storage.mvcc.chunks import EvictedValue
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 
 PUT, DELETION = KeyChange(b"k", b"pair", None, False), KeyChange(b"k", b"tombstone", b"pair", True)
@@ -35,7 +35,7 @@ def groups_of(*watches: Watch) -> WatchGroups:
 class WatchGroupsTests(SynchronousTestCase):
     def matched(self, groups: WatchGroups) -> list[tuple[list[Watch], list[int]]]:
         """The watches of each group that gets events, and the revisions of these events."""
-        found = at_once(groups.match(CHANGES, Budget(SLICE)))
+        found = at_once(groups.match(CHANGES, SliceBudget(SLICE)))
         return [(list(group.watches), events.revisions) for group, events in found.items()]
 
     def test_filters(self) -> None:
@@ -74,8 +74,8 @@ class WatchGroupsTests(SynchronousTestCase):
     def test_evicted_previous_pairs(self) -> None:
         """Only groups that want previous pairs lack those that were evicted."""
         groups = groups_of(*(Idle(WatchOptions(b"k", b"", prev_kv=prev_kv), 0) for prev_kv in (False, True)))
-        change_sets = [ChangeSet(2, [PUT._replace(previous=Evicted(0, 500))])]
-        found = at_once(groups.match(change_sets, Budget(SLICE)))
+        change_sets = [ChangeSet(2, [PUT._replace(previous=EvictedValue(0, 500))])]
+        found = at_once(groups.match(change_sets, SliceBudget(SLICE)))
         self.assertEqual([events.lacks_previous for events in found.values()], [False, True])
 
     def test_slices(self) -> None:
@@ -85,7 +85,10 @@ class WatchGroupsTests(SynchronousTestCase):
             ([(b"a%d" % number, b"\0") for number in range(1_000)], 1),
             ([(b"k", b"k%d" % number) for number in range(800)], 20),
         ):
-            groups, budget = groups_of(*(Idle(WatchOptions(*each), 0) for each in ranges)), Budget(SliceSize(100, 100))
+            groups, budget = (
+                groups_of(*(Idle(WatchOptions(*each), 0) for each in ranges)),
+                SliceBudget(SliceSize(100, 100)),
+            )
             steps = groups.match([ChangeSet(2, [PUT._replace(key=b"kz")] * changes)], budget)
             self.assertGreaterEqual(len([budget.refill() for _ in steps]), 10)
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.scheduling.slices import SliceSize
-from twistedkv.state.watch.budget import Budget
-from twistedkv.state.watch.events import Events
+from twistedkv.state.watch.budget import SliceBudget
+from twistedkv.state.watch.events import EventList
 from twistedkv.state.watch.recent import BATCH_BYTES, CHANGE_BYTES, RecentChanges, release
-from twistedkv.storage.mvcc.chunks import Evicted
+from twistedkv.storage.mvcc.chunks import EvictedValue
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 
 
@@ -60,7 +60,7 @@ class RecentChangesTests(SynchronousTestCase):
 
     def test_sizes(self) -> None:
         """Previous pairs count, even if they are evicted, and so do all changes of a large revision."""
-        for previous in (bytes(500), Evicted(0, 500)):
+        for previous in (bytes(500), EvictedValue(0, 500)):
             recent = RecentChanges()
             append(recent, ChangeSet(0, [KeyChange(b"k", bytes(10), previous, False)] * 3_000))
             self.assertEqual(recent.bytes, 3_000 * (CHANGE_BYTES + 510))
@@ -96,7 +96,7 @@ class ReleaseTests(SynchronousTestCase):
     """Freeing many changes."""
 
     def setUp(self) -> None:
-        self.budget = Budget(SliceSize(10, 100))
+        self.budget = SliceBudget(SliceSize(10, 100))
 
     def test_revisions(self) -> None:
         """Each slice frees a part of a large revision, or a few small ones."""
@@ -107,6 +107,6 @@ class ReleaseTests(SynchronousTestCase):
 
     def test_events(self) -> None:
         """So it is with the events of a group."""
-        events = Events([2] * 25, list(change_set(2, count=25).changes))
+        events = EventList([2] * 25, list(change_set(2, count=25).changes))
         left = [(len(events.changes), self.budget.refill())[0] for _ in events.release(self.budget)]
         self.assertEqual((left[:2], events.changes, events.revisions), ([15, 5], [], []))

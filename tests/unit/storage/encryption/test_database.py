@@ -15,7 +15,7 @@ from tests.unit.storage.soundbackends import BasicBackend, LastingBackend
 from twistedkv.app.data.urls import open_backend
 from twistedkv.config.load import load_config
 from twistedkv.server.integrity.check import check_database
-from twistedkv.server.integrity.faults import Faults
+from twistedkv.server.integrity.faults import FaultCollector
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.apply import FEATURE_LEVEL
 from twistedkv.state.cluster.levels import OWN_LEVEL
@@ -173,7 +173,9 @@ class EncryptedTests(SynchronousTestCase):
         self.assertIn(keyring(OLD).current, str(self.assertRaises(MissingKeyError, self.open, NEW)))
         self.assertIn(keyring(NEW).current, str(self.assertRaises(MissingKeyError, self.open, OLD)))
         self.assertRaises(MissingKeyError, load_state, self.open(), load_config({}, {}))
-        self.assertRaises(MissingKeyError, check_database, "db", open_backend(self.url), Faults(), print, keyring=None)
+        self.assertRaises(
+            MissingKeyError, check_database, "db", open_backend(self.url), FaultCollector(), print, keyring=None
+        )
 
     def test_earlier_releases(self) -> None:
         """They find a feature level that they refuse."""

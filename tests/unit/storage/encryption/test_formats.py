@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.encryption import MARKER, NEW, OLD, files_with, keyring, write_keys
 from twistedkv.raft.messages import Entry, HardState
-from twistedkv.server.backup.archive import Archive
-from twistedkv.server.backup.place import BackupError, Directory
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.place import BackupError, DirectoryStore
 from twistedkv.storage import keyring as module
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.scratch import open_content, temporary_file
@@ -94,10 +94,10 @@ class FormatTests(SynchronousTestCase):
     def test_compressed_objects(self) -> None:
         """They are compressed before they are encrypted, and a wrong key is an error of the backup."""
         (path := Path(self.mktemp())).mkdir()
-        Archive(Directory(path), keyring(OLD)).write("a.gz", [MARKER * 1000])
+        BackupArchive(DirectoryStore(path), keyring(OLD)).write("a.gz", [MARKER * 1000])
         self.assertLess((path / "a.gz").stat().st_size, 1000)
-        self.assertEqual(b"".join(Archive(Directory(path), keyring(OLD)).read("a.gz")), MARKER * 1000)
-        self.assertRaises(BackupError, list, Archive(Directory(path), keyring(NEW)).read("a.gz"))
+        self.assertEqual(b"".join(BackupArchive(DirectoryStore(path), keyring(OLD)).read("a.gz")), MARKER * 1000)
+        self.assertRaises(BackupError, list, BackupArchive(DirectoryStore(path), keyring(NEW)).read("a.gz"))
 
     def test_temporary_files(self) -> None:
         """They can be read at any offset, but only by way of this process's key."""

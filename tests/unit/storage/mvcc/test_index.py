@@ -13,9 +13,9 @@ from tests.support.examples import examples
 from tests.support.steps import entries_of
 from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.storage.backend import FROM_KEY
-from twistedkv.storage.mvcc.chunks import LEASE, REVISION, Evicted, pieces
+from twistedkv.storage.mvcc.chunks import LEASE, REVISION, EvictedValue, pieces
 from twistedkv.storage.mvcc.index import KeyIndex
-from twistedkv.storage.mvcc.spliced import Insertion, Spliced
+from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 
 
 def put(index, key, pair, revision=1, lease=0):
@@ -84,7 +84,7 @@ class KeyIndexAgainstModelTests(SynchronousTestCase):
             found = entries_of(index)
             self.assertEqual(list(found), sorted(model))
             for key, (revision, pair) in model.items():
-                self.assertIn(found[key], (pair, Evicted(revision, len(pair))))
+                self.assertIn(found[key], (pair, EvictedValue(revision, len(pair))))
             self.assertEqual(index.resident_bytes, sum(len(each) for each in found.values() if type(each) is bytes))
         for chunks, keys_then in handed:
             self.assertEqual(content(chunks), keys_then)
@@ -117,11 +117,11 @@ class ShapeTests(SynchronousTestCase):
         for count in (20, 40):
             self.index.limit_bytes = (2_000 - count) * 10
             self.index.evict()
-            evicted = [key for key, entry in entries_of(self.index).items() if type(entry) is Evicted]
+            evicted = [key for key, entry in entries_of(self.index).items() if type(entry) is EvictedValue]
             self.assertEqual(evicted, [b"%04d" % number for number in range(count)])
         put(self.index, b"0000", bytes(10))
         self.index.evict()
-        self.assertEqual([type(self.index.get(key)) for key in (b"0000", b"0040")], [bytes, Evicted])
+        self.assertEqual([type(self.index.get(key)) for key in (b"0000", b"0040")], [bytes, EvictedValue])
 
     def test_pieces(self):
         """A piece is limited by keys and by bytes, and has one key however large that is."""
@@ -142,11 +142,11 @@ class SplicedTests(SynchronousTestCase):
             Insertion(at, len(text), lambda text=text: list(text)) for at, text in ((0, "AB"), (2, "C"), (2, "DE"))
         ]
         trash = []
-        spliced, expected = Spliced(list("abc"), insertions, trash), list("ABabCDEc")
+        spliced, expected = SplicedSequence(list("abc"), insertions, trash), list("ABabCDEc")
         self.assertEqual((list(spliced), len(spliced)), (expected, 8))
         for at in (*range(-8, 8), slice(1, 6), slice(None, None, -2), slice(7, 20)):
             self.assertEqual(spliced[at], expected[at])
-        self.assertRaises(IndexError, Spliced([], [], []).__getitem__, 0)
+        self.assertRaises(IndexError, SplicedSequence([], [], []).__getitem__, 0)
         del spliced
         gc.collect(0)
         self.assertLessEqual(set(insertions), set(trash))

@@ -32,7 +32,7 @@ from twistedkv.state.operations import Transaction
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc import fetching, levels, past
-from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, Chunk, length
+from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, IndexChunk, length
 from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.mvcc.sizes import bytes_to_read
 
@@ -189,14 +189,14 @@ class CostTests(PastCase):
         """No memory is reserved for a count, so it must not collect copies of them."""
         self.start(TINY)
         self.delete(0, KEYS)
-        copies: WeakSet[Chunk] = WeakSet()
+        copies: WeakSet[IndexChunk] = WeakSet()
 
-        class Watched(Chunk):
+        class Watched(IndexChunk):
             def __init__(self, *columns: Any) -> None:
                 super().__init__(*columns)
                 copies.add(self)
 
-        self.patch(past, "Chunk", Watched)
+        self.patch(past, "IndexChunk", Watched)
         self.assertLessEqual(max(len(copies) for _ in self.store.range(self.whole(count_only=True))), 1)
 
     def test_a_single_key(self) -> None:
@@ -217,7 +217,7 @@ class CostTests(PastCase):
 
 class DirectoryTests(PastCase):
     def entries(self) -> tuple[list[bytes], list[int], list[bytes]]:
-        page = levels.Page(b"d/", is_recursive=False, limit=100, limit_bytes=1 << 20)
+        page = levels.DirectoryPage(b"d/", is_recursive=False, limit=100, limit_bytes=1 << 20)
         self.backend.work = 0
         finished(page.read(self.store, self.old, b""), self.store, self.backend)
         return page.keys.keys, list(page.keys.column(REVISION)), page.folders

@@ -15,7 +15,7 @@ from tests.support.steps import answered
 from tests.unit.storage.soundbackends import BasicBackend
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 from twistedkv.state.lease import Lessor
-from twistedkv.state.txn import Executor
+from twistedkv.state.txn import RequestExecutor
 from twistedkv.storage.backend import Batch, RevisionRow
 from twistedkv.storage.contract import put, tombstone
 from twistedkv.storage.memory import MemoryBackend
@@ -49,7 +49,7 @@ class RecordingMemory(MemoryBackend):
 def read(store: Store, backend: MemoryBackend, request: RangeRequest) -> RangeResponse:
     """Process a request like the server. The store's own rows are not written."""
     store.take_batch()
-    return RangeResponse.FromString(answered(Executor(store, Lessor()).range(request), store, backend).body)
+    return RangeResponse.FromString(answered(RequestExecutor(store, Lessor()).range(request), store, backend).body)
 
 
 def read_old(backend: MemoryBackend, request: RangeRequest) -> RangeResponse:

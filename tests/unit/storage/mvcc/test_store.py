@@ -25,7 +25,7 @@ from twistedkv.pb.rpc_pb2 import (
 )
 from twistedkv.scheduling.slices import SLICE
 from twistedkv.state.lease import Lessor
-from twistedkv.state.txn import Executor
+from twistedkv.state.txn import RequestExecutor
 from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, SUB_MASK, BackendError, Batch, Bucket, RevisionRow, pack
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.mvcc import store as store_module
@@ -67,7 +67,7 @@ def delete(store: Store, key: bytes, range_end: bytes = b"") -> list[tuple[bytes
 
 def read(store: Store, request: RangeRequest, backend: MemoryBackend | None = None) -> RangeResponse:
     """Process a range request."""
-    return RangeResponse.FromString(answered(Executor(store, Lessor()).range(request), store, backend).body)
+    return RangeResponse.FromString(answered(RequestExecutor(store, Lessor()).range(request), store, backend).body)
 
 
 def keys_of(response: RangeResponse) -> list[bytes]:

@@ -9,7 +9,7 @@ from contextlib import closing
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.storage.mysql import driver
-from twistedkv.storage.mysql.driver import OperationalError, Session
+from twistedkv.storage.mysql.driver import MySQLSession, OperationalError
 from twistedkv.storage.mysql.url import parse
 
 _CAPABILITIES = struct.pack("<HBHHB", 0x8209, 45, 2, 8, 21)  # plugins for the login, but no TLS
@@ -23,7 +23,7 @@ class LoginTests(SynchronousTestCase):
         """Without TLS, the password is only sent if the URL turns TLS off."""
         for query, is_sent in {"": False, "?ssl-mode=disabled": True}.items():
             ours, server = socket.socketpair()
-            with ours, server, closing(Session(parse(f"mysql://u:secret@h/db{query}"), "h", 1)) as session:
+            with ours, server, closing(MySQLSession(parse(f"mysql://u:secret@h/db{query}"), "h", 1)) as session:
                 for number, packet in ((0, _GREETING), (2, b"\xfemysql_clear_password\0")):
                     server.sendall(struct.pack("<HxB", len(packet), number) + packet)
                 server.shutdown(socket.SHUT_WR)
@@ -35,7 +35,7 @@ class LoginTests(SynchronousTestCase):
         self.patch(driver, "CONNECT_S", 0.05)
         greeting = _GREETING.replace(struct.pack("<H", 0x8209), struct.pack("<H", 0x8A09))  # with TLS
         ours, server = socket.socketpair()
-        with ours, server, closing(Session(parse("mysql://u@h/db?ssl-mode=required"), "h", 1)) as session:
+        with ours, server, closing(MySQLSession(parse("mysql://u@h/db?ssl-mode=required"), "h", 1)) as session:
             server.sendall(struct.pack("<HxB", len(greeting), 0) + greeting)
             self.assertIn("timed out", str(self.assertRaises(OperationalError, session.connect, ours)))
 
@@ -43,7 +43,7 @@ class LoginTests(SynchronousTestCase):
 class AbortTests(SynchronousTestCase):
     def test_not_while_the_socket_is_closed(self) -> None:
         """An abort waits while PyMySQL closes the socket after an error, because the descriptor may be reused."""
-        session = Session(parse("mysql://u@h/db"), "h", 1)
+        session = MySQLSession(parse("mysql://u@h/db"), "h", 1)
         is_locked = []
 
         class Observed(socket.socket):

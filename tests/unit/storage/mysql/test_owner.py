@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.storage.mysql import owner
-from twistedkv.storage.mysql.driver import Session
+from twistedkv.storage.mysql.driver import MySQLSession
 
 
 class HeartbeatTests(SynchronousTestCase):
@@ -14,12 +14,12 @@ class HeartbeatTests(SynchronousTestCase):
         self.patch(owner, "BEAT_S", 0)
         attempts = []
 
-        def connect() -> Session:
+        def connect() -> MySQLSession:
             attempts.append(None)
             if len(attempts) == 3:
                 claim.release()
             raise ValueError("a bug")
 
-        claim = owner.Owner(connect)
+        claim = owner.OwnerLock(connect)
         claim._beat()
         self.assertEqual((len(attempts), len(self.flushLoggedErrors(ValueError))), (3, 1))

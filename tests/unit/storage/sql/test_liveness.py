@@ -12,13 +12,20 @@ from threading import Event
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.storage.sql.remote import liveness
-from twistedkv.storage.sql.remote.liveness import ASK_EVERY_S, PATIENCE_S, Finding, Wait, Watch, traffic_of
+from twistedkv.storage.sql.remote.liveness import (
+    ASK_EVERY_S,
+    TIMEOUT_S,
+    LivenessMonitor,
+    SessionStatus,
+    StalledCall,
+    traffic_of,
+)
 
 WAIT_S = 60
 
 
-def _given_up_after_s(findings: Iterable[Finding]) -> float | None:
-    wait = Wait()
+def _given_up_after_s(findings: Iterable[SessionStatus]) -> float | None:
+    wait = StalledCall()
     for finding in islice(findings, 10_000):
         wait.add(ASK_EVERY_S)
         if wait.is_ended_by(finding):
@@ -29,25 +36,25 @@ def _given_up_after_s(findings: Iterable[Finding]) -> float | None:
 class WaitTests(SynchronousTestCase):
     def test_limits(self) -> None:
         """Each finding ends the call when it has lasted for its time."""
-        for finding in Finding:
-            self.assertEqual(_given_up_after_s(repeat(finding)), PATIENCE_S[finding])
+        for finding in SessionStatus:
+            self.assertEqual(_given_up_after_s(repeat(finding)), TIMEOUT_S[finding])
 
     def test_changing_findings(self) -> None:
         """Findings that alternate do not prolong the wait, and the more hopeful one counts."""
-        for hopeful in (Finding.REFUSED, Finding.WORKING):
-            self.assertEqual(_given_up_after_s(cycle([Finding.SILENT, hopeful])), PATIENCE_S[hopeful])
+        for hopeful in (SessionStatus.REFUSED, SessionStatus.WORKING):
+            self.assertEqual(_given_up_after_s(cycle([SessionStatus.SILENT, hopeful])), TIMEOUT_S[hopeful])
 
     def test_freeze_during_a_long_statement(self) -> None:
         """The time counts from the last moment at which the server was seen working."""
-        findings = chain(repeat(Finding.WORKING, 100), repeat(Finding.SILENT))
-        self.assertEqual(_given_up_after_s(findings), 100 * ASK_EVERY_S + PATIENCE_S[Finding.SILENT])
+        findings = chain(repeat(SessionStatus.WORKING, 100), repeat(SessionStatus.SILENT))
+        self.assertEqual(_given_up_after_s(findings), 100 * ASK_EVERY_S + TIMEOUT_S[SessionStatus.SILENT])
 
     def test_suspended(self) -> None:
         """If this process is suspended for a day as it asks, neither the missing answer nor the day ends the call."""
-        wait = Wait()
+        wait = StalledCall()
         wait.add(86_400)
-        self.assertFalse(wait.is_ended_by(Finding.SILENT))
-        self.assertFalse(wait.is_ended_by(Finding.WORKING))
+        self.assertFalse(wait.is_ended_by(SessionStatus.SILENT))
+        self.assertFalse(wait.is_ended_by(SessionStatus.WORKING))
 
 
 class IdleSession:
@@ -64,9 +71,9 @@ class IdleSession:
         self._last_look = next(self._looks)
         return b"%d" % min(self._last_look, self._busy_looks)
 
-    def ask_server(self, password: str | None) -> Finding:
+    def ask_server(self, password: str | None) -> SessionStatus:
         self.asked_at.append(self._last_look)
-        return Finding.IDLE
+        return SessionStatus.IDLE
 
     def abort(self) -> None:
         self.aborted.set()
@@ -76,8 +83,8 @@ class WatchTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(liveness, "TICK_S", 0.001)
         self.patch(liveness, "ASK_EVERY_S", 0)
-        self.patch(liveness, "PATIENCE_S", dict.fromkeys(Finding, 0))
-        self.watch = Watch(ConnectionError)
+        self.patch(liveness, "TIMEOUT_S", dict.fromkeys(SessionStatus, 0))
+        self.watch = LivenessMonitor(ConnectionError)
         self.addCleanup(self.watch.stop)
 
     def test_traffic(self) -> None:

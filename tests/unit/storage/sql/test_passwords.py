@@ -18,7 +18,7 @@ from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql import passwords
 from twistedkv.storage.sql.passwords import KEEP_S, PasswordCommand, run_password_command
-from twistedkv.storage.sql.remote.attempts import FREE_ATTEMPTS, PAUSE_S, Attempts
+from twistedkv.storage.sql.remote.attempts import FREE_ATTEMPTS, PAUSE_S, ConnectRetry
 
 
 class PasswordCommandTests(SynchronousTestCase):
@@ -51,7 +51,7 @@ class OutageTests(SynchronousTestCase):
         self.refusal = ""
         self.sent: list[str] = []
         self.engine = create_engine("sqlite://", poolclass=NullPool)
-        Attempts(self.passwords, self.clock.seconds).watch(self.engine)
+        ConnectRetry(self.passwords, self.clock.seconds).watch(self.engine)
         event.listen(self.engine, "do_connect", self.log_in)
 
     def log_in(self, *_: object) -> None:

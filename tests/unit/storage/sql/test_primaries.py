@@ -11,20 +11,20 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.storage.backend import DatabaseUnavailableError
 from twistedkv.storage.sql.remote import primaries
-from twistedkv.storage.sql.remote.primaries import Choice, Copy, Primaries, Role
+from twistedkv.storage.sql.remote.primaries import PrimaryMonitor, PrimarySelector, ServerRole, ServerStatus
 
-ONE = Copy(address="one", server="1", role=Role.PRIMARY, is_in_use=False, writer=b"us", wal_rows=10)
+ONE = ServerStatus(address="one", server="1", role=ServerRole.PRIMARY, is_in_use=False, writer=b"us", wal_rows=10)
 TWO = replace(ONE, address="two", server="2")
 
 
-def chosen(choice: Choice, *copies: Copy) -> str | None:
+def chosen(choice: PrimarySelector, *copies: ServerStatus) -> str | None:
     verdict = choice.judge(copies)
     choice.remember(copies, verdict)
     return verdict.chosen and verdict.chosen.address
 
 
-def serving(copy: Copy) -> Choice:
-    choice = Choice()
+def serving(copy: ServerStatus) -> PrimarySelector:
+    choice = PrimarySelector()
     chosen(choice, copy)
     choice.is_serving = True
     return choice
@@ -33,33 +33,33 @@ def serving(copy: Copy) -> Choice:
 class NewProcessTests(SynchronousTestCase):
     def test_one_primary(self) -> None:
         """Several names of one server are accepted, and so is a replica that is not ahead; two primaries are not."""
-        self.assertEqual(chosen(Choice(), ONE, replace(ONE, address="alias")), "one")
-        self.assertEqual(chosen(Choice(), replace(ONE, role=Role.READ_ONLY), TWO), "two")
-        self.assertIsNone(chosen(Choice(), ONE, TWO))
-        self.assertIsNone(chosen(Choice(), ONE, replace(TWO, role=Role.WRITABLE_REPLICA)))
+        self.assertEqual(chosen(PrimarySelector(), ONE, replace(ONE, address="alias")), "one")
+        self.assertEqual(chosen(PrimarySelector(), replace(ONE, role=ServerRole.READ_ONLY), TWO), "two")
+        self.assertIsNone(chosen(PrimarySelector(), ONE, TWO))
+        self.assertIsNone(chosen(PrimarySelector(), ONE, replace(TWO, role=ServerRole.WRITABLE_REPLICA)))
 
     def test_read_only_server_is_ahead(self) -> None:
         """A primary that lacks rows is refused, unless a process is writing to it, which makes the numbers race."""
-        ahead = replace(TWO, role=Role.READ_ONLY, wal_rows=11)
-        self.assertIsNone(chosen(Choice(), ONE, ahead))
-        self.assertEqual(chosen(Choice(), replace(ONE, is_in_use=True), ahead), "one")
-        self.assertEqual(chosen(Choice(), replace(ONE, wal_rows=None), ahead), "one")
+        ahead = replace(TWO, role=ServerRole.READ_ONLY, wal_rows=11)
+        self.assertIsNone(chosen(PrimarySelector(), ONE, ahead))
+        self.assertEqual(chosen(PrimarySelector(), replace(ONE, is_in_use=True), ahead), "one")
+        self.assertEqual(chosen(PrimarySelector(), replace(ONE, wal_rows=None), ahead), "one")
 
     def test_read_only_server_is_in_use(self) -> None:
         """A process that has not noticed the switchover yet keeps a second one from starting."""
-        self.assertIsNone(chosen(Choice(), ONE, replace(TWO, role=Role.READ_ONLY, is_in_use=True)))
+        self.assertIsNone(chosen(PrimarySelector(), ONE, replace(TWO, role=ServerRole.READ_ONLY, is_in_use=True)))
 
     def test_right_primary_disappears(self) -> None:
         """A standby that has seen two primaries does not take over on the outdated one, until that has caught up."""
-        choice = Choice()
+        choice = PrimarySelector()
         chosen(choice, ONE, replace(TWO, wal_rows=11))
         self.assertIsNone(chosen(choice, ONE))
         self.assertEqual(chosen(choice, replace(ONE, wal_rows=11)), "one")
 
     def test_failover_to_a_lagging_replica(self) -> None:
         """A standby follows an ordinary failover."""
-        choice = Choice()
-        chosen(choice, ONE, replace(TWO, role=Role.READ_ONLY))
+        choice = PrimarySelector()
+        chosen(choice, ONE, replace(TWO, role=ServerRole.READ_ONLY))
         self.assertEqual(chosen(choice, replace(TWO, wal_rows=5)), "two")
 
 
@@ -80,8 +80,8 @@ class ServingProcessTests(SynchronousTestCase):
 
     def test_own_server_becomes_a_replica(self) -> None:
         """The process moves to the primary, but not to a replica."""
-        self.assertEqual(chosen(serving(ONE), replace(ONE, role=Role.WRITABLE_REPLICA), TWO), "two")
-        self.assertEqual(chosen(serving(ONE), ONE, replace(TWO, role=Role.WRITABLE_REPLICA)), "one")
+        self.assertEqual(chosen(serving(ONE), replace(ONE, role=ServerRole.WRITABLE_REPLICA), TWO), "two")
+        self.assertEqual(chosen(serving(ONE), ONE, replace(TWO, role=ServerRole.WRITABLE_REPLICA)), "one")
 
     def test_own_server_is_lost(self) -> None:
         """After two primaries, it moves to the one that is behind only if it can write the rest again."""
@@ -105,24 +105,24 @@ class FrozenHosts:
         self.addresses = [uuid4().hex, "two"]
         self.thawed = Event()
 
-    def look(self, address: str) -> Copy:
+    def look(self, address: str) -> ServerStatus:
         if address != "two":
             self.thawed.wait()
             raise TimeoutError
         return TWO
 
-    def failure(self, answers: Mapping[str, Copy | Exception]) -> Exception:
+    def failure(self, answers: Mapping[str, ServerStatus | Exception]) -> Exception:
         return LookupError()
 
 
 class AnsweringHosts:
     """A URL whose addresses all answer."""
 
-    def __init__(self, *copies: Copy) -> None:
+    def __init__(self, *copies: ServerStatus) -> None:
         self._copies = {copy.address: copy for copy in copies}
         self.addresses = list(self._copies)
 
-    def look(self, address: str) -> Copy:
+    def look(self, address: str) -> ServerStatus:
         return self._copies[address]
 
 
@@ -136,7 +136,7 @@ class FakeSession:
 class SessionTests(SynchronousTestCase):
     def test_sessions_end_only_on_another_server(self) -> None:
         """If another address of the same server is chosen, the sessions go on."""
-        servers, session = Primaries("db", Event()), FakeSession()
+        servers, session = PrimaryMonitor("db", Event()), FakeSession()
         servers.add(session, servers.choose(AnsweringHosts(ONE)))
         servers.begin_serving()
         self.assertEqual(servers.choose(AnsweringHosts(replace(ONE, address="alias"))), "alias")
@@ -153,12 +153,12 @@ class SurveyTests(SynchronousTestCase):
     def test_frozen_server(self) -> None:
         """A frozen server is passed over, and only the first connection of the process waits long for it."""
         self.patch(primaries, "ANSWER_S", 0)
-        self.assertEqual(Primaries("db", Event()).choose(self.hosts), "two")
+        self.assertEqual(PrimaryMonitor("db", Event()).choose(self.hosts), "two")
         self.patch(primaries, "ANSWER_S", 3_600)
-        self.assertEqual(Primaries("db", Event()).choose(self.hosts), "two")
+        self.assertEqual(PrimaryMonitor("db", Event()).choose(self.hosts), "two")
 
     def test_interrupt(self) -> None:
         """A member that stops does not wait for the answers."""
         interrupted = Event()
         interrupted.set()
-        self.assertRaises(DatabaseUnavailableError, Primaries("db", interrupted).choose, self.hosts)
+        self.assertRaises(DatabaseUnavailableError, PrimaryMonitor("db", interrupted).choose, self.hosts)

@@ -13,7 +13,7 @@ from tests.support.walcase import SMALL, WALCase, entries, fill
 from tests.support.walcontract import WALContract
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
 from twistedkv.storage.wal.disk import UnsafeDisk
-from twistedkv.storage.wal.files import WAL, DamagedEndError, Recovered, WALDamagedError
+from twistedkv.storage.wal.files import WAL, DamagedEndError, RecoveredLog, WALDamagedError
 
 
 class WALContractTests(WALCase, WALContract):
@@ -32,7 +32,7 @@ class CreationTests(WALCase):
         self.assertFalse(WAL.exists(self.directory))
         self.create()
         self.assertTrue(WAL.exists(self.directory))
-        self.assertEqual(self.crash(), Recovered(metadata=b"meta"))
+        self.assertEqual(self.crash(), RecoveredLog(metadata=b"meta"))
 
     def test_log_is_not_created_twice(self) -> None:
         """Creating a log never overwrites an existing one."""
@@ -141,7 +141,7 @@ class DamageTests(WALCase):
         wal.close()
         return self.files()[0].read_bytes(), ends
 
-    def recover(self, content: bytes) -> Recovered:
+    def recover(self, content: bytes) -> RecoveredLog:
         self.files()[0].write_bytes(content)
         # Syncs only take time here.
         wal, recovered = WAL.open(self.directory, segment_bytes=1024, disk=UnsafeDisk(), keyring=None)

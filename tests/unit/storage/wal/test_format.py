@@ -11,10 +11,10 @@ from twistedkv.raft.messages import ConfState, HardState, SnapshotMeta
 from twistedkv.storage.wal import format as walformat
 from twistedkv.storage.wal.format import (
     RecordType,
-    Recovered,
-    Recovery,
+    RecoveredLog,
     SegmentName,
     WALDamagedError,
+    WALRecovery,
     encode_append,
     encode_prologue,
     encode_record,
@@ -50,9 +50,9 @@ def segment(name: SegmentName, *records: Record, previous: int = 0) -> bytes:
     return data
 
 
-def recover(*segments: tuple[int, list[Record]]) -> Recovered:
+def recover(*segments: tuple[int, list[Record]]) -> RecoveredLog:
     """Read segments, each given by its first index and its records."""
-    recovery = Recovery(keyring=None)
+    recovery = WALRecovery(keyring=None)
     for sequence, (first_index, records) in enumerate(segments):
         name, previous = SegmentName(sequence, first_index), recovery.ends[-1].chain if sequence else 0
         recovery.read(name, segment(name, *records, previous=previous), is_last=sequence == len(segments) - 1)
@@ -100,7 +100,7 @@ class RecoveryTests(SynchronousTestCase):
         """If a whole record is missing between two others, the chain of checksums shows it."""
         name, records = SegmentName(0, 1), (prologue(), append(1, 1), append(1, 2))
         one, two, three = (segment(name, *records[:count]) for count in (1, 2, 3))
-        error = self.assertRaises(WALDamagedError, Recovery(keyring=None).read, name, one + three[len(two) :], True)
+        error = self.assertRaises(WALDamagedError, WALRecovery(keyring=None).read, name, one + three[len(two) :], True)
         self.assertEqual((error.offset, error.reason), (len(one), "this record does not continue the previous one"))
 
     def test_later_format(self) -> None:
@@ -108,7 +108,7 @@ class RecoveryTests(SynchronousTestCase):
         name, later = SegmentName(0, 1), self.patch(walformat, "VERSION", 2)
         data = segment(name, prologue())
         later.restore()
-        error = self.assertRaises(WALDamagedError, Recovery(keyring=None).read, name, data, True)
+        error = self.assertRaises(WALDamagedError, WALRecovery(keyring=None).read, name, data, True)
         self.assertIn("format version 2 is not supported", error.reason)
 
 

@@ -15,7 +15,7 @@ from zlib import crc32
 
 import orjson
 
-from twistedkv.agent.http.consul.records import Part, Record, is_shown, node_in_state
+from twistedkv.agent.http.consul.records import EncodedElement, InstanceRecord, is_shown, node_in_state
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.statuses import Status
 
@@ -24,7 +24,7 @@ MAX_SELECTIONS: Final = 16  # of one list
 _CHECKSUMS: Final = 1 << 20  # JavaScript's numbers hold such an index for eight billion revisions
 
 
-class Kind(Enum):
+class ListKind(Enum):
     """The lists."""
 
     SERVICES = auto()
@@ -37,15 +37,15 @@ class Kind(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Topic:
+class ListKey:
     """One list, which has one index."""
 
-    kind: Kind
+    kind: ListKind
     service: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Selection:
+class ListFilter:
     """Which elements of a list a client wants, and in which form."""
 
     tags: frozenset[str] = frozenset()
@@ -54,17 +54,17 @@ class Selection:
     is_pretty: bool = False
 
 
-class Answer:
+class ListState:
     """One state of a list."""
 
-    def __init__(self, kind: Kind, parts: Sequence[Part], count: int) -> None:
+    def __init__(self, kind: ListKind, parts: Sequence[EncodedElement], count: int) -> None:
         self.parts = parts
-        self._frame = b"{%b}" if kind is Kind.SERVICES else b"[%b]"
+        self._frame = b"{%b}" if kind is ListKind.SERVICES else b"[%b]"
         whole = self._encoded(parts)
-        self._bodies = {Selection(): whole}
+        self._bodies = {ListFilter(): whole}
         self.index = count * _CHECKSUMS + crc32(whole) % _CHECKSUMS
 
-    def body(self, selection: Selection) -> bytes:
+    def body(self, selection: ListFilter) -> bytes:
         """The JSON of the selected elements."""
         if selection not in self._bodies:
             if len(self._bodies) >= MAX_SELECTIONS:
@@ -77,7 +77,7 @@ class Answer:
             self._bodies[selection] = indented(body) if selection.is_pretty else body
         return self._bodies[selection]
 
-    def _encoded(self, parts: Sequence[Part]) -> bytes:
+    def _encoded(self, parts: Sequence[EncodedElement]) -> bytes:
         return self._frame % b",".join([each.encoded for each in parts])
 
 
@@ -89,29 +89,31 @@ def indented(body: bytes) -> bytes:
 class _Service:
     """One state of a service. It shares the records of unchanged instances with the previous state."""
 
-    def __init__(self, name: str, statuses: Sequence[Status], records: dict[str, Record]) -> None:
+    def __init__(self, name: str, statuses: Sequence[Status], records: dict[str, InstanceRecord]) -> None:
         self.statuses = statuses
         self.records = records  # by address
         tags = sorted({tag for each in records.values() for tag in each.status.instance.tags})
-        self.in_services = Part(orjson.dumps(name) + b":" + orjson.dumps(tags))
-        self._checks: dict[Kind, list[Part]] = {}
+        self.in_services = EncodedElement(orjson.dumps(name) + b":" + orjson.dumps(tags))
+        self._checks: dict[ListKind, list[EncodedElement]] = {}
 
-    def checks(self, kind: Kind) -> list[Part]:
+    def checks(self, kind: ListKind) -> list[EncodedElement]:
         """The checks of its instances that belong in a list."""
         if kind not in self._checks:
             checks = [check for record in self.records.values() for check in record.in_state]
-            is_passing = kind is Kind.PASSING_CHECKS
-            self._checks[kind] = [each for each in checks if kind is Kind.ALL_CHECKS or each.is_passing == is_passing]
+            is_passing = kind is ListKind.PASSING_CHECKS
+            self._checks[kind] = [
+                each for each in checks if kind is ListKind.ALL_CHECKS or each.is_passing == is_passing
+            ]
         return self._checks[kind]
 
 
 @dataclass(slots=True)
 class _Kept:
-    answer: Answer
+    answer: ListState
     checked_count: int  # the count at which the answer was last known to be current
 
 
-class Answers:
+class ListCache:
     """The current answer for each topic. It does no work for a change until somebody asks."""
 
     def __init__(self, catalog: Catalog, datacenter: str) -> None:
@@ -121,21 +123,21 @@ class Answers:
         self._first_count = 0  # for unknown services, so that a restart does not lower the index of one that has gone
         self._names: Sequence[str] = ()
         self._services: dict[str, _Service] = {}
-        self._nodes: dict[str, Part] = {}  # by host
-        self._kept: dict[Topic, _Kept] = {}
+        self._nodes: dict[str, EncodedElement] = {}  # by host
+        self._kept: dict[ListKey, _Kept] = {}
 
-    def get(self, topic: Topic) -> Answer:
+    def get(self, topic: ListKey) -> ListState:
         """The answer. Its index is above 0, and grows when its list changes."""
         self._catch_up()
         if topic.service and not self._catalog.statuses(topic.service):  # clients choose the names, so keep nothing
-            return Answer(topic.kind, (), max(self._catalog.index(topic.service), self._first_count))
+            return ListState(topic.kind, (), max(self._catalog.index(topic.service), self._first_count))
         kept = self._kept.get(topic)
         if kept is None:
-            kept = self._kept[topic] = _Kept(Answer(topic.kind, self._parts(topic), self._count), self._count)
+            kept = self._kept[topic] = _Kept(ListState(topic.kind, self._parts(topic), self._count), self._count)
         elif kept.checked_count != self._count:
             parts = self._parts(topic)
             if parts != kept.answer.parts:
-                kept.answer = Answer(topic.kind, parts, self._count)
+                kept.answer = ListState(topic.kind, parts, self._count)
             kept.checked_count = self._count
         return kept.answer
 
@@ -147,31 +149,31 @@ class Answers:
         self._names = self._catalog.names()
         for name in self._services.keys() - self._names:
             del self._services[name]
-            for kind in (Kind.CATALOG, Kind.HEALTH):
-                self._kept.pop(Topic(kind, name), None)
+            for kind in (ListKind.CATALOG, ListKind.HEALTH):
+                self._kept.pop(ListKey(kind, name), None)
 
-    def _parts(self, topic: Topic) -> list[Part]:
+    def _parts(self, topic: ListKey) -> list[EncodedElement]:
         match topic.kind:
-            case Kind.SERVICES:
+            case ListKind.SERVICES:
                 return [each.in_services for each in map(self._service, self._names) if each.records]
-            case Kind.CATALOG:
+            case ListKind.CATALOG:
                 return [each.in_catalog for each in self._service(topic.service).records.values()]
-            case Kind.HEALTH:
+            case ListKind.HEALTH:
                 return [each.in_health for each in self._service(topic.service).records.values()]
-            case Kind.ALL_CHECKS | Kind.PASSING_CHECKS:
+            case ListKind.ALL_CHECKS | ListKind.PASSING_CHECKS:
                 return self._node_checks() + self._checks(topic.kind)
-            case Kind.CRITICAL_CHECKS:
+            case ListKind.CRITICAL_CHECKS:
                 return self._checks(topic.kind)
-            case Kind.NO_CHECKS:
+            case ListKind.NO_CHECKS:
                 return []
             case _:
                 assert_never(topic.kind)
 
-    def _checks(self, kind: Kind) -> list[Part]:
+    def _checks(self, kind: ListKind) -> list[EncodedElement]:
         return [check for name in self._names for check in self._service(name).checks(kind)]
 
-    def _node_checks(self) -> list[Part]:
-        hosts = sorted({check.host for check in self._checks(Kind.ALL_CHECKS)})
+    def _node_checks(self) -> list[EncodedElement]:
+        hosts = sorted({check.host for check in self._checks(ListKind.ALL_CHECKS)})
         self._nodes = {host: self._nodes.get(host) or node_in_state(host) for host in hosts}
         return list(self._nodes.values())
 
@@ -184,8 +186,8 @@ class Answers:
             service = self._services[name] = _Service(name, statuses, records)
         return service
 
-    def _record(self, status: Status, records: dict[str, Record]) -> Record:
+    def _record(self, status: Status, records: dict[str, InstanceRecord]) -> InstanceRecord:
         before = records.get(status.instance.address)
         if before is not None and before.status == status:
             return before
-        return Record(status, self._datacenter, self._count, before)
+        return InstanceRecord(status, self._datacenter, self._count, before)

@@ -42,7 +42,7 @@ _UNSUPPORTED: Final = {
 }
 
 
-class Refusal(Exception):
+class ConsulRequestError(Exception):
     """An error for the client. Its status is never 404, which Consul's clients take for an empty result."""
 
     def __init__(self, message: str, status: HTTPStatus = HTTPStatus.BAD_REQUEST) -> None:
@@ -51,7 +51,7 @@ class Refusal(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Query:
+class ConsulQuery:
     """The parameters of a request.
 
     Attributes:
@@ -72,18 +72,18 @@ class Query:
     is_pretty: bool
 
     @classmethod
-    def parse(cls, text: str, cache_control: str) -> Query:
+    def parse(cls, text: str, cache_control: str) -> ConsulQuery:
         """Parse what follows the ``?`` of a URL, and the header field ``Cache-Control``. Raises Refusal."""
         parameters = parse_qs(text, keep_blank_values=True)  # Twisted's request.args lacks bare flags such as ?passing
         for name, unsupported in _UNSUPPORTED.items():
             if any(value not in unsupported.harmless for value in parameters.get(name, ())):
-                raise Refusal(f"twistedkv does not support the parameter {name}: {unsupported.advice}")
+                raise ConsulRequestError(f"twistedkv does not support the parameter {name}: {unsupported.advice}")
         index = _first(parameters, "index") or "0"
         if not re.fullmatch(r"[0-9]{1,20}", index):
-            raise Refusal("Invalid index: use the X-Consul-Index of an earlier response")
+            raise ConsulRequestError("Invalid index: use the X-Consul-Index of an earlier response")
         passing = _first(parameters, "passing", "false")
         if passing not in _TRUE + _FALSE:
-            raise Refusal("Invalid value for ?passing: use true or false")
+            raise ConsulRequestError("Invalid value for ?passing: use true or false")
         return cls(
             index=int(index),
             wait_s=min(_duration_s(parameters, "wait") or DEFAULT_WAIT_S, MAX_WAIT_S),
@@ -105,14 +105,14 @@ def _duration_s(parameters: _Parameters, name: str) -> float:
     try:
         return parse_duration_s(_first(parameters, name) or "0")
     except ValueError:
-        raise Refusal(f"Invalid value for ?{name}: use a duration such as 30s") from None
+        raise ConsulRequestError(f"Invalid value for ?{name}: use a duration such as 30s") from None
 
 
 def _max_age_s(parameters: _Parameters, cache_control: str) -> float | None:
     if "consistent" in parameters:
         for other in ("stale", "cached"):
             if other in parameters:
-                raise Refusal(f"?{other} and ?consistent contradict each other: use one of them")
+                raise ConsulRequestError(f"?{other} and ?consistent contradict each other: use one of them")
     if "consistent" in parameters or "leader" in parameters:
         return 0.0
     if "cached" in parameters:

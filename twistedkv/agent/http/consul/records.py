@@ -23,7 +23,7 @@ _Fields = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class EncodedElement:
     """One encoded element of an answer, with the facts by which a query selects and sorts it."""
 
     encoded: bytes
@@ -37,7 +37,7 @@ def is_shown(status: Status) -> bool:
     return status.is_registered and status.state is not State.LEAVING
 
 
-class Record:
+class InstanceRecord:
     """One state of one instance. Each of its forms is encoded when it is first needed.
 
     Args:
@@ -45,7 +45,7 @@ class Record:
         before: the previous state of the instance.
     """
 
-    def __init__(self, status: Status, datacenter: str, index: int, before: Record | None) -> None:
+    def __init__(self, status: Status, datacenter: str, index: int, before: InstanceRecord | None) -> None:
         self.status = status
         self._instance = status.instance
         self._datacenter = datacenter
@@ -54,7 +54,7 @@ class Record:
         self._modified_index: int = before._modified_index if before and before._instance == self._instance else index
 
     @cached_property
-    def in_health(self) -> Part:
+    def in_health(self) -> EncodedElement:
         """Its element of ``/v1/health/service/NAME``."""
         node = self._node() | {"Meta": {}} | _NODE_INDEXES
         service = self._service() | {"Service": self._instance.service} | self._indexes(self._modified_index)
@@ -62,14 +62,14 @@ class Record:
         return self._part({"Node": node, "Service": service, "Checks": checks}, self.status.state is State.PASSING)
 
     @cached_property
-    def in_catalog(self) -> Part:
+    def in_catalog(self) -> EncodedElement:
         """Its element of ``/v1/catalog/service/NAME``, which says nothing about its health."""
         service = self._service() | {"Name": self._instance.service, "Kind": ""}
         prefixed = {f"Service{name}": value for name, value in service.items()}
         return self._part(self._node() | {"NodeMeta": {}} | prefixed | self._indexes(self._modified_index), True)
 
     @cached_property
-    def in_state(self) -> Sequence[Part]:
+    def in_state(self) -> Sequence[EncodedElement]:
         """Its elements of ``/v1/health/state/any``."""
         return [self._part(check, check["Status"] == "passing") for check in self._checks()]
 
@@ -78,9 +78,9 @@ class Record:
         """Unique in the cluster, and made of characters that HAProxy allows in the name of a server."""
         return f"{self._instance.service}:{self._instance.host}:{self._instance.port or 0}"
 
-    def _part(self, fields: _Fields, is_passing: bool) -> Part:
+    def _part(self, fields: _Fields, is_passing: bool) -> EncodedElement:
         tags = frozenset(tag.lower() for tag in self._instance.tags)
-        return Part(orjson.dumps(fields), self._instance.host, tags, is_passing)
+        return EncodedElement(orjson.dumps(fields), self._instance.host, tags, is_passing)
 
     def _indexes(self, modified_index: int) -> _Fields:
         return {"CreateIndex": self._created_index, "ModifyIndex": modified_index}
@@ -124,9 +124,9 @@ class Record:
         return [check | service | self._indexes(self._checked_index) for check in checks]
 
 
-def node_in_state(host: str) -> Part:
+def node_in_state(host: str) -> EncodedElement:
     """A node's own element of ``/v1/health/state/any``."""
-    return Part(orjson.dumps(_node_check(host)), host)
+    return EncodedElement(orjson.dumps(_node_check(host)), host)
 
 
 def agent(name: str, datacenter: str) -> bytes:

@@ -17,8 +17,8 @@ from twisted.web.resource import Resource
 from twisted.web.server import Request
 
 from twistedkv.agent.http.blocking import BlockingQueries
-from twistedkv.agent.http.consul.answers import Answers, Kind, Selection, Topic, indented
-from twistedkv.agent.http.consul.query import Query, Refusal
+from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind, indented
+from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
 from twistedkv.agent.http.consul.records import agent
 from twistedkv.agent.http.replies import reply
 from twistedkv.client.discovery.catalog import Catalog
@@ -26,14 +26,14 @@ from twistedkv.client.discovery.catalog import Catalog
 DEFAULT_DATACENTER: Final = "dc1"
 
 _JITTER: Final = 1 / 16  # as in Consul, so that clients that began together do not come back together
-_SERVICE_LISTS: Final = {"catalog": Kind.CATALOG, "health": Kind.HEALTH}
+_SERVICE_LISTS: Final = {"catalog": ListKind.CATALOG, "health": ListKind.HEALTH}
 _STATES: Final = {
-    "any": Kind.ALL_CHECKS,
-    "passing": Kind.PASSING_CHECKS,
-    "critical": Kind.CRITICAL_CHECKS,
-    "warning": Kind.NO_CHECKS,
-    "maintenance": Kind.NO_CHECKS,  # in Consul, too, the check of a maintenance is critical
-    "unknown": Kind.NO_CHECKS,
+    "any": ListKind.ALL_CHECKS,
+    "passing": ListKind.PASSING_CHECKS,
+    "critical": ListKind.CRITICAL_CHECKS,
+    "warning": ListKind.NO_CHECKS,
+    "maintenance": ListKind.NO_CHECKS,  # in Consul, too, the check of a maintenance is critical
+    "unknown": ListKind.NO_CHECKS,
 }
 _AGENT, _LEADER, _PEERS = ["agent", "self"], ["status", "leader"], ["status", "peers"]
 _ONLY_THESE: Final = (
@@ -53,8 +53,8 @@ class ConsulAPI(Resource):
         self._catalog = catalog
         self._clock = clock
         self._datacenter = datacenter.lower()
-        self._answers = Answers(catalog, self._datacenter)
-        self._queries = BlockingQueries[Topic](catalog, clock, lambda topic: self._answers.get(topic).index)
+        self._answers = ListCache(catalog, self._datacenter)
+        self._queries = BlockingQueries[ListKey](catalog, clock, lambda topic: self._answers.get(topic).index)
         self._random = Random()
         self._node_name = socket.gethostname().lower()
 
@@ -64,7 +64,7 @@ class ConsulAPI(Resource):
     async def _respond(self, request: Request) -> bytes:
         try:
             body = await self._body(request)
-        except Refusal as refusal:
+        except ConsulRequestError as refusal:
             request.setResponseCode(refusal.status)
             request.setHeader(b"Content-Type", b"text/plain; charset=utf-8")
             return f"{refusal}\n".encode()
@@ -77,15 +77,15 @@ class ConsulAPI(Resource):
         topic = None if path in (_AGENT, _LEADER, _PEERS) else _topic(path)
         if request.method not in (b"GET", b"HEAD"):
             request.setHeader(b"Allow", b"GET, HEAD")
-            raise Refusal(_ONLY_THESE, HTTPStatus.METHOD_NOT_ALLOWED)
+            raise ConsulRequestError(_ONLY_THESE, HTTPStatus.METHOD_NOT_ALLOWED)
         _, _, parameters = request.uri.decode(errors="replace").partition("?")
-        query = Query.parse(parameters, (request.getHeader(b"Cache-Control") or b"").decode("latin-1"))
+        query = ConsulQuery.parse(parameters, (request.getHeader(b"Cache-Control") or b"").decode("latin-1"))
         if topic is not None:
             return await self._list(request, topic, query)
         body = agent(self._node_name, self._datacenter) if path == _AGENT else self._status(request, path, query)
         return indented(body) if query.is_pretty else body
 
-    def _status(self, request: Request, path: Sequence[str], query: Query) -> bytes:
+    def _status(self, request: Request, path: Sequence[str], query: ConsulQuery) -> bytes:
         """This process is the only server that the client knows. As in Consul, the leader is "" during an outage."""
         self._check_datacenter(query)
         own: Any = request.getHost()
@@ -94,15 +94,17 @@ class ConsulAPI(Resource):
             return orjson.dumps([address])
         return orjson.dumps(address if self._catalog.is_loaded and self._catalog.is_current else "")
 
-    def _check_datacenter(self, query: Query) -> None:
+    def _check_datacenter(self, query: ConsulQuery) -> None:
         if query.datacenter not in ("", self._datacenter):
             advice = f"this one is {self._datacenter}; to rename it, start tkv service serve with --datacenter"
-            raise Refusal(f"No path to datacenter: {advice}", HTTPStatus.INTERNAL_SERVER_ERROR)
+            raise ConsulRequestError(f"No path to datacenter: {advice}", HTTPStatus.INTERNAL_SERVER_ERROR)
 
-    async def _list(self, request: Request, topic: Topic, query: Query) -> bytes:
+    async def _list(self, request: Request, topic: ListKey, query: ConsulQuery) -> bytes:
         self._check_datacenter(query)
         if not self._catalog.is_loaded:  # an empty list would make the client forget what it knows
-            raise Refusal("No cluster leader: the services have not been read yet", HTTPStatus.SERVICE_UNAVAILABLE)
+            raise ConsulRequestError(
+                "No cluster leader: the services have not been read yet", HTTPStatus.SERVICE_UNAVAILABLE
+            )
         self._checked_age_s(query)
         # Unlike Consul, this does not wait for a higher index than the list has: that is from another process.
         if query.index == self._answers.get(topic).index:
@@ -122,21 +124,21 @@ class ConsulAPI(Resource):
             request.setHeader(name, value)
         return answer.body(self._selection(topic, query))
 
-    def _checked_age_s(self, query: Query) -> float:
+    def _checked_age_s(self, query: ConsulQuery) -> float:
         """How long the catalog has not followed the cluster. Raises Refusal if that is too long."""
         if self._catalog.is_current:
             return 0.0
         age_s = max(self._catalog.age_s, 0.001)
         if query.max_age_s is not None and age_s > query.max_age_s:
             reason = "the cluster cannot be reached; allow stale answers to get the last known state"
-            raise Refusal(f"No cluster leader: {reason}", HTTPStatus.INTERNAL_SERVER_ERROR)
+            raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.INTERNAL_SERVER_ERROR)
         return age_s
 
-    def _selection(self, topic: Topic, query: Query) -> Selection:
+    def _selection(self, topic: ListKey, query: ConsulQuery) -> ListFilter:
         """As in Consul, each parameter applies only to some lists."""
-        return Selection(
+        return ListFilter(
             tags=query.tags if topic.service else frozenset(),
-            only_passing=query.only_passing and topic.kind is Kind.HEALTH,
+            only_passing=query.only_passing and topic.kind is ListKind.HEALTH,
             first_hosts=self._hosts_near(query.near),
             is_pretty=query.is_pretty,
         )
@@ -158,17 +160,17 @@ class ConsulAPI(Resource):
         return frozenset(hosts)
 
 
-def _topic(path: Sequence[str]) -> Topic:
+def _topic(path: Sequence[str]) -> ListKey:
     """The list at a path below ``/v1/``. Raises Refusal."""
     match path:
         case ["catalog", "services"]:
-            return Topic(Kind.SERVICES)
+            return ListKey(ListKind.SERVICES)
         case [api, "service", name] if api in _SERVICE_LISTS:
-            return Topic(_SERVICE_LISTS[api], name.lower())
+            return ListKey(_SERVICE_LISTS[api], name.lower())
         case [api, "service"] if api in _SERVICE_LISTS:
-            raise Refusal("Missing service name")
+            raise ConsulRequestError("Missing service name")
         case ["health", "state", state] if state.lower() in _STATES:
-            return Topic(_STATES[state.lower()])
+            return ListKey(_STATES[state.lower()])
         case ["health", "state", *_]:
-            raise Refusal("Missing or unknown check state: use any, passing, warning or critical")
-    raise Refusal(_ONLY_THESE, HTTPStatus.NOT_IMPLEMENTED)
+            raise ConsulRequestError("Missing or unknown check state: use any, passing, warning or critical")
+    raise ConsulRequestError(_ONLY_THESE, HTTPStatus.NOT_IMPLEMENTED)

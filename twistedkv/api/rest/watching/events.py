@@ -16,7 +16,7 @@ import orjson
 
 from twistedkv.api.http.jsonslices import slice_bytes
 from twistedkv.api.rest.documents import entry_of, text_member
-from twistedkv.api.rest.problems import Problem, invalid, quoted
+from twistedkv.api.rest.problems import ProblemError, invalid, quoted
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchResponse
 from twistedkv.protocols.parts import Part, take_fields
@@ -28,14 +28,14 @@ COMMENT: Final = b":\n\n"
 _POSITION: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?")
 
 
-class Position(NamedTuple):
+class StreamPosition(NamedTuple):
     """How far a stream has come."""
 
     revision: int
     sent: int = 0  # changes of that revision; 0 if all were sent
 
     @classmethod
-    def parse(cls, event_id: str) -> Position:
+    def parse(cls, event_id: str) -> StreamPosition:
         """The position of an event's ID. Raises a Problem if it is none."""
         match = _POSITION.fullmatch(event_id)
         if match is None:
@@ -53,47 +53,47 @@ class Position(NamedTuple):
         return b"id: %d.%d\n" % self if self.sent else b"id: %d\n" % self.revision
 
 
-class Cursor(NamedTuple):
+class EncodingState(NamedTuple):
     """What the encoding of a response depends on, besides the response. For most responses, both are None."""
 
-    fragment_end: Position | None = None  # of the previous response, if its last revision may go on
-    resumed_at: Position | None = None  # if the client already has the first changes of the next revision
+    fragment_end: StreamPosition | None = None  # of the previous response, if its last revision may go on
+    resumed_at: StreamPosition | None = None  # if the client already has the first changes of the next revision
 
 
-class Encoded(NamedTuple):
+class EncodedEvents(NamedTuple):
     """A response of the watch, for the client."""
 
     parts: list[bytes]
-    cursor: Cursor  # for the next response
+    cursor: EncodingState  # for the next response
     end: WatchResponse | None = None  # the response, if it ends the watch
 
 
-def ready(position: Position) -> bytes:
+def ready(position: StreamPosition) -> bytes:
     """The first event of a stream. It gives an ID to a client that loses its connection before the first change."""
     return b'retry: %d\n%bevent: ready\ndata: {"revision":%d}\n\n' % (RETRY_MS, position.line, position.revision)
 
 
-def compacted(problem: Problem, revision: int) -> bytes:
+def compacted(problem: ProblemError, revision: int) -> bytes:
     """The last event of a stream that has missed changes. A client that connects again continues after ``revision``."""
-    return b"retry: %d\n%bevent: compacted\ndata: %b\n\n" % (RETRY_MS, Position(revision).line, problem.json())
+    return b"retry: %d\n%bevent: compacted\ndata: %b\n\n" % (RETRY_MS, StreamPosition(revision).line, problem.json())
 
 
-def failed(problem: Problem) -> bytes:
+def failed(problem: ProblemError) -> bytes:
     """The last event of a stream that fails."""
     return b"retry: %d\nevent: problem\ndata: %b\n\n" % (RETRY_MS, problem.json())
 
 
 @lru_cache(16)  # streams of the same keys get the same response one after the other
-def encode_small(message: bytes, cursor: Cursor) -> Encoded:
+def encode_small(message: bytes, cursor: EncodingState) -> EncodedEvents:
     """Like :func:`encode`, in one step."""
     return at_once(encode((message,), cursor, SLICE))
 
 
-def encode(message: Sequence[bytes], cursor: Cursor, size: SliceSize) -> Steps[Encoded]:
+def encode(message: Sequence[bytes], cursor: EncodingState, size: SliceSize) -> Steps[EncodedEvents]:
     """Encode the ``WatchResponse`` that is the concatenation of ``message``. It is never parsed as a whole."""
     unparsed = list[Part](message)
     response = WatchResponse()  # without the events
-    writer = _Writer(cursor.fragment_end or Position(0), cursor.resumed_at or Position(0))
+    writer = _Writer(cursor.fragment_end or StreamPosition(0), cursor.resumed_at or StreamPosition(0))
     parts: list[bytes] = []
     while data := take_fields(unparsed, slice_bytes(size)):
         some = WatchResponse.FromString(data)
@@ -102,22 +102,22 @@ def encode(message: Sequence[bytes], cursor: Cursor, size: SliceSize) -> Steps[E
         if unparsed:
             yield
     if response.canceled:
-        return Encoded([], cursor, response)
+        return EncodedEvents([], cursor, response)
     if response.created:
-        return Encoded([], cursor)
+        return EncodedEvents([], cursor)
     if writer.last is None:  # a progress notice; without data it is no event, but clients keep its ID
-        return Encoded([Position(response.header.revision).line + b"\n"], Cursor())
+        return EncodedEvents([StreamPosition(response.header.revision).line + b"\n"], EncodingState())
     parts.append(writer.text_of_last(goes_on=response.fragment))
-    following = Cursor(writer.position, cursor.resumed_at) if response.fragment else Cursor()
-    return Encoded([part for part in parts if part], following)
+    following = EncodingState(writer.position, cursor.resumed_at) if response.fragment else EncodingState()
+    return EncodedEvents([part for part in parts if part], following)
 
 
 @dataclass(slots=True)
 class _Writer:
     """Writes each event when the next one is known, because its ID says whether its revision goes on."""
 
-    position: Position  # of the last event
-    resumed_at: Position  # the client has the events up to this one
+    position: StreamPosition  # of the last event
+    resumed_at: StreamPosition  # the client has the events up to this one
     last: Event | None = None
 
     def add(self, event: Event) -> bytes:
@@ -125,7 +125,7 @@ class _Writer:
         revision = event.kv.mod_revision
         goes_on = revision == self.position.revision
         text = self.text_of_last(goes_on=goes_on)
-        self.position = Position(revision, self.position.sent + 1 if goes_on else 1)
+        self.position = StreamPosition(revision, self.position.sent + 1 if goes_on else 1)
         self.last = event
         return text
 
@@ -133,14 +133,14 @@ class _Writer:
         """The text of the last event; empty if there is none, or if the client has it."""
         if self.last is None or self.position <= self.resumed_at:
             return b""
-        return _text_of(self.last, self.position if goes_on else Position(self.position.revision))
+        return _text_of(self.last, self.position if goes_on else StreamPosition(self.position.revision))
 
 
 def _without_events(response: WatchResponse) -> WatchResponse:
     return WatchResponse(**{field.name: value for field, value in response.ListFields() if field.name != "events"})
 
 
-def _text_of(event: Event, position: Position) -> bytes:
+def _text_of(event: Event, position: StreamPosition) -> bytes:
     pair = event.kv
     if event.type == Event.DELETE:
         name, data = b"delete", {**text_member("key", pair.key), "mod_revision": pair.mod_revision}

@@ -20,17 +20,17 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
-from twistedkv.api.rest.exchange import Exchange, Reading
-from twistedkv.api.rest.problems import Kind, Problem
-from twistedkv.api.rest.requests import Request
+from twistedkv.api.rest.exchange import Representation, RestExchange
+from twistedkv.api.rest.problems import ProblemError, ProblemKind
+from twistedkv.api.rest.requests import RestRequest
 from twistedkv.errors import QuotaExceededError, StoppedError
-from twistedkv.protocols.http import Answer
+from twistedkv.protocols.http import CompleteResponse
 from twistedkv.protocols.status import LogFailure
 from twistedkv.quotas.accounts import WatchCount
 from twistedkv.scheduling.fairness import Client, FairQueue
 from twistedkv.scheduling.slices import Steps, in_slices
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.watch.hub import Observation, WatchHub
+from twistedkv.server.watch.hub import InternalWatch, WatchHub
 
 MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 75,000
 MAX_SHARED_POLLS: Final = 50  # of one client; its further polls take its own turns
@@ -43,21 +43,21 @@ _TICKS_PER_S: Final = 20  # polls that end in the same tick share a timer
 _ITEMS_PER_POLL: Final = 10  # of a slice, to answer it
 
 
-class Resource(Protocol):
+class PollableResource(Protocol):
     """Keys, or directories."""
 
-    def current_tag(self, request: Request) -> str:
+    def current_tag(self, request: RestRequest) -> str:
         """The entity tag on this member now."""
 
-    async def read(self, exchange: Exchange, request: Request) -> Reading:
+    async def read(self, exchange: RestExchange, request: RestRequest) -> Representation:
         """Read the state that the request asks for, with the client's permissions."""
 
 
 @dataclass(eq=False, slots=True)
 class _Poll:
-    exchange: Exchange
-    resource: Resource
-    request: Request
+    exchange: RestExchange
+    resource: PollableResource
+    request: RestRequest
     last_tick: int
     count: WatchCount  # while it waits, it is a watch of its user
     auth_changes: int = 0  # how many there had been when its permission was last checked
@@ -70,7 +70,7 @@ class _Poll:
 class _Group:
     """The waiting polls with equal requests in one queue."""
 
-    observation: Observation
+    observation: InternalWatch
     polls: dict[_Poll, None] = field(default_factory=dict)
 
 
@@ -106,7 +106,7 @@ class _ReadTurns:
 
 
 @dataclass(kw_only=True, eq=False)
-class Polls:
+class LongPolls:
     """The long polls of a member.
 
     Args:
@@ -126,7 +126,7 @@ class Polls:
 
     def __post_init__(self) -> None:
         self.waiting_bytes = 0
-        self._groups: dict[tuple[Request, Client], _Group] = {}  # by queue, too; those whose watch has not fired
+        self._groups: dict[tuple[RestRequest, Client], _Group] = {}  # by queue, too; those whose watch has not fired
         self._counts = Counter[Client]()  # of the waiting polls
         self._deadlines: dict[int, _Deadline] = {}  # by tick; together they have all waiting polls
         self._ended_tick = 0  # the last one whose timer has fired
@@ -135,7 +135,9 @@ class Polls:
         self._leaderless: IDelayedCall | None = None
         self._stopped = False
 
-    async def answer(self, exchange: Exchange, resource: Resource, request: Request) -> Answer | None:
+    async def answer(
+        self, exchange: RestExchange, resource: PollableResource, request: RestRequest
+    ) -> CompleteResponse | None:
         """The response to a read with ``wait``; None if it will be sent later."""
         last_tick = ceil((self.clock.seconds() + request.wait_s) * _TICKS_PER_S)
         return await self._read(_Poll(exchange, resource, request, last_tick, self.count_watches()))
@@ -164,7 +166,7 @@ class Polls:
 
     # --- reading -----------------------------------------------------------------------------------
 
-    async def _read(self, poll: _Poll) -> Answer | None:
+    async def _read(self, poll: _Poll) -> CompleteResponse | None:
         """Read for a poll until it has its response or can wait."""
         while True:
             reading = await self._read_once(poll)
@@ -173,7 +175,7 @@ class Polls:
             if self._wait(poll, reading):
                 return None
 
-    async def _read_once(self, poll: _Poll) -> Reading:
+    async def _read_once(self, poll: _Poll) -> Representation:
         poll.auth_changes = self._auth_changes
         return await poll.resource.read(poll.exchange, poll.request)
 
@@ -182,7 +184,7 @@ class Polls:
         yield self._turns.acquire(poll.queue)
         poll.exchange.run(self._read_for_all(poll, others))
 
-    async def _read_for_all(self, poll: _Poll, others: Sequence[_Poll]) -> Answer | None:
+    async def _read_for_all(self, poll: _Poll, others: Sequence[_Poll]) -> CompleteResponse | None:
         reading = None
         try:
             reading = await self._read_once(poll)
@@ -194,7 +196,7 @@ class Polls:
             return reading.answer
         return None if self._wait(poll, reading) else await self._read(poll)
 
-    def _share(self, reading: Reading | None, polls: Sequence[_Poll]) -> Steps[None]:
+    def _share(self, reading: Representation | None, polls: Sequence[_Poll]) -> Steps[None]:
         """Give polls the reading of an equal one. Each reads for itself if there is none, or if it cannot use it."""
         for some in in_slices(polls, max(self.slicer.size.items // _ITEMS_PER_POLL, 1)):
             for poll in some:
@@ -202,7 +204,7 @@ class Polls:
                     yield from self._read_in_turn(poll, others=())
             yield
 
-    def _use(self, poll: _Poll, reading: Reading) -> bool:
+    def _use(self, poll: _Poll, reading: Representation) -> bool:
         """Answer a poll with another one's reading, or let it wait again. Returns False if it has to read."""
         if poll.auth_changes != self._auth_changes:
             return False
@@ -211,16 +213,16 @@ class Polls:
             return True
         try:
             return self._wait(poll, reading)
-        except (Problem, QuotaExceededError, StoppedError) as error:
+        except (ProblemError, QuotaExceededError, StoppedError) as error:
             poll.exchange.respond(poll.exchange.explain(error).answer())
             return True
 
-    def _is_answered(self, poll: _Poll, reading: Reading) -> bool:
+    def _is_answered(self, poll: _Poll, reading: Representation) -> bool:
         return poll.last_tick <= self._ended_tick or not poll.request.conditions.is_unchanged(reading.tag)
 
     # --- waiting -----------------------------------------------------------------------------------
 
-    def _wait(self, poll: _Poll, reading: Reading) -> bool:
+    def _wait(self, poll: _Poll, reading: Representation) -> bool:
         """Let a poll wait for the next change. Returns False if it has to read again first.
 
         Raises:
@@ -234,7 +236,9 @@ class Polls:
         if poll.auth_changes != self._auth_changes or poll.resource.current_tag(request) != reading.tag:
             return False
         if self.waiting_bytes + _size_of(poll) > MAX_POLL_BYTES:
-            raise Problem(Kind.TOO_MANY_REQUESTS, "This member has too many long polls. Ask another member.")
+            raise ProblemError(
+                ProblemKind.TOO_MANY_REQUESTS, "This member has too many long polls. Ask another member."
+            )
         poll.count.check(poll.exchange.user)
         poll.count.add(1)
         poll.exchange.stay_logged_in()
@@ -282,7 +286,7 @@ class Polls:
 
     # --- waking ------------------------------------------------------------------------------------
 
-    def _changed(self, request: Request, queue: Client, revision: int, changes: object) -> None:
+    def _changed(self, request: RestRequest, queue: Client, revision: int, changes: object) -> None:
         group = self._groups.pop((request, queue))
         group.observation.cancel()
         self._run(self._read_again(list(group.polls)), queue)
@@ -306,7 +310,7 @@ class Polls:
     def _read_again(self, polls: list[_Poll]) -> Steps[None]:
         """Let one poll of each request read, for all of them."""
         for some in in_slices(polls, self.slicer.size.items):
-            by_request: dict[Request, list[_Poll]] = {}
+            by_request: dict[RestRequest, list[_Poll]] = {}
             for poll in some:
                 if poll.group is not None:
                     self._remove(poll)

@@ -11,17 +11,17 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
-from twistedkv.api.rest.exchange import Exchange
-from twistedkv.api.rest.past import Past
-from twistedkv.api.rest.problems import Kind, Problem
-from twistedkv.api.rest.requests import Headers, Request
+from twistedkv.api.rest.exchange import RestExchange
+from twistedkv.api.rest.past import RevisionResolver
+from twistedkv.api.rest.problems import ProblemError, ProblemKind
+from twistedkv.api.rest.requests import RestHeaders, RestRequest
 from twistedkv.api.rest.watching import events
-from twistedkv.api.rest.watching.events import Cursor, Encoded, Position
+from twistedkv.api.rest.watching.events import EncodedEvents, EncodingState, StreamPosition
 from twistedkv.errors import Code, FutureRevisionError, KVError, RPCError, error_of
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import WATCH
-from twistedkv.protocols.http import Answer, Fields
-from twistedkv.protocols.rpc import Call, Head
+from twistedkv.protocols.http import CompleteResponse, HeaderFields
+from twistedkv.protocols.rpc import Call, CallHeaders
 from twistedkv.protocols.status import for_client
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.fairness import Client
@@ -32,7 +32,7 @@ from twistedkv.storage.mvcc.store import Store
 HEARTBEAT_S: Final = 15.0  # proxies close a response that is silent for a minute
 KEPT_ENCODINGS: Final = 4  # of large responses, for other streams of the same keys
 
-_FIELDS: Final = Fields([(b"Content-Type", b"text/event-stream; charset=utf-8")])  # some clients assume Latin-1
+_FIELDS: Final = HeaderFields([(b"Content-Type", b"text/event-stream; charset=utf-8")])  # some clients assume Latin-1
 _SMALL_BYTES: Final = 16 << 10  # a response up to this size is encoded at once
 _PROGRESS: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 _MISSED: Final = (
@@ -41,50 +41,50 @@ _MISSED: Final = (
 
 
 @dataclass(kw_only=True, eq=False)
-class Streams:
+class EventStreams:
     """Opens streams, and encodes each large response only once for all of them."""
 
     store: Store
-    past: Past
+    past: RevisionResolver
     clock: IReactorTime
     slicer: Slicer
 
     def __post_init__(self) -> None:
-        self._encodings: OrderedDict[tuple[object, ...], Encoded | DeferredGroup[Encoded]] = OrderedDict()
+        self._encodings: OrderedDict[tuple[object, ...], EncodedEvents | DeferredGroup[EncodedEvents]] = OrderedDict()
 
-    async def open(self, exchange: Exchange, request: Request, *, only_head: bool) -> Answer | None:
+    async def open(self, exchange: RestExchange, request: RestRequest, *, only_head: bool) -> CompleteResponse | None:
         """Begin a stream with the changes after ``Last-Event-ID``, or after the request's revision, or from now on."""
         event_id = exchange.headers.last_event_id
-        position = Position.parse(event_id) if event_id else None
+        position = StreamPosition.parse(event_id) if event_id else None
         try:
             call = await exchange.catch_up(request)
             login = exchange.stay_logged_in()
             if position is None:
-                position = Position(await self.past.revision(exchange, request) or self.store.revision)
+                position = StreamPosition(await self.past.revision(exchange, request) or self.store.revision)
         except KVError as error:
             return refusal(exchange.explain(error), exchange.headers)
         if only_head:
-            return Answer(200, _FIELDS, b"", measured=False)
+            return CompleteResponse(200, _FIELDS, b"", measured=False)
         if position.revision > self.store.revision:
             if not event_id:
                 raise FutureRevisionError
-            problem = Problem(
-                Kind.COMPACTED, _MISSED.format("the store is older than the last event, as after a restore")
+            problem = ProblemError(
+                ProblemKind.COMPACTED, _MISSED.format("the store is older than the last event, as after a restore")
             )
-            return Answer(200, _FIELDS, events.compacted(problem, self.store.revision))
+            return CompleteResponse(200, _FIELDS, events.compacted(problem, self.store.revision))
         if not exchange.is_over:
             head = call.head._replace(path=WATCH.path, credentials=login or call.head.credentials)
             _Stream(self, exchange, head, position).start(request)
         return None
 
-    def encode(self, message: Sequence[bytes], cursor: Cursor, client: Client) -> Steps[Encoded]:
+    def encode(self, message: Sequence[bytes], cursor: EncodingState, client: Client) -> Steps[EncodedEvents]:
         """Encode a large response in the turns of ``client``, or wait for another stream's encoding of it."""
         name = (cursor, *message)
         known = self._encodings.get(name)
-        if isinstance(known, Encoded):
+        if isinstance(known, EncodedEvents):
             return known
         is_new = known is None
-        waiting = DeferredGroup[Encoded]() if known is None else known
+        waiting = DeferredGroup[EncodedEvents]() if known is None else known
         encoded = waiting.add()
         if is_new:
             self._encodings[name] = waiting
@@ -92,10 +92,12 @@ class Streams:
                 self._encodings.popitem(last=False)
             encoding = self.slicer.run(events.encode(message, cursor, self.slicer.size), client)
             encoding.addBoth(self._encoded, name, waiting)
-        result: Encoded = yield encoded
+        result: EncodedEvents = yield encoded
         return result
 
-    def _encoded(self, result: Encoded | Failure, name: tuple[object, ...], waiting: DeferredGroup[Encoded]) -> None:
+    def _encoded(
+        self, result: EncodedEvents | Failure, name: tuple[object, ...], waiting: DeferredGroup[EncodedEvents]
+    ) -> None:
         if isinstance(result, Failure):
             self._encodings.pop(name, None)
         elif name in self._encodings:
@@ -103,16 +105,18 @@ class Streams:
         waiting.fire(result)
 
 
-def refusal(problem: Problem, headers: Headers) -> Answer:
+def refusal(problem: ProblemError, headers: RestHeaders) -> CompleteResponse:
     """The response to a stream that cannot begin.
 
     A browser gives up a stream for good at any status but 200. So a client that resumes is told by an event that it
     should try again, as it must during each restart and election. That event repeats the client's ID, because by the
     standard, a client forgets it at the first event of a new connection.
     """
-    may_pass = problem.kind.passes or problem.kind is Kind.QUOTA_EXCEEDED  # its lost stream may still count as a watch
+    may_pass = (
+        problem.kind.passes or problem.kind is ProblemKind.QUOTA_EXCEEDED
+    )  # its lost stream may still count as a watch
     if headers.wants_stream and headers.last_event_id and may_pass:
-        return Answer(200, _FIELDS, Position.parse(headers.last_event_id).line + events.failed(problem))
+        return CompleteResponse(200, _FIELDS, StreamPosition.parse(headers.last_event_id).line + events.failed(problem))
     return problem.answer()
 
 
@@ -121,13 +125,13 @@ class _Stream(Call):
 
     __slots__ = ("_cursor", "_encoding", "_exchange", "_has_begun", "_heartbeat", "_queue", "_start", "_streams")
 
-    def __init__(self, streams: Streams, exchange: Exchange, head: Head, start: Position) -> None:
+    def __init__(self, streams: EventStreams, exchange: RestExchange, head: CallHeaders, start: StreamPosition) -> None:
         table = exchange.services.table
         super().__init__(table.find(head) or table.by_path[head.path], head, exchange.peer)
         self._streams = streams
         self._exchange = exchange
         self._start = start
-        self._cursor = Cursor(resumed_at=start if start.sent else None)
+        self._cursor = EncodingState(resumed_at=start if start.sent else None)
         self._queue: deque[Sequence[bytes]] = deque()  # responses that are not written yet; the first is being encoded
         self._encoding: Deferred[None] | None = None  # works on the queue
         self._heartbeat: IDelayedCall | None = None
@@ -141,7 +145,7 @@ class _Stream(Call):
     def unsent_bytes(self) -> int:
         return self._exchange.outlet.unsent_bytes
 
-    def start(self, request: Request) -> None:
+    def start(self, request: RestRequest) -> None:
         """Create the watch."""
         key, range_end = request.keys
         create = pb.WatchCreateRequest(
@@ -201,7 +205,7 @@ class _Stream(Call):
             if self._queue:  # unless that has ended the stream
                 self._queue.popleft()
 
-    def _write(self, encoded: Encoded) -> None:
+    def _write(self, encoded: EncodedEvents) -> None:
         outlet = self._exchange.outlet
         self._exchange.services.observer.message_sent(self)
         self._cursor = encoded.cursor
@@ -218,7 +222,7 @@ class _Stream(Call):
 
     def _watch_ended(self, response: pb.WatchResponse) -> None:
         if response.compact_revision:
-            problem = Problem(Kind.COMPACTED, _MISSED.format("they have been compacted"))
+            problem = ProblemError(ProblemKind.COMPACTED, _MISSED.format("they have been compacted"))
             self.cancel_after(self._end, Code.OK, events.compacted(problem, self._streams.store.revision))
         else:
             self.interrupt(_refusal_of_watch(response.cancel_reason))

@@ -20,9 +20,9 @@ from twistedkv.errors import Code, CompactedError, KVError, QuotaExceededError, 
 from twistedkv.pb.keys import prefix_end
 from twistedkv.pb.methods import LEASE_GRANT, RANGE, Method, Q, R
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, RangeRequest
-from twistedkv.protocols.rpc import Call, Cost, Handler, ServerMethod
+from twistedkv.protocols.rpc import Call, CallCost, Handler, ServerMethod
 from twistedkv.server.replies import ResponseHeaders, replying
-from twistedkv.server.watch.hub import Observation, WatchHub
+from twistedkv.server.watch.hub import InternalWatch, WatchHub
 from twistedkv.storage.mvcc.store import KeyChange
 
 SESSION_TTL_S = 60  # etcd concurrency/session.go, defaultSessionTTL
@@ -36,7 +36,7 @@ _log = Logger()
 class _UnaryCall(Call):
     """An internal unary call, with the headers and the peer of the client's call."""
 
-    cost = Cost.NOTHING
+    cost = CallCost.NOTHING
 
     def __init__(self, method: ServerMethod, outer: Call, message: bytes) -> None:
         super().__init__(method, outer.head, outer.peer, message)
@@ -129,7 +129,7 @@ class InnerCalls:
 
         If the list of changes is empty, that revision was compacted: read the current state again.
         """
-        observing: Observation | None = None
+        observing: InternalWatch | None = None
 
         def stop(_: object) -> None:
             if observing is not None:

@@ -12,21 +12,21 @@ from typing import Any
 from twistedkv.api.services.auth import DeleteUser
 from twistedkv.api.services.builder import response_headers
 from twistedkv.app.pki.cluster.clients import SeenClients
-from twistedkv.app.pki.cluster.following import OwnCertificates, Reporter
-from twistedkv.app.pki.cluster.invitations import Invitations
+from twistedkv.app.pki.cluster.following import OwnCertificates, ProgressReporter
+from twistedkv.app.pki.cluster.invitations import InvitationIssuer
 from twistedkv.app.pki.cluster.joining import become_voter
-from twistedkv.app.pki.cluster.keeper import Keeper
-from twistedkv.app.pki.cluster.leading import LeaderDuties
-from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.keeper import CertificateReconciler
+from twistedkv.app.pki.cluster.leading import CARotator
+from twistedkv.app.pki.cluster.others import CertificatePeers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
-from twistedkv.app.pki.cluster.records import RegisterWriter
-from twistedkv.app.pki.cluster.revoking import Confirmations, Revocations
+from twistedkv.app.pki.cluster.records import RegistryWriter
+from twistedkv.app.pki.cluster.revoking import KeyRevoker, RevocationConfirmer
 from twistedkv.app.pki.cluster.service import CertificateService
-from twistedkv.app.pki.cluster.trust import Trust
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities
 from twistedkv.app.pki.files.clock import span_at
 from twistedkv.app.pki.files.options import why_not_managed
 from twistedkv.app.pki.files.signing import date_of
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.protocols.rpc import ServerMethod
 from twistedkv.protocols.tls.layer import ReloadingContext, ServerContext
 from twistedkv.server.member import Member
@@ -37,9 +37,9 @@ from twistedkv.server.membership.reconfiguration import Reconfiguration
 class ManagedCertificates:
     """What the caller has to start, serve and call."""
 
-    keeper: Keeper  # to be started when the member has caught up with the log
-    others: OtherMembers  # answers on the peer port
-    confirmations: Confirmations  # also answers there
+    keeper: CertificateReconciler  # to be started when the member has caught up with the log
+    others: CertificatePeers  # answers on the peer port
+    confirmations: RevocationConfirmer  # also answers there
     methods: list[ServerMethod]  # for the client ports
     delete_user: DeleteUser  # for the Auth service
     become_voter: Callable[[], Awaitable[None]]  # for a member that has joined by invitation
@@ -78,13 +78,13 @@ def build_certificates(
     def now() -> datetime:
         return date_of(wall_s())
 
-    def span() -> Span:
+    def span() -> ClockRange:
         return span_at(config, wall_s())
 
     files = OwnFiles(config)
-    writer = RegisterWriter(applier=member.state.applier, proposer=member.requests.proposer, random=random)
-    trust = Trust(register=register, files=files, excluded_because=why_not_managed(config))
-    others = OtherMembers(
+    writer = RegistryWriter(applier=member.state.applier, proposer=member.requests.proposer, random=random)
+    trust = TrustedAuthorities(register=register, files=files, excluded_because=why_not_managed(config))
+    others = CertificatePeers(
         member_id=member_id,
         membership=membership,
         peers=member.cluster.peers,
@@ -103,7 +103,7 @@ def build_certificates(
         share=share,
         span=span,
     )
-    reporter = Reporter(
+    reporter = ProgressReporter(
         member_id=member_id,
         membership=membership,
         register=register,
@@ -116,7 +116,7 @@ def build_certificates(
         go_clients=go_clients,
         now=now,
     )
-    duties = LeaderDuties(
+    duties = CARotator(
         membership=membership,
         register=register,
         writer=writer,
@@ -127,7 +127,7 @@ def build_certificates(
         span=span,
         promote=reconfiguration.promote_here,
     )
-    keeper = Keeper(
+    keeper = CertificateReconciler(
         clock=member.reactor,
         wall_s=wall_s,
         is_leader=lambda: member.is_leader,
@@ -140,7 +140,7 @@ def build_certificates(
         reporter=reporter,
         duties=duties,
     )
-    invitations = Invitations(
+    invitations = InvitationIssuer(
         client_urls=config.advertise_client_urls,
         peer_urls=config.initial_advertise_peer_urls,
         membership=membership,
@@ -154,7 +154,7 @@ def build_certificates(
         span=span,
     )
     enforcements = [each.enforcement for each in contexts if isinstance(each, ServerContext)]
-    revocations = Revocations(
+    revocations = KeyRevoker(
         membership=membership,
         register=register,
         writer=writer,
@@ -163,7 +163,7 @@ def build_certificates(
         enforcements=enforcements,
         until_readable=until_readable,
     )
-    confirmations = Confirmations(
+    confirmations = RevocationConfirmer(
         clock=member.reactor,
         member_id=member_id,
         applier=member.state.applier,

@@ -11,7 +11,7 @@ from twistedkv.app.pki.cluster.records import described, for_one_entry
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 
 MAX_SEEN: Final = 10_000  # certificates that wait, and about as many settled ones; ours have less than 500 bytes
 
@@ -43,7 +43,9 @@ class SeenClients:
         """Whether :meth:`unrecorded` has certificates to look at."""
         return bool(self._waiting)
 
-    def unrecorded(self, register: Register, newest_authority: x509.Certificate, now: datetime) -> list[Issued]:
+    def unrecorded(
+        self, register: CertificateRegistry, newest_authority: x509.Certificate, now: datetime
+    ) -> list[Issued]:
         """The records that the register lacks for the first waiting certificates; at most one entry's worth.
 
         Those certificates keep waiting, because the records may not get written. The others are settled.

@@ -12,24 +12,24 @@ from cryptography import x509
 from twisted.logger import Logger
 
 from twistedkv.app.pki.cluster.clients import SeenClients
-from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.others import CertificatePeers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
-from twistedkv.app.pki.cluster.records import RegisterWriter, authorities_of, described, for_one_entry, id_of
+from twistedkv.app.pki.cluster.records import RegistryWriter, authorities_of, described, for_one_entry, id_of
 from twistedkv.app.pki.cluster.rotation import go_programs
-from twistedkv.app.pki.cluster.trust import Trust
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import CLIENTS, TRUSTING, Authority, Issued, Progress, Record
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME
 from twistedkv.protocols.tls.layer import ReloadingContext
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.cluster.register import Register, RegisterChangedError
+from twistedkv.state.cluster.register import CertificateRegistry, RegistryChangedError
 
 _log = Logger()
 
 
-class Keys(Enum):
+class CAKeyStatus(Enum):
     """Whether a member has the keys of the register's CAs."""
 
     COMPLETE = auto()
@@ -50,15 +50,15 @@ class OwnCertificates:
     def __init__(
         self,
         *,
-        register: Register,
+        register: CertificateRegistry,
         files: OwnFiles,
-        trust: Trust,
-        others: OtherMembers,
+        trust: TrustedAuthorities,
+        others: CertificatePeers,
         contexts: Sequence[ReloadingContext[Any]],
         is_member: Callable[[], bool],
         renew: Callable[[], None],
         share: Callable[[], Awaitable[None]],
-        span: Callable[[], Span],
+        span: Callable[[], ClockRange],
     ) -> None:
         self._register = register
         self._files = files
@@ -96,7 +96,7 @@ class OwnCertificates:
             self._files.replace_client_key(self._trust.issuer(for_client=True), self._span())
             _log.warn("this member's client.crt was revoked; it has created a new client.crt and client.key")
 
-    async def update(self, authority: Authority) -> Keys:
+    async def update(self, authority: Authority) -> CAKeyStatus:
         """Fetch missing keys, trust the record's CAs, and get certificates from those that its stage prescribes.
 
         Raises:
@@ -106,14 +106,14 @@ class OwnCertificates:
         all_answered = await self._others.fetch_keys(authorities)
         current = self._register.authority
         if current.certificates != authority.certificates or current.stage != authority.stage:
-            raise RegisterChangedError  # following the outdated record could delete the key of a newer CA
+            raise RegistryChangedError  # following the outdated record could delete the key of a newer CA
         self._files.follow(authority, self._span())
         if self._files.can_renew:
             self._renew()  # the key may have just arrived, and the report that follows should have the new dates
         for context in self._contexts:
             context.refresh()
         keys = self._keys(authorities, all_answered=all_answered)
-        if keys is Keys.COMPLETE:
+        if keys is CAKeyStatus.COMPLETE:
             self._replace_revoked_client_key()
         return keys
 
@@ -124,19 +124,19 @@ class OwnCertificates:
             await self._share()
             self._shared = authorities
 
-    def _keys(self, authorities: Sequence[x509.Certificate], *, all_answered: bool) -> Keys:
+    def _keys(self, authorities: Sequence[x509.Certificate], *, all_answered: bool) -> CAKeyStatus:
         if self._files.has_keys_of(authorities):
-            return Keys.COMPLETE
+            return CAKeyStatus.COMPLETE
         if self._files.issuer(authorities[0]) is None:
-            return Keys.AWAITED
+            return CAKeyStatus.AWAITED
         # The new CA's creator is gone, or a restore has lost its key.
         authority = self._register.authority
         has_signed_nothing = authority.stage == TRUSTING
         is_forced = authority.stage == CLIENTS and authority.is_forced
-        return Keys.NEW_ONE_LOST if all_answered or has_signed_nothing or is_forced else Keys.AWAITED
+        return CAKeyStatus.NEW_ONE_LOST if all_answered or has_signed_nothing or is_forced else CAKeyStatus.AWAITED
 
 
-class Reporter:
+class ProgressReporter:
     """Records in the register what this member has done, and which certificates it and its clients use.
 
     Args:
@@ -149,11 +149,11 @@ class Reporter:
         *,
         member_id: int,
         membership: Membership,
-        register: Register,
-        writer: RegisterWriter,
+        register: CertificateRegistry,
+        writer: RegistryWriter,
         files: OwnFiles,
-        trust: Trust,
-        others: OtherMembers,
+        trust: TrustedAuthorities,
+        others: CertificatePeers,
         seen: SeenClients,
         connected_clients: Callable[[], Iterable[bytes]],
         go_clients: Callable[[], Iterable[bytes]],

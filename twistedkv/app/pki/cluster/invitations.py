@@ -16,22 +16,22 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
-from twistedkv.app.pki.cluster.keeper import Keeper
-from twistedkv.app.pki.cluster.others import OtherMembers
-from twistedkv.app.pki.cluster.records import INVITATIONS, RegisterWriter, described, id_of
+from twistedkv.app.pki.cluster.keeper import CertificateReconciler
+from twistedkv.app.pki.cluster.others import CertificatePeers
+from twistedkv.app.pki.cluster.records import INVITATIONS, RegistryWriter, described, id_of
 from twistedkv.app.pki.cluster.rotation import name_of
-from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
 from twistedkv.app.pki.files.signing import subject_names, subject_of
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.addresses import is_local
-from twistedkv.config.urls import Url, parse_url
+from twistedkv.config.urls import MemberURL, parse_url
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.certificates import key_id
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, INVITED, PEER_NAME, PEM, SERVER_NAME
 from twistedkv.server.membership.names import InvitedNames
 from twistedkv.server.membership.reconfiguration import Reconfiguration, parse_peer_urls
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 
 INVITATION_LIFE: Final = timedelta(hours=1)
 
@@ -42,7 +42,7 @@ _MAX_ENDPOINTS: Final = 3  # in a token
 _USED: Final = "this invitation was already used; ask for a new one"
 
 
-class Invitations:
+class InvitationIssuer:
     """Both ends of an invitation, on a member. The service has checked who the caller is.
 
     Args:
@@ -54,17 +54,17 @@ class Invitations:
     def __init__(
         self,
         *,
-        client_urls: Sequence[Url],
-        peer_urls: Sequence[Url],
+        client_urls: Sequence[MemberURL],
+        peer_urls: Sequence[MemberURL],
         membership: Membership,
         reconfiguration: Reconfiguration,
         until_readable: Callable[[], Awaitable[object]],
-        register: Register,
-        writer: RegisterWriter,
-        trust: Trust,
-        others: OtherMembers,
-        keeper: Keeper,
-        span: Callable[[], Span],
+        register: CertificateRegistry,
+        writer: RegistryWriter,
+        trust: TrustedAuthorities,
+        others: CertificatePeers,
+        keeper: CertificateReconciler,
+        span: Callable[[], ClockRange],
     ) -> None:
         self._own_client_urls = client_urls
         self._own_peer_urls = peer_urls

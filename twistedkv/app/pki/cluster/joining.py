@@ -15,10 +15,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from twistedkv.app.pki.files.directory import Certificates, make_home, own_key
+from twistedkv.app.pki.files.directory import CertificateFiles, make_home, own_key
 from twistedkv.app.pki.files.issuing import LOOPBACK
 from twistedkv.app.platform import Platform
-from twistedkv.config.invitations import Joined
+from twistedkv.config.invitations import JoinRecord
 from twistedkv.config.options import Config
 from twistedkv.errors import Code, KVError, NotLearnerError, TooManyLearnersError, UnhealthyError
 from twistedkv.files.private import replace_file
@@ -50,8 +50,8 @@ async def join(config: Config, platform: Platform) -> Config:
 
     assert config.join is not None
     invitation = config.join.invitation
-    files = Certificates.at(config.own_certificates_directory)
-    earlier = Joined.read(config.data_dir)
+    files = CertificateFiles.at(config.own_certificates_directory)
+    earlier = JoinRecord.read(config.data_dir)
     if earlier is not None and earlier.invitation == name_of(invitation):
         return config
     if earlier is not None or files.ca.key.exists() or WAL.exists(config.wal_directory):
@@ -74,14 +74,14 @@ async def join(config: Config, platform: Platform) -> Config:
     for pair, certificate in zip(pairs, response.certificates, strict=True):
         replace_file(pair.certificate, certificate)
     replace_file(files.ca.certificate, response.authorities)
-    joined = Joined(
+    joined = JoinRecord(
         invitation=name_of(invitation),
         address=config.address,
         peer_urls=list(response.peer_urls),
         max_learners=response.max_learners,
     )
     remember_replica(config, None)
-    replace_file(Joined.file(config.data_dir), joined.encoded())
+    replace_file(JoinRecord.file(config.data_dir), joined.encoded())
     _log.info("got certificates from the cluster, which has added this member as a learner")
     return replace(config, max_learners=response.max_learners)
 
@@ -99,9 +99,9 @@ def remember_replica(config: Config, me: MemberInfo | None) -> None:
 
 def remember_address(config: Config) -> None:
     """Make the address of an invited member the default of its next start. Call it when the cluster has accepted it."""
-    joined = Joined.read(config.data_dir) if config.join else None
+    joined = JoinRecord.read(config.data_dir) if config.join else None
     if joined is not None and joined.address != config.address:
-        replace_file(Joined.file(config.data_dir), replace(joined, address=config.address).encoded())
+        replace_file(JoinRecord.file(config.data_dir), replace(joined, address=config.address).encoded())
 
 
 def asks_for_vote(config: Config) -> bool:

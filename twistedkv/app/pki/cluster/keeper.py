@@ -18,18 +18,18 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from twistedkv.app.pki.cluster.following import Keys, OwnCertificates, Reporter
-from twistedkv.app.pki.cluster.leading import LeaderDuties
-from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.following import CAKeyStatus, OwnCertificates, ProgressReporter
+from twistedkv.app.pki.cluster.leading import CARotator
+from twistedkv.app.pki.cluster.others import CertificatePeers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
-from twistedkv.app.pki.cluster.trust import Trust, refusal
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, refusal
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.errors import KVError, StoppedError
 from twistedkv.pb.certificates_pb2 import STEADY
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.metrics.metrics import single
-from twistedkv.state.cluster.register import Register, RegisterChangedError
+from twistedkv.state.cluster.register import CertificateRegistry, RegistryChangedError
 from twistedkv.storage.backend import BackendError
 
 INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
@@ -41,7 +41,7 @@ _REPORT_INTERVALS: Final = 6  # how long the command that begins the register wa
 _log = Logger()
 
 
-class State(Enum):
+class ReconcilerState(Enum):
     """Whether a member's certificates agree with the registry. A *step* is one attempt to reconcile them."""
 
     EXCLUDED = auto()  # the member's options do not let it follow a register
@@ -59,7 +59,7 @@ class _Situation:
     is_leader: bool
 
 
-class Keeper(PeriodicTask, Collector):
+class CertificateReconciler(PeriodicTask, Collector):
     """Start it when the member has caught up with the log; an older register could name a CA that was dropped.
 
     Args:
@@ -79,16 +79,16 @@ class Keeper(PeriodicTask, Collector):
         wall_s: Callable[[], float],
         is_leader: Callable[[], bool],
         until_readable: Callable[[], Awaitable[object]],
-        register: Register,
+        register: CertificateRegistry,
         files: OwnFiles,
-        trust: Trust,
-        others: OtherMembers,
+        trust: TrustedAuthorities,
+        others: CertificatePeers,
         own: OwnCertificates,
-        reporter: Reporter,
-        duties: LeaderDuties,
+        reporter: ProgressReporter,
+        duties: CARotator,
     ) -> None:
         super().__init__(clock, INTERVAL_S)
-        self.state = State.EXCLUDED if trust.excluded_because else State.OUTDATED
+        self.state = ReconcilerState.EXCLUDED if trust.excluded_because else ReconcilerState.OUTDATED
         self._wall_s = wall_s
         self._is_leader = is_leader
         self._until_readable = until_readable
@@ -106,7 +106,7 @@ class Keeper(PeriodicTask, Collector):
 
     def startService(self) -> Deferred[None]:  # type: ignore[override]
         """Refuse the revoked keys, and make a first step. The Deferred fires when that has ended, even in an error."""
-        if self.state is State.EXCLUDED and self._register.authority.certificates:
+        if self.state is ReconcilerState.EXCLUDED and self._register.authority.certificates:
             reason = self._trust.excluded_because
             _log.warn("this member does not follow the cluster's CA, because {reason}", reason=reason)
         super().startService()
@@ -126,9 +126,9 @@ class Keeper(PeriodicTask, Collector):
 
     async def check(self) -> None:
         """Make a step if one is due. The leader also promotes the learners whose invitations say so."""
-        with suppress(RegisterChangedError):  # another member was faster, which is not worth a warning
+        with suppress(RegistryChangedError):  # another member was faster, which is not worth a warning
             await self._lock.run(self._step_if_due)
-        if self.state is State.CURRENT and self._is_leader():
+        if self.state is ReconcilerState.CURRENT and self._is_leader():
             await self._duties.promote_learners()
 
     def report(self, error: BaseException) -> None:
@@ -148,7 +148,7 @@ class Keeper(PeriodicTask, Collector):
         """Begin the register unless that was done, and record what this member knows.
 
         Args:
-            private_key: see :meth:`LeaderDuties.begin`, also for the errors.
+            private_key: see :meth:`CARotator.begin`, also for the errors.
         """
         was_managed = self._trust.is_managed
         await self._until_readable()
@@ -176,27 +176,27 @@ class Keeper(PeriodicTask, Collector):
     # --- steps ---------------------------------------------------------------------------------------
 
     async def _step_if_due(self) -> None:
-        if self.state is State.EXCLUDED:
+        if self.state is ReconcilerState.EXCLUDED:
             return
-        has_new_clients = self.state is State.CURRENT and self._reporter.has_new_clients
-        if self.state is State.OUTDATED or has_new_clients or self._situation() != self._stepped_in:
+        has_new_clients = self.state is ReconcilerState.CURRENT and self._reporter.has_new_clients
+        if self.state is ReconcilerState.OUTDATED or has_new_clients or self._situation() != self._stepped_in:
             await self._step()
 
     async def _step(self) -> None:
-        self.state = State.OUTDATED
+        self.state = ReconcilerState.OUTDATED
         self._stepped_in = self._situation()  # before the step, so that a change during it causes another one
         if not self._trust.is_managed:
             if self._is_leader():
                 await self._duties.begin_if_due()
-            self.state = State.UNMANAGED
+            self.state = ReconcilerState.UNMANAGED
             return
 
         authority = self._register.authority  # the register may get another one while this step waits
         keys = await self._own.update(authority)
-        if keys is Keys.NEW_ONE_LOST and self._is_leader():
+        if keys is CAKeyStatus.NEW_ONE_LOST and self._is_leader():
             await self._duties.create_authority()
             return
-        if keys is not Keys.COMPLETE:
+        if keys is not CAKeyStatus.COMPLETE:
             raise refusal(
                 "no other member has sent the CA's key yet; if none has it, run `tkv certs adopt DIRECTORY`, or, if it "
                 "is lost, `tkv certs rotate-ca --force`"
@@ -205,7 +205,7 @@ class Keeper(PeriodicTask, Collector):
         await self._reporter.report(authority)
         if self._is_leader():
             await self._duties.lead()
-        self.state = State.CURRENT
+        self.state = ReconcilerState.CURRENT
 
     def _situation(self) -> _Situation:
         period_s = _DATES_S if self._register.authority.stage == STEADY else _STAGE_S

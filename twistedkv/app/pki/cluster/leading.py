@@ -20,20 +20,20 @@ from typing import Final
 from cryptography import x509
 from twisted.logger import Logger
 
-from twistedkv.app.pki.cluster.others import OtherMembers
+from twistedkv.app.pki.cluster.others import CertificatePeers
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
-from twistedkv.app.pki.cluster.records import RegisterWriter, authorities_of
+from twistedkv.app.pki.cluster.records import RegistryWriter, authorities_of
 from twistedkv.app.pki.cluster.rotation import cross_signing, next_stage
-from twistedkv.app.pki.cluster.trust import Trust, refusal
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, refusal
 from twistedkv.app.pki.files.signing import BACKDATE, Issuer, is_due
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.joining import is_to_vote
 from twistedkv.errors import KVError
 from twistedkv.pb.certificates_pb2 import STEADY, TRUSTING, Authority, Record, Stage
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, DER
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 
 _FORGET_AFTER: Final = timedelta(days=30)  # from the expiry of a certificate
 _MAX_EARLY: Final = timedelta(days=365)  # how long before its time a wrong clock can begin the replacement of a CA
@@ -41,7 +41,7 @@ _MAX_EARLY: Final = timedelta(days=365)  # how long before its time a wrong cloc
 _log = Logger()
 
 
-class LeaderDuties:
+class CARotator:
     """The methods change this member's keys and the register, so only one of them may run at a time.
 
     Args:
@@ -54,13 +54,13 @@ class LeaderDuties:
         self,
         *,
         membership: Membership,
-        register: Register,
-        writer: RegisterWriter,
+        register: CertificateRegistry,
+        writer: RegistryWriter,
         files: OwnFiles,
-        trust: Trust,
-        others: OtherMembers,
+        trust: TrustedAuthorities,
+        others: CertificatePeers,
         random: Random,
-        span: Callable[[], Span],
+        span: Callable[[], ClockRange],
         promote: Callable[[int], Awaitable[object]],
     ) -> None:
         self._promote = promote
@@ -167,7 +167,7 @@ class LeaderDuties:
         await self._set_authorities([old, new.certificate])
         _log.info("replacing the CA by {name}", name=common_name(new.certificate))
 
-    async def _advance(self, span: Span) -> None:
+    async def _advance(self, span: ClockRange) -> None:
         records = cross_signing(self._register.authority, self._files.keys())
         if not records:
             records = next_stage(self._register, self._membership.listed(), self._others.connected(), span.reached)
@@ -196,6 +196,6 @@ class LeaderDuties:
         await self._writer.propose([Record(authority=authority)])
 
 
-def _needs_replacement(authority: x509.Certificate, span: Span) -> bool:
+def _needs_replacement(authority: x509.Certificate, span: ClockRange) -> bool:
     """Whether a CA is due. Beginning somewhat early harms nobody, so the clock is believed further than elsewhere."""
     return is_due(authority, min(span.now, span.reached + _MAX_EARLY))

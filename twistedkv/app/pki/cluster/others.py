@@ -13,14 +13,14 @@ from twisted.internet.defer import CancelledError
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.cluster.rotation import name_of
-from twistedkv.app.pki.cluster.trust import Trust, refusal
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, refusal
 from twistedkv.pb.certificates_pb2 import Issued
-from twistedkv.protocols.http import ERROR_TEXT, JSON, PAGE_NOT_FOUND, Answer
-from twistedkv.protocols.peer.interfaces import Transport
+from twistedkv.protocols.http import ERROR_TEXT, JSON, PAGE_NOT_FOUND, CompleteResponse
+from twistedkv.protocols.peer.interfaces import PeerTransport
 from twistedkv.protocols.tls.issued import key_pem
 from twistedkv.server.peersite import PeerRequest, PeerSite
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 
 STATUS_PATH: Final = "/twistedkv/certificates"  # on the peer port
 KEYS_PATH: Final = "/twistedkv/certificates/keys"
@@ -37,7 +37,7 @@ class _Status:
     has_key: bool  # of each of them
 
 
-class OtherMembers:
+class CertificatePeers:
     """Asks the other members, answers them, and knows what they have reported to the register."""
 
     def __init__(
@@ -45,10 +45,10 @@ class OtherMembers:
         *,
         member_id: int,
         membership: Membership,
-        peers: Transport,
-        register: Register,
+        peers: PeerTransport,
+        register: CertificateRegistry,
         files: OwnFiles,
-        trust: Trust,
+        trust: TrustedAuthorities,
     ) -> None:
         self._member_id = member_id
         self._membership = membership
@@ -139,17 +139,17 @@ class OtherMembers:
         fields = json.loads(reply.body)  # a later release may have more
         return _Status(obstacle=fields["obstacle"], authorities=fields["authorities"], has_key=fields["has_key"])
 
-    async def _answer_status(self, _: PeerRequest) -> Answer:
+    async def _answer_status(self, _: PeerRequest) -> CompleteResponse:
         authorities = [] if self._trust.excluded_because else self._files.authorities()
         status = _Status(
             obstacle=self._trust.why_not_manageable(),
             authorities=[id_of(each) for each in authorities],
             has_key=self._files.has_keys_of(authorities),
         )
-        return Answer(200, JSON, json.dumps(asdict(status)).encode())
+        return CompleteResponse(200, JSON, json.dumps(asdict(status)).encode())
 
-    async def _answer_keys(self, _: PeerRequest) -> Answer:
+    async def _answer_keys(self, _: PeerRequest) -> CompleteResponse:
         """Only a member that follows the register answers, because then nobody but members can use its peer port."""
         if not self._trust.is_managed:
             return PAGE_NOT_FOUND
-        return Answer(200, ERROR_TEXT, b"".join(map(key_pem, self._files.keys())))
+        return CompleteResponse(200, ERROR_TEXT, b"".join(map(key_pem, self._files.keys())))

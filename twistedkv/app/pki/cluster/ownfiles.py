@@ -13,7 +13,7 @@ from twistedkv.app.pki.files.directory import parse_keys, read_certificate, read
 from twistedkv.app.pki.files.issuing import reissue
 from twistedkv.app.pki.files.options import own_files, revoked_file, validity_days
 from twistedkv.app.pki.files.signing import Issuer, subject_of
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.options import Config
 from twistedkv.files.private import replace_file
 from twistedkv.pb.certificates_pb2 import Authority
@@ -73,7 +73,7 @@ class OwnFiles:
 
     # --- following the register ----------------------------------------------------------------------
 
-    def follow(self, authority: Authority, span: Span) -> None:
+    def follow(self, authority: Authority, span: ClockRange) -> None:
         """Of the CAs of twistedkv, trust exactly the record's, and get certificates as its stage prescribes."""
         files = self._files
         authorities = authorities_of(authority)
@@ -95,7 +95,7 @@ class OwnFiles:
             lines = [f"{each}\n" for each in sorted(known.union(keys))]
             replace_file(self._revoked, "".join(lines).encode("latin-1"))
 
-    def replace_client_key(self, issuer: Issuer, span: Span) -> None:
+    def replace_client_key(self, issuer: Issuer, span: ClockRange) -> None:
         """Create another client key and its certificate. After a crash between the files, a renewal completes that."""
         pair, key = self._files.client, new_key()
         certificate = issuer.issue(subject_of(CLIENT_NAME), key.public_key(), span, self._days)

@@ -18,7 +18,7 @@ from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.tasks.clusterversion import propose_level
 from twistedkv.state.apply import Applier
 from twistedkv.state.auth.caller import header_of
-from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY
 from twistedkv.state.cluster.members import MemberInfo
 
 T = TypeVar("T")
@@ -29,7 +29,7 @@ INVITATIONS: Final = (Issued.USER_INVITATION, Issued.MEMBER_INVITATION)
 _USES: Final[dict[str | None, Issued.Use]] = {SERVER_NAME: Issued.SERVER, PEER_NAME: Issued.PEER}  # by common name
 
 
-class RegisterWriter:
+class RegistryWriter:
     """Changes the register through the Raft log. Each method is done when this member has applied the change."""
 
     def __init__(self, *, applier: Applier, proposer: Proposer, random: Random) -> None:
@@ -39,7 +39,7 @@ class RegisterWriter:
 
     async def raise_feature_level(self) -> None:
         """Let the cluster apply changes of the register. Afterwards, earlier releases can no longer join it."""
-        await propose_level(self._applier, self._proposer, CERTIFICATE_REGISTER, random=self._random)
+        await propose_level(self._applier, self._proposer, CERTIFICATE_REGISTRY, random=self._random)
 
     def propose(self, records: Iterable[Record]) -> Deferred[bytes]:
         """Write all records or none. Fails with RegisterChangedError if one of them is changed after this call."""

@@ -16,24 +16,24 @@ from twisted.internet.error import ConnectionRefusedError
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from twistedkv.app.pki.cluster.following import OwnCertificates, Reporter
-from twistedkv.app.pki.cluster.records import RegisterWriter, described, for_one_entry, id_of, in_fixed_order
+from twistedkv.app.pki.cluster.following import OwnCertificates, ProgressReporter
+from twistedkv.app.pki.cluster.records import RegistryWriter, described, for_one_entry, id_of, in_fixed_order
 from twistedkv.app.pki.cluster.rotation import name_of
-from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
 from twistedkv.app.pki.files.signing import is_signed_by
 from twistedkv.errors import KVError, StoppedError
 from twistedkv.pb.certificates_pb2 import Confirmation, Issued, RevokeRequest
-from twistedkv.protocols.http import ERROR_TEXT, Answer, error_text
-from twistedkv.protocols.peer.interfaces import Transport
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.http import ERROR_TEXT, CompleteResponse, error_text
+from twistedkv.protocols.peer.interfaces import PeerTransport
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.tls.issued import CA_NAME, CLIENT_NAME, key_id_in
-from twistedkv.protocols.tls.refusals import Enforcement, Origin
+from twistedkv.protocols.tls.refusals import ConnectionOrigin, RevocationEnforcer
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.server.auth.earlycalls import WhenApplied
 from twistedkv.server.peersite import PeerRequest, PeerSite
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.state.cluster.register import Register, RegisterChangedError, revocation
+from twistedkv.state.cluster.register import CertificateRegistry, RegistryChangedError, revocation
 
 CONFIRM_PATH: Final = "/twistedkv/certificates/revoked"  # on the peer port; the body is a log index, in decimal
 CONFIRM_S: Final = 10.0  # how long a member has to confirm
@@ -51,7 +51,7 @@ _OUTCOMES: Final = {
 }
 
 
-class Revocations:
+class KeyRevoker:
     """Decides which keys a request means, and revokes them in the register.
 
     Args:
@@ -63,11 +63,11 @@ class Revocations:
         self,
         *,
         membership: Membership,
-        register: Register,
-        writer: RegisterWriter,
-        trust: Trust,
-        reporter: Reporter,
-        enforcements: Sequence[Enforcement],
+        register: CertificateRegistry,
+        writer: RegistryWriter,
+        trust: TrustedAuthorities,
+        reporter: ProgressReporter,
+        enforcements: Sequence[RevocationEnforcer],
         until_readable: Callable[[], Awaitable[object]],
     ) -> None:
         self._membership = membership
@@ -83,7 +83,7 @@ class Revocations:
         return await self._revoke_all(partial(self.selected, request))
 
     async def delete_user(
-        self, name: str, caller: Peer, check: Callable[[], None], delete: Callable[[], Awaitable[bytes]]
+        self, name: str, caller: CallPeer, check: Callable[[], None], delete: Callable[[], Awaitable[bytes]]
     ) -> bytes:
         """See :class:`~twistedkv.api.services.auth.DeleteUser`.
 
@@ -101,7 +101,7 @@ class Revocations:
         return response
 
     @contextmanager
-    def sparing(self, caller: Peer, issued: Sequence[Issued]) -> Iterator[None]:
+    def sparing(self, caller: CallPeer, issued: Sequence[Issued]) -> Iterator[None]:
         """Keep the caller's connection open for the response if its own key is about to be revoked.
 
         That happens only once for a key. Otherwise its holder could stay connected by repeating the call.
@@ -110,7 +110,9 @@ class Revocations:
         with ExitStack() as stack:
             if any(each.key == own_key and not each.is_revoked for each in issued):
                 for enforcement in self._enforcements:
-                    stack.enter_context(enforcement.sparing(Origin(caller.host, caller.port, caller.certificate)))
+                    stack.enter_context(
+                        enforcement.sparing(ConnectionOrigin(caller.host, caller.port, caller.certificate))
+                    )
             yield
 
     async def _revoke_all(self, select: Callable[[], list[Issued]]) -> list[Issued]:
@@ -119,7 +121,7 @@ class Revocations:
             left = in_fixed_order(each for each in selected if not each.is_revoked)
             if not left:
                 return selected
-            with suppress(RegisterChangedError):  # a renewal has changed a record, which must not save its key
+            with suppress(RegistryChangedError):  # a renewal has changed a record, which must not save its key
                 await self._writer.propose([revocation(each) for each in for_one_entry(left)])
 
     # --- what a revocation names ---------------------------------------------------------------------
@@ -211,7 +213,7 @@ def _by_id(beginning: str, known: dict[str, Issued]) -> list[Issued]:
     return found
 
 
-class Confirmations:
+class RevocationConfirmer:
     """Asks all members to enforce the revocations at once, and does so when another member asks.
 
     Args:
@@ -226,10 +228,10 @@ class Confirmations:
         member_id: int,
         applier: Applier,
         when_applied: WhenApplied,
-        peers: Transport,
-        trust: Trust,
+        peers: PeerTransport,
+        trust: TrustedAuthorities,
         own: OwnCertificates,
-        enforcements: Sequence[Enforcement],
+        enforcements: Sequence[RevocationEnforcer],
         is_stopped: Callable[[], bool],
     ) -> None:
         self._clock = clock
@@ -285,7 +287,7 @@ class Confirmations:
             return Confirmation.NO_ANSWER
         return _OUTCOMES.get(reply.status, Confirmation.NO_ANSWER)
 
-    async def _answer(self, request: PeerRequest) -> Answer:
+    async def _answer(self, request: PeerRequest) -> CompleteResponse:
         if not request.body.isdigit() or len(request.body) > _MAX_INDEX_DIGITS:
             return error_text(400, "invalid index")
         applied: Deferred[None] = Deferred()
@@ -297,7 +299,7 @@ class Confirmations:
             return error_text(503, error.text)
         if self._trust.excluded_because:  # its ports may not close connections
             return error_text(409, self._trust.excluded_because)
-        return Answer(200, ERROR_TEXT, b"")
+        return CompleteResponse(200, ERROR_TEXT, b"")
 
     async def _enforce(self) -> None:
         self._own.refuse_revoked()

@@ -24,7 +24,7 @@ from cryptography import x509
 
 from twistedkv.app.pki.cluster.records import INVITATIONS, authorities_of, for_one_entry, id_of, in_fixed_order
 from twistedkv.app.pki.files.authority import issuers_among
-from twistedkv.app.pki.files.crosssigning import LAST_CALL, Link, allows_below, reach_of
+from twistedkv.app.pki.files.crosssigning import LAST_CALL, CrossCertificate, allows_below, reach_of
 from twistedkv.app.pki.files.signing import LEAF_DAYS, date_of
 from twistedkv.pb.certificates_pb2 import (
     CLIENTS,
@@ -40,7 +40,7 @@ from twistedkv.pb.certificates_pb2 import (
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import DER, Key
 from twistedkv.state.cluster.members import MemberInfo
-from twistedkv.state.cluster.register import Register, revocation
+from twistedkv.state.cluster.register import CertificateRegistry, revocation
 
 
 def signer_of(authorities: Sequence[x509.Certificate], stage: Stage, *, for_client: bool) -> x509.Certificate:
@@ -55,7 +55,7 @@ def name_of(member: MemberInfo) -> str:
 
 
 def waiting_for(
-    register: Register, members: Sequence[MemberInfo], connected: Container[int], now: datetime
+    register: CertificateRegistry, members: Sequence[MemberInfo], connected: Container[int], now: datetime
 ) -> list[str]:
     """Who keeps the replacement in its current stage, in words.
 
@@ -89,7 +89,7 @@ def waiting_for(
 
 
 def next_stage(
-    register: Register, members: Sequence[MemberInfo], connected: Container[int], now: datetime
+    register: CertificateRegistry, members: Sequence[MemberInfo], connected: Container[int], now: datetime
 ) -> list[Record]:
     """The change that advances the replacement; empty if it has to wait, or if there is none."""
     authority = register.authority
@@ -111,7 +111,7 @@ def next_stage(
     return [_in_stage(only_new, STEADY, now)]
 
 
-def _leave_clients(register: Register, now: datetime) -> list[Record]:
+def _leave_clients(register: CertificateRegistry, now: datetime) -> list[Record]:
     """The change that ends the stage CLIENTS, which shuts out the clients that do not have the new CA."""
     authority = register.authority
     # After a year, the certificates of clients that no member has seen have expired, too.
@@ -131,7 +131,7 @@ def _in_stage(authority: Authority, stage: Stage, now: datetime) -> Record:
     return record
 
 
-def _needing_old(register: Register, now: datetime) -> list[Issued]:
+def _needing_old(register: CertificateRegistry, now: datetime) -> list[Issued]:
     """The valid certificates and invitations of clients that the new CA has not issued."""
     newest_name = common_name(authorities_of(register.authority)[-1])
     now_s = now.timestamp()
@@ -147,10 +147,10 @@ def _needing_old(register: Register, now: datetime) -> list[Issued]:
 # --- programs that trust only a replaced CA ----------------------------------------------------------
 
 
-def links_of(authority: Authority) -> list[Link]:
+def links_of(authority: Authority) -> list[CrossCertificate]:
     """The cross-certificates in the register's record, the latest one first."""
     return [
-        Link(
+        CrossCertificate(
             authority=x509.load_der_x509_certificate(each.certificate),
             cross_certificate=x509.load_der_x509_certificate(each.cross_certificate),
         )
@@ -180,7 +180,7 @@ def cross_signing(authority: Authority, keys: Sequence[Key]) -> list[Record]:
     return [record]
 
 
-def go_programs(register: Register, member_id: int, connected: Iterable[bytes]) -> list[str]:
+def go_programs(register: CertificateRegistry, member_id: int, connected: Iterable[bytes]) -> list[str]:
     """The key IDs of the Go programs that a member has seen during this replacement.
 
     A program stays in the list when it disconnects. It may only be waiting to connect again, with the same CAs.
@@ -195,7 +195,7 @@ def go_programs(register: Register, member_id: int, connected: Iterable[bytes]) 
     return for_one_entry(dict.fromkeys([*earlier, *present]))
 
 
-def with_restarts(register: Register, members: Sequence[MemberInfo], now: datetime) -> Record:
+def with_restarts(register: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> Record:
     """The change which records that the awaited Go programs were restarted.
 
     That does not count for a program whose files have not been renewed, because it has read the old CA again.
@@ -207,7 +207,7 @@ def with_restarts(register: Register, members: Sequence[MemberInfo], now: dateti
     return record
 
 
-def notes_on_old_programs(register: Register, members: Sequence[MemberInfo], now: datetime) -> list[str]:
+def notes_on_old_programs(register: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[str]:
     """Sentences that say for how long programs that trust only a replaced CA can connect, or why they cannot."""
     authority = register.authority
     if authority.stage == TRUSTING:  # the old CA may be about to cross-sign
@@ -231,7 +231,7 @@ def notes_on_old_programs(register: Register, members: Sequence[MemberInfo], now
     return notes
 
 
-def _predecessors(authority: x509.Certificate, links: Sequence[Link]) -> list[Predecessor]:
+def _predecessors(authority: x509.Certificate, links: Sequence[CrossCertificate]) -> list[Predecessor]:
     """The records of the links that a CA still uses. Dates do not count, so that a wrong clock deletes none."""
     return [
         Predecessor(
@@ -242,13 +242,13 @@ def _predecessors(authority: x509.Certificate, links: Sequence[Link]) -> list[Pr
     ]
 
 
-def _of_earlier_releases(register: Register, members: Sequence[MemberInfo]) -> list[MemberInfo]:
+def _of_earlier_releases(register: CertificateRegistry, members: Sequence[MemberInfo]) -> list[MemberInfo]:
     """The members that follow the register, but send no cross-certificates."""
     following = [each for each in members if register.has_reported(each.id)]
     return [each for each in following if not register.progress(each.id).sends_cross_certificates]
 
 
-def _to_restart(register: Register, members: Sequence[MemberInfo], now: datetime) -> list[Issued]:
+def _to_restart(register: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[Issued]:
     """The certificates of the Go programs that may be unable to verify a member with a certificate from the new CA."""
     authority = register.authority
     is_cross_signed = bool(reach_of(authorities_of(authority)[-1], links_of(authority), now))

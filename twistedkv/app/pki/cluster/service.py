@@ -14,16 +14,16 @@ from functools import partial
 from cryptography import x509
 from google.protobuf.message import Message
 
-from twistedkv.app.pki.cluster.following import Reporter
-from twistedkv.app.pki.cluster.invitations import Invitations
-from twistedkv.app.pki.cluster.keeper import Keeper
-from twistedkv.app.pki.cluster.others import OtherMembers
-from twistedkv.app.pki.cluster.records import RegisterWriter, id_of
-from twistedkv.app.pki.cluster.revoking import Confirmations, Revocations
+from twistedkv.app.pki.cluster.following import ProgressReporter
+from twistedkv.app.pki.cluster.invitations import InvitationIssuer
+from twistedkv.app.pki.cluster.keeper import CertificateReconciler
+from twistedkv.app.pki.cluster.others import CertificatePeers
+from twistedkv.app.pki.cluster.records import RegistryWriter, id_of
+from twistedkv.app.pki.cluster.revoking import KeyRevoker, RevocationConfirmer
 from twistedkv.app.pki.cluster.rotation import name_of, notes_on_old_programs, waiting_for, with_restarts
-from twistedkv.app.pki.cluster.trust import Trust, invalid, refusal
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
 from twistedkv.app.pki.files.signing import is_due, is_signed_by
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
@@ -32,7 +32,7 @@ from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, PE
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.auth.store import ROOT
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 
 
 class CertificateService:
@@ -48,17 +48,17 @@ class CertificateService:
         headers: ResponseHeaders,
         membership: Membership,
         until_readable: Callable[[], Awaitable[object]],
-        register: Register,
-        writer: RegisterWriter,
-        trust: Trust,
-        others: OtherMembers,
-        reporter: Reporter,
-        keeper: Keeper,
-        invitations: Invitations,
-        revocations: Revocations,
-        confirmations: Confirmations,
+        register: CertificateRegistry,
+        writer: RegistryWriter,
+        trust: TrustedAuthorities,
+        others: CertificatePeers,
+        reporter: ProgressReporter,
+        keeper: CertificateReconciler,
+        invitations: InvitationIssuer,
+        revocations: KeyRevoker,
+        confirmations: RevocationConfirmer,
         now: Callable[[], datetime],
-        span: Callable[[], Span],
+        span: Callable[[], ClockRange],
     ) -> None:
         self._headers = headers
         self._membership = membership

@@ -11,7 +11,7 @@ from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.certificates_pb2 import STEADY
 from twistedkv.protocols.tls.issued import PEM
-from twistedkv.state.cluster.register import Register
+from twistedkv.state.cluster.register import CertificateRegistry
 
 
 def refusal(text: str) -> RPCError:
@@ -24,7 +24,7 @@ def invalid(text: str) -> RPCError:
     return RPCError(Code.INVALID_ARGUMENT, f"twistedkv: {text}")
 
 
-class Trust:
+class TrustedAuthorities:
     """Answers from the register once the member follows it, and until then from the files. It keeps no state.
 
     Attributes:
@@ -32,7 +32,7 @@ class Trust:
             may have no files.
     """
 
-    def __init__(self, *, register: Register, files: OwnFiles, excluded_because: str) -> None:
+    def __init__(self, *, register: CertificateRegistry, files: OwnFiles, excluded_because: str) -> None:
         self.excluded_because = excluded_because
         self._register = register
         self._files = files

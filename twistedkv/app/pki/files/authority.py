@@ -11,25 +11,25 @@ from pathlib import Path
 
 from cryptography import x509
 
-from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair, read_keys
+from twistedkv.app.pki.files.directory import CertificateFileError, CertificateFiles, KeyPairFiles, read_keys
 from twistedkv.app.pki.files.signing import Issuer
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.issued import CA_NAME, PEM, Key, key_pem
 
 
 def has_authority(directory: str | Path) -> bool:
     """Whether ``directory`` has a CA certificate."""
-    return Certificates.at(Path(directory)).ca.certificate.exists()
+    return CertificateFiles.at(Path(directory)).ca.certificate.exists()
 
 
 def keeps_key_elsewhere(directory: str | Path) -> bool:
     """Whether ``directory`` has a CA certificate without its key, as after ``tkv certs create --ca``."""
-    ca = Certificates.at(Path(directory)).ca
+    ca = CertificateFiles.at(Path(directory)).ca
     return ca.certificate.exists() and not ca.key.exists()
 
 
-def find_authority(home: Path) -> Pair:
+def find_authority(home: Path) -> KeyPairFiles:
     """The files of the CA in its own directory: with our file names, which kubeadm also uses, or with cfssl's.
 
     They do not exist yet if the directory has no certificates.
@@ -37,8 +37,8 @@ def find_authority(home: Path) -> Pair:
     Raises:
         CertificateFileError: there are only other certificates, so this is not the place for a new CA.
     """
-    ours = Certificates.at(home).ca
-    of_cfssl = Pair(certificate=home / "ca.pem", key=home / "ca-key.pem")
+    ours = CertificateFiles.at(home).ca
+    of_cfssl = KeyPairFiles(certificate=home / "ca.pem", key=home / "ca-key.pem")
     for pair in (ours, of_cfssl):
         if pair.certificate.exists():
             return pair
@@ -50,7 +50,7 @@ def find_authority(home: Path) -> Pair:
     return ours
 
 
-def trusted_authorities(ca: Pair) -> list[x509.Certificate]:
+def trusted_authorities(ca: KeyPairFiles) -> list[x509.Certificate]:
     """All CAs in ``ca.crt``.
 
     Raises:
@@ -73,7 +73,7 @@ def issuers_among(authorities: Sequence[x509.Certificate], keys: Sequence[Key]) 
     return issuers
 
 
-def ensure_issuers(ca: Pair, now: datetime | Span) -> list[Issuer]:
+def ensure_issuers(ca: KeyPairFiles, now: datetime | ClockRange) -> list[Issuer]:
     """The CAs that can sign: they have not expired, and their key is there. Creates a CA if there is no certificate.
 
     Returns:
@@ -92,20 +92,20 @@ def ensure_issuers(ca: Pair, now: datetime | Span) -> list[Issuer]:
         issuers = _read_issuers(ca)
     except (OSError, ValueError, TypeError) as error:
         raise CertificateFileError(f"the CA in {ca.certificate.parent} cannot be used: {error}") from error
-    valid = [each for each in issuers if each.certificate.not_valid_after_utc > Span.of(now).now]
+    valid = [each for each in issuers if each.certificate.not_valid_after_utc > ClockRange.of(now).now]
     if not valid:
         raise CertificateFileError(f"the CA in {ca.certificate} has expired")
     return valid
 
 
-def existing_issuer(ca: Pair, now: datetime) -> Issuer:
+def existing_issuer(ca: KeyPairFiles, now: datetime) -> Issuer:
     """The first of :func:`ensure_issuers`, for commands that must not create a CA in an empty directory."""
     if not ca.key.exists():
         raise CertificateFileError(f"the CA's key {ca.key} is missing; specify its directory with --ca")
     return ensure_issuers(ca, now)[0]
 
 
-def copy_authority(source: Pair, issuer: Issuer, copy: Pair) -> None:
+def copy_authority(source: KeyPairFiles, issuer: Issuer, copy: KeyPairFiles) -> None:
     """Copy the certificate of a CA, but not its key, unless the copy already lists ``issuer``.
 
     Raises:
@@ -119,7 +119,7 @@ def copy_authority(source: Pair, issuer: Issuer, copy: Pair) -> None:
         )
 
 
-def _read_issuers(ca: Pair) -> list[Issuer]:
+def _read_issuers(ca: KeyPairFiles) -> list[Issuer]:
     listed = x509.load_pem_x509_certificates(ca.certificate.read_bytes())
     issuers = issuers_among(listed, read_keys(ca))
     if not issuers:

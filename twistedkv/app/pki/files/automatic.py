@@ -12,14 +12,14 @@ from twisted.logger import Logger
 from twistedkv.app.hints import connection_lines
 from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere, trusted_authorities
 from twistedkv.app.pki.files.clock import remember_reading, span_at
-from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair, make_home
+from twistedkv.app.pki.files.directory import CertificateFileError, CertificateFiles, KeyPairFiles, make_home
 from twistedkv.app.pki.files.issuing import ensure_certificates, given_certificates
 from twistedkv.app.pki.files.options import own_files, validity_days, why_not_managed
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.app.platform import Platform
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.options import Config
-from twistedkv.config.urls import Url
+from twistedkv.config.urls import MemberURL
 from twistedkv.files.private import make_directory
 from twistedkv.protocols.tls.issued import PEER_NAME
 
@@ -86,7 +86,7 @@ def explain_certificates(config: Config) -> None:
     )
 
 
-def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) -> Certificates:
+def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) -> CertificateFiles:
     """Create what is missing or due, with dates that allow for a wrong clock."""
     directory = config.own_certificates_directory.absolute()
     if not has_authority(directory):
@@ -97,7 +97,7 @@ def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) ->
     if has_authority(directory):
         last_end = max(each.not_valid_after_utc for each in trusted_authorities(own_files(config).ca))
         if last_end <= span.now:  # no certificate could be valid by this clock, so only the other time matters
-            span = Span.of(span.reached)
+            span = ClockRange.of(span.reached)
     return ensure_certificates(directory, hosts, now=span, days=validity_days(config))
 
 
@@ -140,11 +140,11 @@ def _all_hosts(config: Config, platform: Platform) -> list[str]:
     return [platform.host_name(), *sorted(hosts)]
 
 
-def _hosts_in(urls: Iterable[Url]) -> set[str]:
+def _hosts_in(urls: Iterable[MemberURL]) -> set[str]:
     return {url.host for url in urls if not url.is_socket}
 
 
-def _with_client_files(config: Config, files: Certificates) -> Config:
+def _with_client_files(config: Config, files: CertificateFiles) -> Config:
     config = replace(config, cert_file=str(files.server.certificate), key_file=str(files.server.key))
     if config.auto_tls:
         _link_fixtures(config.data_dir / "fixtures" / "client", files.server)
@@ -154,7 +154,7 @@ def _with_client_files(config: Config, files: Certificates) -> Config:
     return replace(config, trusted_ca_file=str(files.ca.certificate))
 
 
-def _with_peer_files(config: Config, files: Certificates) -> Config:
+def _with_peer_files(config: Config, files: CertificateFiles) -> Config:
     config = replace(config, peer_cert_file=str(files.peer.certificate), peer_key_file=str(files.peer.key))
     if config.peer_auto_tls:
         _link_fixtures(config.data_dir / "fixtures" / "peer", files.peer)
@@ -165,7 +165,7 @@ def _with_peer_files(config: Config, files: Certificates) -> Config:
     return replace(config, peer_trusted_ca_file=str(files.ca.certificate))
 
 
-def _link_fixtures(directory: Path, pair: Pair) -> None:
+def _link_fixtures(directory: Path, pair: KeyPairFiles) -> None:
     """Provide a certificate and its key where etcd has them (``server/embed/config.go``), because scripts use them.
 
     They are relative links, so they stay current after a renewal or a move. Existing files are kept.

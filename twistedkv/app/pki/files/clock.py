@@ -30,7 +30,7 @@ from twistedkv.app.pki.files.authority import trusted_authorities
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.options import own_files, validity_days
 from twistedkv.app.pki.files.signing import BACKDATE, CA_DAYS, date_of
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.options import Config
 from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.issued import is_our_authority
@@ -66,11 +66,11 @@ class _History:
             return self
         return _History(earliest=self.candidate, latest=self.candidate, candidate=now, is_confirmed=True)
 
-    def span(self, now: datetime) -> Span:
+    def span(self, now: datetime) -> ClockRange:
         """What the true time may be. ``now`` is the last reading."""
         earliest = self.earliest if self.is_confirmed else min(self.earliest, _LONG_AGO)
         is_believed = self.is_confirmed and now <= earliest + _TOLERANCE
-        return Span(
+        return ClockRange(
             now=now,
             earliest=now if is_believed else earliest,  # BACKDATE covers the difference
             latest=max(now, self.latest),
@@ -102,7 +102,7 @@ class _History:
             return None
 
 
-def span_at(config: Config, wall_s: float) -> Span:
+def span_at(config: Config, wall_s: float) -> ClockRange:
     """What the true time may be, if the clock of the member with these options shows ``wall_s``. Blocks briefly."""
     now = date_of(wall_s)
     history = _History.read(_file(config)) or _estimate(config, now)

@@ -28,7 +28,7 @@ MAX_CHAIN: Final = 5  # cross-certificates that a member sends; by default, Java
 
 
 @dataclass(frozen=True, slots=True)
-class Link:
+class CrossCertificate:
     """A replaced CA, and the cross-certificate that it has signed for its successor."""
 
     authority: x509.Certificate
@@ -36,10 +36,10 @@ class Link:
 
 
 @dataclass(frozen=True, slots=True)
-class Reach:
+class TrustExpiry:
     """Until when a program that trusts only a replaced CA can verify the members."""
 
-    link: Link
+    link: CrossCertificate
     until: datetime
 
 
@@ -52,7 +52,9 @@ def allows_below(authority: x509.Certificate, count: int) -> bool:
     return limit is None or count <= limit
 
 
-def reach_of(certificate: x509.Certificate, links: Iterable[Link], now: datetime | None = None) -> list[Reach]:
+def reach_of(
+    certificate: x509.Certificate, links: Iterable[CrossCertificate], now: datetime | None = None
+) -> list[TrustExpiry]:
     """The replaced CAs to which there is a path from a certificate, the latest one first.
 
     Args:
@@ -60,7 +62,7 @@ def reach_of(certificate: x509.Certificate, links: Iterable[Link], now: datetime
         links: the latest one first. Those that are not on the path are left out.
         now: leaves out the CAs whose time is over. A client may fail on an expired certificate that it does not need.
     """
-    found: list[Reach] = []
+    found: list[TrustExpiry] = []
     for link in links:
         signed = found[-1].link.authority if found else certificate
         if not is_signed_by(signed, link.cross_certificate):
@@ -71,5 +73,5 @@ def reach_of(certificate: x509.Certificate, links: Iterable[Link], now: datetime
         is_over = now is not None and until <= now
         if is_over or len(found) == MAX_CHAIN or not allows_below(link.authority, len(found) + 1):
             break
-        found.append(Reach(link=link, until=until))
+        found.append(TrustExpiry(link=link, until=until))
     return found

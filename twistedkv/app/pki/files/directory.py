@@ -23,39 +23,39 @@ class CertificateFileError(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Pair:
+class KeyPairFiles:
     """The files of one certificate and its private key."""
 
     certificate: Path
     key: Path
 
     @classmethod
-    def named(cls, home: Path, name: str) -> Pair:
+    def named(cls, home: Path, name: str) -> KeyPairFiles:
         """The files ``NAME.crt`` and ``NAME.key`` in this directory, whether they exist or not."""
         return cls(certificate=home / f"{name}.crt", key=home / f"{name}.key")
 
 
 @dataclass(frozen=True, slots=True)
-class Certificates:
+class CertificateFiles:
     """The files of a member. The CA's key may be missing."""
 
-    ca: Pair
-    server: Pair
-    peer: Pair
-    client: Pair
+    ca: KeyPairFiles
+    server: KeyPairFiles
+    peer: KeyPairFiles
+    client: KeyPairFiles
 
     @classmethod
-    def at(cls, home: Path) -> Certificates:
+    def at(cls, home: Path) -> CertificateFiles:
         """The files in this directory, whether they exist or not."""
         return cls(
-            ca=Pair.named(home, "ca"),
-            server=Pair.named(home, "server"),
-            peer=Pair.named(home, "peer"),
-            client=Pair.named(home, "client"),
+            ca=KeyPairFiles.named(home, "ca"),
+            server=KeyPairFiles.named(home, "server"),
+            peer=KeyPairFiles.named(home, "peer"),
+            client=KeyPairFiles.named(home, "client"),
         )
 
     @property
-    def leaves(self) -> dict[str, Pair]:
+    def leaves(self) -> dict[str, KeyPairFiles]:
         """The files of server, peer and client, in this order, by their common names."""
         return {SERVER_NAME: self.server, PEER_NAME: self.peer, CLIENT_NAME: self.client}
 
@@ -65,14 +65,14 @@ def make_home(directory: str | Path) -> Path:
     home = Path(directory)
     make_directory(home)
     home.chmod(0o700)
-    files = Certificates.at(home)
+    files = CertificateFiles.at(home)
     for pair in (files.ca, files.server, files.peer, files.client):
         keep_private(pair.certificate)
         keep_private(pair.key)
     return home
 
 
-def read_certificate(pair: Pair) -> x509.Certificate:
+def read_certificate(pair: KeyPairFiles) -> x509.Certificate:
     """The first certificate in the file.
 
     Raises:
@@ -81,7 +81,7 @@ def read_certificate(pair: Pair) -> x509.Certificate:
     return x509.load_pem_x509_certificate(pair.certificate.read_bytes())
 
 
-def read_chain(pair: Pair) -> list[x509.Certificate]:
+def read_chain(pair: KeyPairFiles) -> list[x509.Certificate]:
     """The certificates after the first one in the file, which a server sends with it.
 
     Raises:
@@ -90,7 +90,7 @@ def read_chain(pair: Pair) -> list[x509.Certificate]:
     return x509.load_pem_x509_certificates(pair.certificate.read_bytes())[1:]
 
 
-def read_keys(pair: Pair) -> list[Key]:
+def read_keys(pair: KeyPairFiles) -> list[Key]:
     """The private keys in the file. That of a CA has two while the CA is replaced.
 
     Raises:
@@ -117,7 +117,7 @@ def parse_keys(content: bytes, file: Path) -> list[Key]:
         raise ValueError(f"{file.name} has a key type that TLS does not support") from error
 
 
-def own_key(pair: Pair) -> Key:
+def own_key(pair: KeyPairFiles) -> Key:
     """The private key of ``pair``. A new one is created and saved if it is missing or damaged."""
     with suppress(FileNotFoundError, ValueError):
         return read_keys(pair)[0]

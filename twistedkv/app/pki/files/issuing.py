@@ -28,11 +28,11 @@ from twistedkv.app.pki.files.authority import (
     find_authority,
     trusted_authorities,
 )
-from twistedkv.app.pki.files.crosssigning import Link, reach_of
+from twistedkv.app.pki.files.crosssigning import CrossCertificate, reach_of
 from twistedkv.app.pki.files.directory import (
     CertificateFileError,
-    Certificates,
-    Pair,
+    CertificateFiles,
+    KeyPairFiles,
     make_home,
     own_key,
     read_certificate,
@@ -50,7 +50,7 @@ from twistedkv.app.pki.files.signing import (
     subject_names,
     subject_of,
 )
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.certificates import common_name, is_good_for
 from twistedkv.protocols.tls.issued import (
@@ -70,8 +70,8 @@ _MAX_KEPT_HOSTS: Final = 64  # of a certificate that is replaced; a pod gets ano
 
 
 def ensure_certificates(
-    directory: str | Path, hosts: Sequence[str], *, now: datetime | Span, days: int = LEAF_DAYS
-) -> Certificates:
+    directory: str | Path, hosts: Sequence[str], *, now: datetime | ClockRange, days: int = LEAF_DAYS
+) -> CertificateFiles:
     """Create a CA and the three certificates in ``directory``, unless valid ones exist.
 
     Args:
@@ -83,14 +83,14 @@ def ensure_certificates(
         CertificateFileError: the CA cannot be used.
         OSError: the directory cannot be written.
     """
-    files = Certificates.at(make_home(directory))
+    files = CertificateFiles.at(make_home(directory))
     _issue_missing(files, ensure_issuers(files.ca, now), hosts, now, days)
     return files
 
 
 def issue_certificates(
     directory: str | Path, authority: str | Path, hosts: Sequence[str], *, now: datetime
-) -> Certificates:
+) -> CertificateFiles:
     """Create the three certificates in ``directory``, signed by the CA in another directory, unless valid ones exist.
 
     ``directory`` also gets the CA's certificate, but not its key.
@@ -107,14 +107,16 @@ def issue_certificates(
     if not source.certificate.exists():
         make_home(authority)
     issuers = ensure_issuers(source, now)
-    files = Certificates.at(make_home(directory))
+    files = CertificateFiles.at(make_home(directory))
     copy_authority(source, issuers[0], files.ca)
     _copy_revoked(Path(authority) / "revoked", Path(directory) / "revoked")
     _issue_missing(files, issuers, hosts, now, LEAF_DAYS)
     return replace(files, ca=replace(files.ca, key=source.key))
 
 
-def issue_user_certificate(directory: str | Path, user: str, authority: str | Path | None, *, now: datetime) -> Pair:
+def issue_user_certificate(
+    directory: str | Path, user: str, authority: str | Path | None, *, now: datetime
+) -> KeyPairFiles:
     """Create a client certificate whose common name is a user of the cluster, unless a valid one exists.
 
     Args:
@@ -129,8 +131,8 @@ def issue_user_certificate(directory: str | Path, user: str, authority: str | Pa
     issuer = existing_issuer(source, now)
     home = make_home(directory)
     if source.key.parent.resolve() != home.resolve():
-        copy_authority(source, issuer, Certificates.at(home).ca)
-    pair = Pair.named(home, user)
+        copy_authority(source, issuer, CertificateFiles.at(home).ca)
+    pair = KeyPairFiles.named(home, user)
     if _fault(pair, [issuer.certificate], [], is_peer=False) or is_due(read_certificate(pair), now):
         _write(pair, new_key(), issuer, name=user, hosts=[], now=now, days=LEAF_DAYS)
     return pair
@@ -138,7 +140,7 @@ def issue_user_certificate(directory: str | Path, user: str, authority: str | Pa
 
 def renew_certificates(
     directory: str | Path, authority: str | Path | None, hosts: Sequence[str], *, now: datetime
-) -> Certificates:
+) -> CertificateFiles:
     """Create the three certificates in ``directory`` again, whatever their age.
 
     Args:
@@ -151,7 +153,7 @@ def renew_certificates(
         CertificateFileError: ``directory`` has no certificates of ours, or the CA cannot be used.
         OSError: the directory cannot be written.
     """
-    files = Certificates.at(Path(directory))
+    files = CertificateFiles.at(Path(directory))
     source = files.ca if authority is None else find_authority(Path(authority))
     issuer = existing_issuer(source, now)
     try:
@@ -169,7 +171,9 @@ def renew_certificates(
     return replace(files, ca=replace(files.ca, key=source.key))
 
 
-def reissue(pair: Pair, issuer: Issuer | None, links: Sequence[Link], *, span: Span, days: int) -> None:
+def reissue(
+    pair: KeyPairFiles, issuer: Issuer | None, links: Sequence[CrossCertificate], *, span: ClockRange, days: int
+) -> None:
     """Replace one of a member's certificates by one from ``issuer``, unless it is from that CA.
 
     Args:
@@ -184,7 +188,7 @@ def reissue(pair: Pair, issuer: Issuer | None, links: Sequence[Link], *, span: S
         replace_file(pair.certificate, _pem([certificate, *chain]))  # at once, so that no client misses the chain
 
 
-def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: datetime) -> Certificates:
+def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: datetime) -> CertificateFiles:
     """Check the certificates of server and peer that :func:`issue_certificates` has created.
 
     Args:
@@ -193,7 +197,7 @@ def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: date
     Raises:
         CertificateFileError: a certificate is missing, damaged, expired, from another CA, or lacks a host.
     """
-    files = Certificates.at(Path(directory))
+    files = CertificateFiles.at(Path(directory))
     authorities = trusted_authorities(files.ca)
     for pair in (files.server, files.peer):
         fault = _fault(pair, authorities, subject_names(hosts), is_peer=pair is files.peer)
@@ -216,7 +220,7 @@ def _copy_revoked(source: Path, copy: Path) -> None:
 
 
 def _issue_missing(
-    files: Certificates, issuers: Sequence[Issuer], hosts: Sequence[str], now: datetime | Span, days: int
+    files: CertificateFiles, issuers: Sequence[Issuer], hosts: Sequence[str], now: datetime | ClockRange, days: int
 ) -> None:
     """Create what is missing, faulty, not valid yet, or due. A certificate keeps its key, its CA and its hosts."""
     for name, pair in files.leaves.items():
@@ -228,13 +232,13 @@ def _issue_missing(
             continue
         issuer = next((each for each in issuers if is_signed_by(old, each.certificate)), issuers[0])
         is_faulty = bool(_fault(pair, [issuer.certificate], wanted, is_peer=name == PEER_NAME))
-        if is_faulty or _needs_new_dates(old, issuer.certificate, Span.of(now), days):
+        if is_faulty or _needs_new_dates(old, issuer.certificate, ClockRange.of(now), days):
             kept = hosts_of(old)[:_MAX_KEPT_HOSTS]
             names = list(dict.fromkeys([*kept, *wanted]))
             _write(pair, own_key(pair), issuer, name=name, hosts=names, now=now, days=days)
 
 
-def _needs_new_dates(certificate: x509.Certificate, authority: x509.Certificate, span: Span, days: int) -> bool:
+def _needs_new_dates(certificate: x509.Certificate, authority: x509.Certificate, span: ClockRange, days: int) -> bool:
     """Whether a certificate is due, or was issued while the clock was ahead."""
     if is_our_authority(authority) and _is_needlessly_long(certificate, span, days):
         return True
@@ -244,7 +248,7 @@ def _needs_new_dates(certificate: x509.Certificate, authority: x509.Certificate,
     return is_from_future or (ends_too_late and is_our_authority(authority)) or is_due(certificate, span.latest, days)
 
 
-def _is_needlessly_long(certificate: x509.Certificate, span: Span, days: int) -> bool:
+def _is_needlessly_long(certificate: x509.Certificate, span: ClockRange, days: int) -> bool:
     """Whether a server's certificate is too long for macOS, because it has allowed for a clock that was behind."""
     life = certificate.not_valid_after_utc - certificate.not_valid_before_utc
     could_be_shorter = timedelta(days=days) + BACKDATE <= MAX_SERVER_LIFE < life
@@ -253,13 +257,13 @@ def _is_needlessly_long(certificate: x509.Certificate, span: Span, days: int) ->
 
 
 def _write(
-    pair: Pair,
+    pair: KeyPairFiles,
     key: Key,
     issuer: Issuer,
     *,
     name: str,
     hosts: Sequence[x509.GeneralName],
-    now: datetime | Span,
+    now: datetime | ClockRange,
     days: int,
 ) -> None:
     """Create a certificate for ``key``. After a crash between the two files, the next call creates it again."""
@@ -269,7 +273,7 @@ def _write(
     replace_file(pair.certificate, _pem([certificate, *_kept_chain(pair, certificate)]))
 
 
-def _kept_chain(pair: Pair, renewed: x509.Certificate) -> list[x509.Certificate]:
+def _kept_chain(pair: KeyPairFiles, renewed: x509.Certificate) -> list[x509.Certificate]:
     """The cross-certificates in the file, if they also fit the renewed certificate."""
     try:
         chain = read_chain(pair)
@@ -283,7 +287,7 @@ def _pem(certificates: Sequence[x509.Certificate]) -> bytes:
 
 
 def _fault(
-    pair: Pair, authorities: Sequence[x509.Certificate], hosts: Sequence[x509.GeneralName], *, is_peer: bool
+    pair: KeyPairFiles, authorities: Sequence[x509.Certificate], hosts: Sequence[x509.GeneralName], *, is_peer: bool
 ) -> str:
     """Why the certificate cannot be used, not considering its dates; empty if it can."""
     try:

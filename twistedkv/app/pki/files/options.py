@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from twistedkv.app.pki.files.directory import Certificates
+from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.config.options import Config
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.issued import PEER_NAME
@@ -60,9 +60,9 @@ def tls_for_peers(config: Config) -> TLSConfig:
     )
 
 
-def own_files(config: Config) -> Certificates:
+def own_files(config: Config) -> CertificateFiles:
     """The files in the member's ``pki`` directory, whether they exist or not."""
-    return Certificates.at(config.own_certificates_directory.absolute())
+    return CertificateFiles.at(config.own_certificates_directory.absolute())
 
 
 def revoked_file(config: Config) -> Path:

@@ -17,7 +17,7 @@ from sqlalchemy import Connection, delete, insert, select
 from sqlalchemy.exc import SQLAlchemyError
 
 from twistedkv.app.pki.files.authority import ensure_issuers, keeps_key_elsewhere, trusted_authorities
-from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair
+from twistedkv.app.pki.files.directory import CertificateFileError, CertificateFiles, KeyPairFiles
 from twistedkv.files.private import make_directory, replace_file
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME, is_our_authority
@@ -64,7 +64,7 @@ def shared_authority(
     if keeps_key_elsewhere(directory):
         yield
         return
-    ca = Certificates.at(directory).ca
+    ca = CertificateFiles.at(directory).ca
     try:
         with database.watching_engine(STATEMENT_TIMEOUT_S).connect() as connection, database.transaction(connection):
             database.lock_authority(connection)
@@ -101,19 +101,19 @@ def _store(database: LogDialect, connection: Connection, keyring: Keyring | None
     connection.execute(insert(authority).values((content.certificates, seal_authority(keyring, content.keys))))
 
 
-def _write_files(ca: Pair, content: _Content) -> None:
+def _write_files(ca: KeyPairFiles, content: _Content) -> None:
     make_directory(ca.certificate.parent)
     ca.certificate.unlink(missing_ok=True)  # so that a crash does not leave it beside another key
     replace_file(ca.key, content.keys)
     replace_file(ca.certificate, content.certificates)
 
 
-def _is_behind(ca: Pair, stored: _Content) -> bool:
+def _is_behind(ca: KeyPairFiles, stored: _Content) -> bool:
     """Whether the directory has no CA, or one that the cluster has replaced."""
     return not ca.certificate.exists() or _generation(ca.certificate.read_bytes()) < _generation(stored.certificates)
 
 
-def _is_same_or_later(ca: Pair, stored: _Content, now: datetime) -> bool:
+def _is_same_or_later(ca: KeyPairFiles, stored: _Content, now: datetime) -> bool:
     """Whether the directory has the stored CA, or a later step of its replacement.
 
     An earlier step does not count, or a forgotten directory would bring a replaced CA back.

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ed448, ed25519
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.protocols.tls.issued import INVITATION_NAME, PEER_NAME, SERVER_NAME, Key, new_key
 
 CA_DAYS: Final = 3650
@@ -39,7 +39,7 @@ class Issuer:
     key: Key
 
     @classmethod
-    def create(cls, name: str, now: datetime | Span) -> Issuer:
+    def create(cls, name: str, now: datetime | ClockRange) -> Issuer:
         """A new CA. Its path length has no limit, so that it can cross-sign its successor, and that one the next."""
         key = new_key()
         subject = subject_of(name)
@@ -51,7 +51,7 @@ class Issuer:
         self,
         subject: x509.Name,
         public_key: CertificatePublicKeyTypes,
-        now: datetime | Span,
+        now: datetime | ClockRange,
         days: int = LEAF_DAYS,
         hosts: Sequence[x509.GeneralName] = (),
     ) -> x509.Certificate:
@@ -168,9 +168,9 @@ def _usages(subject: x509.Name) -> list[x509.ObjectIdentifier]:
 
 
 def _builder(
-    subject: x509.Name, public_key: CertificatePublicKeyTypes, now: datetime | Span, life: timedelta
+    subject: x509.Name, public_key: CertificatePublicKeyTypes, now: datetime | ClockRange, life: timedelta
 ) -> x509.CertificateBuilder:
-    span = Span.of(now)
+    span = ClockRange.of(now)
     if subject == subject_of(SERVER_NAME):
         span = span.not_before(span.now - _room_before(life))
     return (

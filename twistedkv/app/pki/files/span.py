@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class ClockRange:
     """The times that may be the true one. A new certificate is valid at all of them.
 
     :mod:`twistedkv.app.pki.files.clock` says how a member finds them.
@@ -20,13 +20,13 @@ class Span:
     is_from_history: bool = True  # False if only the clock was asked
 
     @classmethod
-    def of(cls, time: datetime | Span) -> Span:
+    def of(cls, time: datetime | ClockRange) -> ClockRange:
         """The span itself, or that of a time that is taken to be right."""
-        if isinstance(time, Span):
+        if isinstance(time, ClockRange):
             return time
         return cls(now=time, earliest=time, latest=time, reached=time, is_from_history=False)
 
-    def not_before(self, time: datetime) -> Span:
+    def not_before(self, time: datetime) -> ClockRange:
         """This span without the part before ``time``. The result is only good for the dates of a certificate."""
         return replace(self, earliest=max(self.earliest, time), latest=max(self.latest, time))
 

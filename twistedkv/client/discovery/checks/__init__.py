@@ -1,4 +1,4 @@
-"""Health checks of registered instances: :class:`Check` describes one, and :class:`Health` runs it periodically.
+"""Health checks of registered instances: :class:`Check` describes one, and :class:`HealthMonitor` runs it periodically.
 
 ``healthcheck`` has the public description, whose URL ``targets`` parses, and ``monitor`` turns the results into a
 verdict. A *probe* performs a check once, without blocking: ``tcpprobe``, ``httpprobe``, ``grpcprobe`` and
@@ -9,7 +9,7 @@ The package ``registration`` decides what a verdict means for an instance.
 """
 
 from twistedkv.client.discovery.checks.healthcheck import Check
-from twistedkv.client.discovery.checks.monitor import Health
+from twistedkv.client.discovery.checks.monitor import HealthMonitor
 from twistedkv.client.discovery.threads import in_thread
 
-__all__ = ["Check", "Health", "in_thread"]
+__all__ = ["Check", "HealthMonitor", "in_thread"]

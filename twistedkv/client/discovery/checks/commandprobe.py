@@ -14,7 +14,7 @@ from typing import Any, Final
 from twisted.internet.abstract import FileDescriptor
 from twisted.internet.fdesc import readFromFD
 
-from twistedkv.client.discovery.checks.outcomes import Excerpt, FailedError, NoAnswerError
+from twistedkv.client.discovery.checks.outcomes import FailedError, NoAnswerError, OutputSanitizer
 from twistedkv.client.discovery.checks.timing import LONGEST_S, within
 from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.commands import run_command
@@ -29,7 +29,9 @@ class CommandProbe:
 
     def __init__(self, command: str) -> None:
         self._command = command
-        self._excerpt = Excerpt([command, *map(str.strip, command.splitlines())])  # a shell quotes an invalid line
+        self._excerpt = OutputSanitizer(
+            [command, *map(str.strip, command.splitlines())]
+        )  # a shell quotes an invalid line
         self._last: _Execution | None = None
 
     @property

@@ -11,7 +11,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
 from twistedkv.client.discovery.checks.outcomes import FailedError
-from twistedkv.client.discovery.checks.targets import Target
+from twistedkv.client.discovery.checks.targets import CheckTarget
 from twistedkv.client.discovery.checks.tcpprobe import MAX_ANSWER_BYTES, TcpProbe, tls_error
 from twistedkv.client.discovery.hostcache import Addresses
 from twistedkv.errors import Code
@@ -54,7 +54,7 @@ class _HealthCall(Protocol):
 
     transport: Any
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: CheckTarget) -> None:
         self.reply: Deferred[tuple[Code, str, bytes]] = Deferred()
         self._received_bytes = 0
         self._grpc = GrpcClientConnection(target.authority, "https" if target.trust else "http")

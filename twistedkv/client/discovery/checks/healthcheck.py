@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred
 
 from twistedkv.client.discovery.checks.commandprobe import CommandProbe
 from twistedkv.client.discovery.checks.outcomes import lookup_error
-from twistedkv.client.discovery.checks.targets import Target, is_url, parse_target
+from twistedkv.client.discovery.checks.targets import CheckTarget, is_url, parse_target
 from twistedkv.client.discovery.hostcache import look_up_blocking
 from twistedkv.scheduling.durations import in_seconds
 from twistedkv.scheduling.reactor import Reactor
@@ -66,7 +66,7 @@ class Check:
         name: str = "",
         headers: Mapping[str, str] | None = None,
     ) -> None:
-        self._url: Target | None
+        self._url: CheckTarget | None
         vars(self).update(  # because it is frozen
             target=target,
             interval_s=in_seconds(interval_s),

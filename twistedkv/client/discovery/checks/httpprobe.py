@@ -20,9 +20,9 @@ from twisted.web.client import HTTP11ClientProtocol, Request  # type: ignore[att
 from twisted.web.http_headers import Headers
 
 from twistedkv.client.discovery.checks.outcomes import FailedError, NoAnswerError
-from twistedkv.client.discovery.checks.targets import Target
+from twistedkv.client.discovery.checks.targets import CheckTarget
 from twistedkv.client.discovery.checks.tcpprobe import MAX_ANSWER_BYTES, TcpProbe, tls_error
-from twistedkv.client.discovery.checks.tlscontexts import Trust
+from twistedkv.client.discovery.checks.tlscontexts import TLSContextCache
 from twistedkv.client.discovery.hostcache import Addresses
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.scheduling.reactor import Reactor
@@ -55,7 +55,7 @@ class HttpExchange(HTTP11ClientProtocol):
 
     transport: Any
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: CheckTarget) -> None:
         super().__init__()
         self.target = target
         self.status = 0
@@ -138,9 +138,9 @@ class HttpProbe(TcpProbe):
     A redirect on the same host is followed, and then the last response decides.
     """
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: CheckTarget) -> None:
         super().__init__(target)
-        self._redirected_trust: Trust | None = None
+        self._redirected_trust: TLSContextCache | None = None
         self._exchange: HttpExchange | None = None  # the latest one of the check in progress
 
     async def run(self, reactor: Reactor, addresses: Addresses, timeout_s: float) -> str:
@@ -181,7 +181,7 @@ class HttpProbe(TcpProbe):
             raise FailedError(output)
         return output
 
-    def _redirected(self, asked: Target, location: str) -> Target | None:
+    def _redirected(self, asked: CheckTarget, location: str) -> CheckTarget | None:
         """The next request, or None if there is no redirect on the same host. No error repeats the location."""
         if not location:
             return None
@@ -217,17 +217,17 @@ class HttpProbe(TcpProbe):
             trust=self._trust() if is_tls else None,
         )
 
-    def _trust(self) -> Trust:
+    def _trust(self) -> TLSContextCache:
         """It is made only for a redirect to TLS, because loading the CAs is slow."""
         if self._redirected_trust is None:
             try:
-                self._redirected_trust = self.target.trust or Trust(self.target.verify, "http/1.1")
+                self._redirected_trust = self.target.trust or TLSContextCache(self.target.verify, "http/1.1")
             except ValueError as error:
                 raise FailedError(str(error)) from None
         return self._redirected_trust
 
 
-def _request(target: Target) -> Request:
+def _request(target: CheckTarget) -> Request:
     given = {name.lower() for name in target.headers}
     defaults = {name.title(): value for name, value in _DEFAULT_HEADERS.items() if name not in given}
     headers = {"Host": target.authority, **defaults, **target.headers}

@@ -13,7 +13,7 @@ from twisted.logger import Logger
 
 from twistedkv.client.discovery.checks.healthcheck import Check
 from twistedkv.client.discovery.checks.outcomes import CannotCheckError
-from twistedkv.client.discovery.checks.runners import Shared
+from twistedkv.client.discovery.checks.runners import SharedCheckState
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.scheduling.reactor import Reactor
 
@@ -23,7 +23,7 @@ _PLACE_IN_PYTHON: Final = re.compile(r" \(_ssl\.c:\d+\)")
 _log = Logger()
 
 
-class Health:
+class HealthMonitor:
     """Runs a check again and again.
 
     Args:
@@ -38,7 +38,7 @@ class Health:
     def __init__(self, check: Check, reactor: Reactor, what: str, in_task: bool) -> None:
         self._check = check
         self._what = what
-        self._shared = Shared.of(reactor)
+        self._shared = SharedCheckState.of(reactor)
         self._runner = self._shared.runner(check, in_task)
         self._failures = 0  # in a row
         self._has_logged_failure = False

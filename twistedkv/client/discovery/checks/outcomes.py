@@ -42,7 +42,7 @@ def lookup_error(host: str, error: BaseException) -> BaseException:
     return FailedError(f"cannot resolve {host}: {error.strerror}") if isinstance(error, socket.gaierror) else error
 
 
-class Excerpt:
+class OutputSanitizer:
     """Makes output fit to be stored and shown: short, printable, and without secrets or the passwords of URLs.
 
     Args:

@@ -20,12 +20,12 @@ from twistedkv.client.discovery.checks.commandprobe import CommandProbe
 from twistedkv.client.discovery.checks.healthcheck import Check, new_probe
 from twistedkv.client.discovery.checks.outcomes import (
     CannotCheckError,
-    Excerpt,
     FailedError,
     NoAnswerError,
+    OutputSanitizer,
     lookup_error,
 )
-from twistedkv.client.discovery.checks.timing import Batches, ConcurrencyLimiter, within
+from twistedkv.client.discovery.checks.timing import CheckScheduler, ConcurrencyLimiter, within
 from twistedkv.client.discovery.hostcache import Addresses, CachedHost, look_up_in_thread
 from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.reactor import Reactor
@@ -45,7 +45,7 @@ _SLOW_S: Final = 0.5
 _OWN_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN)
 
 
-class Runner(Protocol):
+class CheckRunner(Protocol):
     """Runs one check, and never twice at a time."""
 
     async def run(self) -> str:
@@ -57,23 +57,23 @@ class Runner(Protocol):
         """
 
 
-class Shared:
+class SharedCheckState:
     """What the checks of a reactor share. Each part exists as long as a check uses it."""
 
     def __init__(self, reactor: Reactor) -> None:
         self.reactor = reactor
-        self.batches = Batches(reactor)
+        self.batches = CheckScheduler(reactor)
         self.connections = ConcurrencyLimiter(reactor, MAX_NEW_CONNECTIONS, _NEW_S)
         self._lookups = DeferredSemaphore(MAX_LOOKUPS)
         self._hosts: WeakValueDictionary[str, CachedHost] = WeakValueDictionary()
         self._lanes: WeakValueDictionary[object, _Lanes] = WeakValueDictionary()
 
     @staticmethod
-    def of(reactor: Reactor) -> Shared:
+    def of(reactor: Reactor) -> SharedCheckState:
         """Return the reactor's shared check state."""
-        return _SHARED.get(id(reactor)) or _SHARED.setdefault(id(reactor), Shared(reactor))
+        return _SHARED.get(id(reactor)) or _SHARED.setdefault(id(reactor), SharedCheckState(reactor))
 
-    def runner(self, check: Check, in_task: bool) -> Runner:
+    def runner(self, check: Check, in_task: bool) -> CheckRunner:
         """A new runner. ``in_task``: an ``async`` function is written for asyncio."""
         probe = new_probe(check)
         if isinstance(probe, CommandProbe):
@@ -88,7 +88,9 @@ class Shared:
         return _NetworkRunner(self, probe, check.timeout_s, lanes, self._hosts.setdefault(name, host))
 
 
-_SHARED: Final[WeakValueDictionary[int, Shared]] = WeakValueDictionary()  # by the ID of the reactor, which it keeps
+_SHARED: Final[WeakValueDictionary[int, SharedCheckState]] = (
+    WeakValueDictionary()
+)  # by the ID of the reactor, which it keeps
 
 
 class _Lanes:
@@ -103,7 +105,9 @@ class _Lanes:
 
 
 class _NetworkRunner:
-    def __init__(self, shared: Shared, probe: TcpProbe, timeout_s: float, lanes: _Lanes, host: CachedHost) -> None:
+    def __init__(
+        self, shared: SharedCheckState, probe: TcpProbe, timeout_s: float, lanes: _Lanes, host: CachedHost
+    ) -> None:
         self._reactor = shared.reactor
         self._connections = shared.connections
         self._probe = probe
@@ -188,9 +192,9 @@ class _FunctionRunner:
             if result is not None and not result:
                 raise FailedError(f"it has returned {result!r}")
         except SystemExit as error:  # it would end the checks, and leave the last verdict for ever
-            raise FailedError(Excerpt().of(f"it has called sys.exit({error.code!r})")) from None
+            raise FailedError(OutputSanitizer().of(f"it has called sys.exit({error.code!r})")) from None
         except (Exception, asyncio.CancelledError) as error:  # whatever the program's function raises
-            raise FailedError(Excerpt().of(str(error) or type(error).__name__)) from None
+            raise FailedError(OutputSanitizer().of(str(error) or type(error).__name__)) from None
         finally:
             self._is_awaited = False
 

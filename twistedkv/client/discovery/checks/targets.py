@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote, unquote_plus, urlsplit
 
-from twistedkv.client.discovery.checks.tlscontexts import Trust
+from twistedkv.client.discovery.checks.tlscontexts import TLSContextCache
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ _FRAMING_HEADERS: Final = ("connection", "content-length", "keep-alive", "te", "
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class CheckTarget:
     """Where a check connects, and what it asks.
 
     Attributes:
@@ -58,7 +58,7 @@ class Target:
     path: str
     query: str = field(repr=False)
     headers: Mapping[str, str] = field(repr=False)
-    trust: Trust | None
+    trust: TLSContextCache | None
     verify: bool | str | os.PathLike[str]
 
     def secrets(self) -> Iterator[str]:
@@ -85,7 +85,7 @@ def is_url(text: str) -> bool:
     return re.match(r"\w+://", text) is not None
 
 
-def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.PathLike[str]) -> Target:
+def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.PathLike[str]) -> CheckTarget:
     """Raises ValueError if a check with these arguments could never work."""
     try:
         url = urlsplit(text)
@@ -113,8 +113,8 @@ def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.
             server_name = _host_of(authority)
         else:
             others[name] = value.strip()
-    trust = Trust(verify, scheme.tls_protocol) if scheme.tls_protocol else None
-    return Target(scheme.kind, host, port, authority, server_name, url.path, url.query, others, trust, verify)
+    trust = TLSContextCache(verify, scheme.tls_protocol) if scheme.tls_protocol else None
+    return CheckTarget(scheme.kind, host, port, authority, server_name, url.path, url.query, others, trust, verify)
 
 
 def _check_headers(headers: Mapping[str, str], kind: str) -> None:

@@ -17,8 +17,8 @@ from twisted.internet.error import ConnectError, ConnectingCancelledError, Conne
 from twisted.internet.protocol import Protocol
 from twisted.python.failure import Failure
 
-from twistedkv.client.discovery.checks.outcomes import Excerpt, FailedError
-from twistedkv.client.discovery.checks.targets import Target
+from twistedkv.client.discovery.checks.outcomes import FailedError, OutputSanitizer
+from twistedkv.client.discovery.checks.targets import CheckTarget
 from twistedkv.client.discovery.checks.timing import LONGEST_S, within
 from twistedkv.client.discovery.hostcache import Addresses
 from twistedkv.protocols.sockets.transport import ProtocolFactory, tcp_endpoint
@@ -35,9 +35,9 @@ _CLOSED_BY_SERVER: Final = (errno.ECONNRESET, errno.EPIPE)  # after it has accep
 class TcpProbe:
     """Passes if one of the host's addresses accepts a connection. A subclass also sends a request."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: CheckTarget) -> None:
         self.target = target
-        self._excerpt = Excerpt(target.secrets())
+        self._excerpt = OutputSanitizer(target.secrets())
         self._first = 0  # the position of the address to try first
 
     async def run(self, reactor: Reactor, addresses: Addresses, timeout_s: float) -> str:
@@ -54,7 +54,7 @@ class TcpProbe:
                 raise _os_error(errno.ECONNREFUSED)
         return "connected"
 
-    async def _connect(self, reactor: Reactor, addresses: Addresses, target: Target, protocol: Protocol) -> Any:
+    async def _connect(self, reactor: Reactor, addresses: Addresses, target: CheckTarget, protocol: Protocol) -> Any:
         """Connect ``protocol`` to one of the addresses, and return its transport.
 
         The next check begins with the address that has worked, or after the one that has used up the time.

@@ -23,7 +23,7 @@ _MAX_REPEATED_PARTS: Final = 8  # or a process that is always busy would never n
 _LATE_S: Final = 0.05
 
 
-class Deadline:
+class CheckDeadline:
     """Calls ``expire`` after ``timeout_s`` in which this process was able to take an answer.
 
     The time is counted in parts. A part whose timer is late is repeated, because this process was suspended or busy:
@@ -63,7 +63,7 @@ async def within(clock: IReactorTime, timeout_s: float, work: Deferred[T]) -> T:
             outcome.callback(result)
 
     outcome: Deferred[T] = Deferred(lambda _: None)
-    deadline = Deadline(clock, timeout_s, lambda: outcome.errback(NoAnswerError(timeout_s)))
+    deadline = CheckDeadline(clock, timeout_s, lambda: outcome.errback(NoAnswerError(timeout_s)))
     work.addBoth(pass_on)
     try:
         return await outcome
@@ -78,7 +78,7 @@ class _Batch:
     sleepers: dict[Deferred[None], None] = field(default_factory=dict)  # in order
 
 
-class Batches:
+class CheckScheduler:
     """Lets checks that are due at about the same time share a timer. Waking the process costs more than a check."""
 
     def __init__(self, clock: IReactorTime) -> None:

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 _CONTEXTS: Final[WeakValueDictionary[object, ssl.SSLContext]] = WeakValueDictionary()
 
 
-class Trust:
+class TLSContextCache:
     """Which certificates a check accepts. A CA file that is replaced applies from the next check.
 
     Args:

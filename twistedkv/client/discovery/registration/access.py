@@ -10,7 +10,7 @@ from typing import Final
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from twistedkv.client.discovery.registration.claim import Offer
+from twistedkv.client.discovery.registration.claim import RegistrationSpec
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.methods import TXN
@@ -23,7 +23,7 @@ _MAX_NAMED: Final = 3  # prefixes in one line of the log
 _log = Logger()
 
 
-class Access(Enum):
+class ServiceAccess(Enum):
     """What may be written for a service."""
 
     ALL = auto()
@@ -31,36 +31,36 @@ class Access(Enum):
     NONE = auto()
 
 
-_ASK_AGAIN_S: Final = {Access.NO_STATUS: 60.0, Access.NONE: 2.0}
+_ASK_AGAIN_S: Final = {ServiceAccess.NO_STATUS: 60.0, ServiceAccess.NONE: 2.0}
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class KeyRange:
     """A range of keys. ``end`` is exclusive, and empty for a single key."""
 
     start: bytes
     end: bytes
 
     @classmethod
-    def around(cls, keys: Collection[bytes]) -> Span:
+    def around(cls, keys: Collection[bytes]) -> KeyRange:
         """The smallest range with these keys, which needs the fewest permissions."""
         return cls(min(keys), max(keys) + b"\0" if len(keys) > 1 else b"")
 
 
-class Permissions:
+class RegistrationPermissions:
     """Takes everything for permitted, until :meth:`examine` finds otherwise."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
-        self._limited: dict[str, Access] = {}
+        self._limited: dict[str, ServiceAccess] = {}
         self._due_s: dict[str, float] = {}  # when to ask again about each of those
 
-    def of(self, service: str) -> Access:
+    def of(self, service: str) -> ServiceAccess:
         """What is known."""
-        return self._limited.get(service, Access.ALL)
+        return self._limited.get(service, ServiceAccess.ALL)
 
     @property
-    def limits(self) -> dict[str, Access]:
+    def limits(self) -> dict[str, ServiceAccess]:
         """The services for which something is refused."""
         return self._limited.copy()
 
@@ -78,21 +78,21 @@ class Permissions:
         for service in self._limited.keys() - services:
             del self._limited[service], self._due_s[service]
 
-    async def may_register(self, offers: Sequence[Offer]) -> bool:
+    async def may_register(self, offers: Sequence[RegistrationSpec]) -> bool:
         """Whether the user may write the keys of these offers, which are of one service."""
         return await self._may_write([each.key for each in offers])
 
-    async def examine(self, by_service: Mapping[str, Sequence[Offer]]) -> set[str]:
+    async def examine(self, by_service: Mapping[str, Sequence[RegistrationSpec]]) -> set[str]:
         """Ask the cluster about these services, log what is new, and return the services for which it is."""
-        services, found = list(by_service), dict[str, Access]()
+        services, found = list(by_service), dict[str, ServiceAccess]()
         for start in range(0, len(services), _MAX_ASKED):
             asked = services[start : start + _MAX_ASKED]
             answers = await all_of([Deferred.fromCoroutine(self._ask(each, by_service[each])) for each in asked])
             found.update(zip(asked, answers, strict=True))
         changed = {service: access for service, access in found.items() if access is not self.of(service)}
-        self._limited = {name: each for name, each in (self._limited | found).items() if each is not Access.ALL}
+        self._limited = {name: each for name, each in (self._limited | found).items() if each is not ServiceAccess.ALL}
         for service, access in found.items():
-            if access is Access.ALL:
+            if access is ServiceAccess.ALL:
                 self._due_s.pop(service, None)
             else:
                 pause_s = max(_ASK_AGAIN_S[access], len(self._limited))  # at most one refusal a second, on average
@@ -100,16 +100,16 @@ class Permissions:
         _log_changes(changed)
         return set(changed)
 
-    async def _ask(self, service: str, offers: Sequence[Offer]) -> Access:
+    async def _ask(self, service: str, offers: Sequence[RegistrationSpec]) -> ServiceAccess:
         if not await self.may_register(offers):
-            return Access.NONE
+            return ServiceAccess.NONE
         if service and not await self._may_write([key for each in offers for key in each.status_keys]):
-            return Access.NO_STATUS
-        return Access.ALL
+            return ServiceAccess.NO_STATUS
+        return ServiceAccess.ALL
 
     async def _may_write(self, keys: Collection[bytes]) -> bool:
         """A transaction without conditions never takes its second branch, but needs the permissions for it."""
-        span = Span.around(keys)
+        span = KeyRange.around(keys)
         never = DeleteRangeRequest(key=span.start, range_end=span.end, prev_kv=True)  # reads and writes
         try:
             await self._channel.unary(TXN, TxnRequest(failure=[RequestOp(request_delete_range=never)]))
@@ -118,22 +118,23 @@ class Permissions:
         return True
 
 
-def _log_changes(changed: Mapping[str, Access]) -> None:
-    services = {access: [name for name in changed if name and changed[name] is access] for access in Access}
-    if services[Access.NONE]:
+def _log_changes(changed: Mapping[str, ServiceAccess]) -> None:
+    services = {access: [name for name in changed if name and changed[name] is access] for access in ServiceAccess}
+    if services[ServiceAccess.NONE]:
         _log.warn(
             "some instances are not registered; grant this user readwrite for {prefixes}",
-            prefixes=_prefixes("services", services[Access.NONE]),
+            prefixes=_prefixes("services", services[ServiceAccess.NONE]),
         )
-    if services[Access.NO_STATUS]:
+    if services[ServiceAccess.NO_STATUS]:
         _log.warn(
             "failing checks are not shown, and `tkv service disable` has no effect; "
             "grant this user readwrite for {prefixes}",
-            prefixes=_prefixes("service-status", services[Access.NO_STATUS]),
+            prefixes=_prefixes("service-status", services[ServiceAccess.NO_STATUS]),
         )
-    if services[Access.ALL]:
+    if services[ServiceAccess.ALL]:
         _log.info(
-            "this user now has all permissions for {prefixes}", prefixes=_prefixes("services", services[Access.ALL])
+            "this user now has all permissions for {prefixes}",
+            prefixes=_prefixes("services", services[ServiceAccess.ALL]),
         )
 
 

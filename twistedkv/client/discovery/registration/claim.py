@@ -15,8 +15,8 @@ from twisted.logger import Logger
 
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.registration.verdict import Verdict
-from twistedkv.client.discovery.statuses import Report, maintenance_key, report_key
+from twistedkv.client.discovery.registration.verdict import HealthAggregator
+from twistedkv.client.discovery.statuses import HealthReport, maintenance_key, report_key
 from twistedkv.client.kv.txn import Key
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import PutRequest, RequestOp, TxnRequest, TxnResponse
@@ -26,7 +26,7 @@ _log = Logger()
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class RegistrationSpec:
     """A key that is to exist while all its checks pass.
 
     Attributes:
@@ -39,7 +39,7 @@ class Offer:
     instance: Instance | None = None
 
     @classmethod
-    def of(cls, instance: Instance, checks: Sequence[Check] = ()) -> Offer:
+    def of(cls, instance: Instance, checks: Sequence[Check] = ()) -> RegistrationSpec:
         """The offer of an instance. Raises ValueError if DNS cannot have the name of its service."""
         instance = replace(instance, since=instance.since or datetime.now(UTC))
         return cls(instance.key, instance.encoded(), tuple(checks), instance)
@@ -55,7 +55,7 @@ class Offer:
         return (report_key(self.instance), maintenance_key(self.instance)) if self.instance else ()
 
 
-class Phase(Enum):
+class RegistrationPhase(Enum):
     """A claim goes through these in order, and back to the first if it is offered again."""
 
     OFFERED = auto()
@@ -63,7 +63,7 @@ class Phase(Enum):
     GONE = auto()
 
 
-class Claim:
+class RegistrationState:
     """One offer, and the state of its keys.
 
     Args:
@@ -75,13 +75,15 @@ class Claim:
         revision: as of which the keys are known; 0 if they have to be compared again.
     """
 
-    def __init__(self, offer: Offer, reactor: Reactor, in_task: bool, changed: Callable[[Claim], None]) -> None:
+    def __init__(
+        self, offer: RegistrationSpec, reactor: Reactor, in_task: bool, changed: Callable[[RegistrationState], None]
+    ) -> None:
         self.offer = offer
-        self.phase = Phase.OFFERED
+        self.phase = RegistrationPhase.OFFERED
         self.is_pressing = True
         self.revision = 0
         self._what = repr(offer.key.decode(errors="replace"))
-        self.verdict = Verdict(reactor, self._what, in_task, lambda: changed(self))
+        self.verdict = HealthAggregator(reactor, self._what, in_task, lambda: changed(self))
         self._known: dict[bytes, KeyValue] = {}  # the keys that exist
         self._was_taken = False
         self._put: KeyValue | None = None  # our last put of the key; None if its outcome is not known
@@ -89,7 +91,7 @@ class Claim:
     @property
     def is_wanted(self) -> bool:
         """Whether the key should exist."""
-        return self.phase is Phase.OFFERED and self.verdict.is_passing and not self._is_disabled
+        return self.phase is RegistrationPhase.OFFERED and self.verdict.is_passing and not self._is_disabled
 
     @property
     def lease_of_key(self) -> int | None:
@@ -110,21 +112,21 @@ class Claim:
         """Start the checks."""
         self.verdict.run(self.offer.checks, is_trusted=False)
 
-    def change(self, offer: Offer) -> None:
+    def change(self, offer: RegistrationSpec) -> None:
         """Go on with another offer for the same key. An instance keeps its age."""
         before = self.offer
         if offer.instance == before.instance:
             offer = replace(before, checks=offer.checks)
         elif offer.instance and before.instance:
-            offer = Offer.of(replace(offer.instance, since=before.instance.since), offer.checks)
-        is_offered = self.phase is Phase.OFFERED
+            offer = RegistrationSpec.of(replace(offer.instance, since=before.instance.since), offer.checks)
+        is_offered = self.phase is RegistrationPhase.OFFERED
         if offer != before or not is_offered:
-            self.offer, self.phase = offer, Phase.OFFERED
+            self.offer, self.phase = offer, RegistrationPhase.OFFERED
             self.verdict.run(offer.checks, is_trusted=is_offered and self.verdict.is_passing)
 
     def leave(self) -> None:
         """Stop the checks, and give up the key."""
-        self.phase = Phase.LEAVING
+        self.phase = RegistrationPhase.LEAVING
         self.verdict.stop()
 
     def forget_status(self) -> None:
@@ -135,7 +137,7 @@ class Claim:
     def log_if_taken(self, own_leases: Container[int]) -> None:
         """Say once that another program has the key."""
         is_taken = self.lease_of_key is not None and self.lease_of_key not in own_leases
-        if is_taken and not self._was_taken and self.phase is Phase.OFFERED:
+        if is_taken and not self._was_taken and self.phase is RegistrationPhase.OFFERED:
             _log.info("another program has registered {what}; its key is left as it is", what=self._what)
         self._was_taken = is_taken
 
@@ -154,11 +156,11 @@ class Claim:
 
         report = self._known.get(report_key(instance))
         is_own = report is not None and report.lease in own_leases
-        if is_taken or self.phase is Phase.GONE:
+        if is_taken or self.phase is RegistrationPhase.GONE:
             if is_own:
                 operations.append(Key(report_key(instance)).delete())
         elif report is None or is_own or self.is_wanted:  # a report goes with the key
-            value = Report(instance, self.verdict.results, self.phase is Phase.LEAVING).encoded()
+            value = HealthReport(instance, self.verdict.results, self.phase is RegistrationPhase.LEAVING).encoded()
             if report is None or report.value != value or report.lease != lease_id:
                 operations.append(_put(report_key(instance), value, lease_id))
         return operations

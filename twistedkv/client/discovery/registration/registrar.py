@@ -16,10 +16,10 @@ from twistedkv.client.awaitable import returns_deferred, runs_in_task
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.registration.access import Access, Permissions
-from twistedkv.client.discovery.registration.claim import Claim, Offer, Phase
-from twistedkv.client.discovery.registration.watches import Watches
-from twistedkv.client.discovery.registration.writer import Writer, by_service
+from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess
+from twistedkv.client.discovery.registration.claim import RegistrationPhase, RegistrationSpec, RegistrationState
+from twistedkv.client.discovery.registration.watches import RegistrationWatches
+from twistedkv.client.discovery.registration.writer import RegistrationWriter, by_service
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import is_outage
@@ -40,17 +40,17 @@ _log = Logger()
 class _Registrar(PersistentTask):
     """Keeps the keys of its offers, with one lease."""
 
-    def __init__(self, channel: Channel, what: str, offers: Sequence[Offer], ttl_s: int) -> None:
+    def __init__(self, channel: Channel, what: str, offers: Sequence[RegistrationSpec], ttl_s: int) -> None:
         super().__init__(channel, what)
         self._offers = offers
         self._ttl_s = ttl_s
-        self._writer = Writer(channel, ttl_s)
+        self._writer = RegistrationWriter(channel, ttl_s)
         self._is_running = False
         self._in_task = False
         self._has_failed_to_leave = False
-        self._by_key: dict[bytes, Claim] = {}  # by each key that is watched
-        self._key_watches = Watches(channel, self._key_changed, self._changes_missed)
-        self._status_watches = Watches(channel, self._key_changed, self._changes_missed)
+        self._by_key: dict[bytes, RegistrationState] = {}  # by each key that is watched
+        self._key_watches = RegistrationWatches(channel, self._key_changed, self._changes_missed)
+        self._status_watches = RegistrationWatches(channel, self._key_changed, self._changes_missed)
         self._watched: object = None  # what the watches were chosen for
         self._is_woken = False
         self._sleeping = DeferredGroup[None]()
@@ -59,7 +59,7 @@ class _Registrar(PersistentTask):
 
     async def check_permission(self) -> None:
         """Raise the error that would end the registration at its start, but change nothing. An outage is no error."""
-        permissions = Permissions(self._channel)
+        permissions = RegistrationPermissions(self._channel)
         try:
             for offers in by_service(self._offers).values():
                 if await permissions.may_register(offers):
@@ -72,7 +72,7 @@ class _Registrar(PersistentTask):
 
     async def _persist(self) -> None:
         self._in_task = runs_in_task()
-        self._writer = Writer(self._channel, self._ttl_s)
+        self._writer = RegistrationWriter(self._channel, self._ttl_s)
         self._has_failed_to_leave = False
         if any(each.checks for each in self._offers):
             await self.check_permission()
@@ -152,7 +152,7 @@ class _Registrar(PersistentTask):
     async def _withdraw(self) -> None:
         """Delete the keys, and say in the reports that this is on purpose. The caller limits the time."""
         for claim in self._writer.claims.values():
-            if claim.phase is Phase.OFFERED:
+            if claim.phase is RegistrationPhase.OFFERED:
                 claim.leave()
                 self._claim_changed(claim)
         while self._writer.may_have_keys:
@@ -170,8 +170,8 @@ class _Registrar(PersistentTask):
         except TimeoutError:
             raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s") from None
 
-    def _add(self, offer: Offer) -> None:
-        claim = Claim(offer, self._channel.reactor, self._in_task, self._claim_changed)
+    def _add(self, offer: RegistrationSpec) -> None:
+        claim = RegistrationState(offer, self._channel.reactor, self._in_task, self._claim_changed)
         self._writer.claims[offer.key] = claim
         self._by_key.update(dict.fromkeys((offer.key, *offer.status_keys), claim))
         claim.start()
@@ -186,14 +186,14 @@ class _Registrar(PersistentTask):
         self._by_key = {key: each for each in claims.values() for key in (each.offer.key, *each.offer.status_keys)}
         keys, status_keys = [], []
         for service, offers in self._writer.offers_by_service().items():
-            if permissions.of(service) is not Access.NONE:
+            if permissions.of(service) is not ServiceAccess.NONE:
                 keys.append([each.key for each in offers])
-            if service and permissions.of(service) is Access.ALL:
+            if service and permissions.of(service) is ServiceAccess.ALL:
                 status_keys.append([key for each in offers for key in each.status_keys])
         self._key_watches.follow(keys)
         self._status_watches.follow(status_keys)
 
-    def _claim_changed(self, claim: Claim) -> None:
+    def _claim_changed(self, claim: RegistrationState) -> None:
         self._writer.mark(claim)
         self._wake_in(0)
 
@@ -238,7 +238,7 @@ class Registration(_Registrar):
 
     def __init__(self, channel: Channel, key: bytes | Instance, value: bytes, ttl_s: int, check: Checks = None) -> None:
         checks = _checks_in(check)
-        offer = Offer.of(key, checks) if isinstance(key, Instance) else Offer(key, value, checks)
+        offer = RegistrationSpec.of(key, checks) if isinstance(key, Instance) else RegistrationSpec(key, value, checks)
         super().__init__(channel, f"register {offer.key.decode(errors='replace')!r}", [offer], ttl_s)
 
     @property
@@ -268,7 +268,7 @@ class Registration(_Registrar):
             await self._within(self._channel.timeout_s, self._writer.flush)
 
 
-class Registrations(_Registrar):
+class RegistrationSet(_Registrar):
     """Keeps any number of instances registered until the end of the block. They may change meanwhile.
 
     Args:
@@ -276,12 +276,14 @@ class Registrations(_Registrar):
         drain_s: how long the report of an instance that was removed says that it is leaving.
     """
 
-    def __init__(self, channel: Channel, what: str, offers: Sequence[Offer], ttl_s: int, drain_s: float) -> None:
+    def __init__(
+        self, channel: Channel, what: str, offers: Sequence[RegistrationSpec], ttl_s: int, drain_s: float
+    ) -> None:
         super().__init__(channel, what, offers, ttl_s)
         self._drain_s = drain_s
-        self._draining: dict[Claim, IDelayedCall] = {}
+        self._draining: dict[RegistrationState, IDelayedCall] = {}
 
-    def change(self, offers: Sequence[Offer]) -> None:
+    def change(self, offers: Sequence[RegistrationSpec]) -> None:
         """Register these instances from now on. Those that stay the same are not touched."""
         self._offers = offers
         if not self._is_running:
@@ -289,7 +291,7 @@ class Registrations(_Registrar):
         claims = self._writer.claims
         for key in claims.keys() - {each.key for each in offers}:
             claim = claims[key]
-            if claim.phase is Phase.OFFERED:
+            if claim.phase is RegistrationPhase.OFFERED:
                 claim.leave()
                 self._claim_changed(claim)
                 self._draining[claim] = self._channel.reactor.callLater(self._drain_s, self._drained, claim)
@@ -332,9 +334,9 @@ class Registrations(_Registrar):
             _, call = self._draining.popitem()
             call.cancel()
 
-    def _drained(self, claim: Claim) -> None:
+    def _drained(self, claim: RegistrationState) -> None:
         del self._draining[claim]
-        claim.phase = Phase.GONE
+        claim.phase = RegistrationPhase.GONE
         self._claim_changed(claim)
 
 

@@ -13,7 +13,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import is_cancellation
-from twistedkv.client.discovery.checks import Check, Health
+from twistedkv.client.discovery.checks import Check, HealthMonitor
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.scheduling.reactor import Reactor
 
@@ -32,7 +32,7 @@ class _Running:
     """
 
     check: Check
-    health: Health
+    health: HealthMonitor
     following: Deferred[None] | None = None
     trial: IDelayedCall | None = None
 
@@ -48,7 +48,7 @@ class _Running:
             self.following.cancel()
 
 
-class Verdict:
+class HealthAggregator:
     """Runs checks, and calls ``changed`` after each change of ``results``.
 
     Args:
@@ -109,7 +109,7 @@ class Verdict:
         _cancel(self._resting)
 
     def _prepare(self, check: Check, is_trusted: bool) -> _Running:
-        running = _Running(check, Health(check, self._reactor, self._what, self._in_task))
+        running = _Running(check, HealthMonitor(check, self._reactor, self._what, self._in_task))
         if is_trusted:
             trial_s = check.failures * (check.interval_s / 2 + check.timeout_s) + _TRIAL_MARGIN_S
             running.trial = self._reactor.callLater(trial_s, self._update)

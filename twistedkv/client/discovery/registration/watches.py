@@ -11,7 +11,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import is_cancellation
-from twistedkv.client.discovery.registration.access import Span
+from twistedkv.client.discovery.registration.access import KeyRange
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING
@@ -25,7 +25,7 @@ _REFUSED_PAUSE_S: Final = 10.0
 _log = Logger()
 
 
-class Watches:
+class RegistrationWatches:
     """The watches of keys below one prefix.
 
     Args:
@@ -44,15 +44,15 @@ class Watches:
         self._missed = missed
         self._groups: Sequence[Collection[bytes]] = ()
         self._may_share = True  # until the user turns out to have permissions only for single services
-        self._keys: dict[Span, Collection[bytes]] = {}
-        self._running: dict[Span, Deferred[None]] = {}
+        self._keys: dict[KeyRange, Collection[bytes]] = {}
+        self._running: dict[KeyRange, Deferred[None]] = {}
 
     def follow(self, groups: Sequence[Collection[bytes]]) -> None:
         """Watch these keys from now on; each group has those of one service."""
         self._groups = groups
         if self._is_shared:
             groups = [[key for group in groups for key in group]]
-        self._keys = {Span.around(group): group for group in groups}
+        self._keys = {KeyRange.around(group): group for group in groups}
         for span in self._running.keys() - self._keys.keys():
             self._running.pop(span).cancel()
         for span in self._keys.keys() - self._running.keys():
@@ -62,7 +62,7 @@ class Watches:
     def _is_shared(self) -> bool:
         return self._may_share and len(self._groups) > _MAX_SEPARATE
 
-    async def _keep(self, span: Span) -> None:
+    async def _keep(self, span: KeyRange) -> None:
         while True:
             pause_s = _PAUSE_S
             try:
@@ -80,7 +80,7 @@ class Watches:
                     pause_s = _REFUSED_PAUSE_S
             await deferLater(self._channel.reactor, pause_s)
 
-    async def _watch(self, span: Span) -> None:
+    async def _watch(self, span: KeyRange) -> None:
         request = WatchCreateRequest(key=span.start, range_end=span.end)
         is_quiet = span != next(iter(self._keys), span)  # one watch is enough to log an outage
         with Watcher(self._channel, request, is_quiet=is_quiet) as watcher:

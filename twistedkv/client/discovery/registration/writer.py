@@ -10,8 +10,8 @@ from typing import Final
 from twisted.internet.defer import Deferred, DeferredLock
 
 from twistedkv.client.concurrency.lease import Lease
-from twistedkv.client.discovery.registration.access import Access, Permissions
-from twistedkv.client.discovery.registration.claim import Claim, Offer, Phase
+from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess
+from twistedkv.client.discovery.registration.claim import RegistrationPhase, RegistrationSpec, RegistrationState
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import (
     KVError,
@@ -38,11 +38,11 @@ class _SharedLease(Lease):
 
 @dataclass(frozen=True, slots=True)
 class _Write:
-    claim: Claim
+    claim: RegistrationState
     request: TxnRequest
 
 
-class Writer:
+class RegistrationWriter:
     """Brings the keys in the cluster into the state that their claims ask for.
 
     Attributes:
@@ -53,11 +53,11 @@ class Writer:
     def __init__(self, channel: Channel, ttl_s: int) -> None:
         self._channel = channel
         self._lock = DeferredLock()
-        self._due: dict[Claim, None] = {}  # in order
-        self._heard: dict[Claim, int] = {}  # the revision of the last change that a watch has reported
+        self._due: dict[RegistrationState, None] = {}  # in order
+        self._heard: dict[RegistrationState, int] = {}  # the revision of the last change that a watch has reported
         self._own_leases: set[int] = set()  # all that may have keys, even if this client has given them up
-        self.claims: dict[bytes, Claim] = {}
-        self.permissions = Permissions(channel)
+        self.claims: dict[bytes, RegistrationState] = {}
+        self.permissions = RegistrationPermissions(channel)
         self.lease = _SharedLease(channel, ttl_s)
 
     @property
@@ -65,17 +65,17 @@ class Writer:
         """Whether anything may have been written."""
         return bool(self._own_leases)
 
-    def has_key(self, claim: Claim) -> bool:
+    def has_key(self, claim: RegistrationState) -> bool:
         """Whether the key exists, as far as this client knows."""
         lease_id = claim.lease_of_key
         is_given_up = lease_id != self.lease.id and lease_id in self._own_leases
         return claim.is_wanted and lease_id is not None and self.lease.is_alive and not is_given_up
 
-    def offers_by_service(self) -> dict[str, list[Offer]]:
+    def offers_by_service(self) -> dict[str, list[RegistrationSpec]]:
         """The offers of all claims."""
         return by_service(claim.offer for claim in self.claims.values())
 
-    def mark(self, claim: Claim, revision: int = 0) -> None:
+    def mark(self, claim: RegistrationState, revision: int = 0) -> None:
         """Let the next :meth:`flush` look at a claim, whose keys have changed at ``revision`` if that is given."""
         if self.claims.get(claim.offer.key) is not claim:  # a watch may still report one that is gone
             return
@@ -83,7 +83,7 @@ class Writer:
         if revision:
             self._heard[claim] = max(revision, self._heard.get(claim, 0))
 
-    def doubt(self, claim: Claim) -> None:
+    def doubt(self, claim: RegistrationState) -> None:
         """Let the next :meth:`flush` compare the keys of a claim, even if it has nothing to write."""
         self.mark(claim, _ANY_REVISION)
 
@@ -104,7 +104,7 @@ class Writer:
                     break
                 await self._write(batch)
             self._forget_unused()
-        if self.claims and all(self._access(each) is Access.NONE for each in self.claims.values()):
+        if self.claims and all(self._access(each) is ServiceAccess.NONE for each in self.claims.values()):
             raise PermissionDeniedError
 
     async def revoke(self) -> None:
@@ -118,7 +118,7 @@ class Writer:
 
     def when_lease_is_lost(self) -> Deferred[None]:
         """Never fires if there is nothing that needs a lease."""
-        is_needed = any(self._access(each) is not Access.NONE for each in self.claims.values())
+        is_needed = any(self._access(each) is not ServiceAccess.NONE for each in self.claims.values())
         return self.lease.when_lost() if is_needed else Deferred()
 
     def _forget_unused(self) -> None:
@@ -131,18 +131,18 @@ class Writer:
         for claim in self.claims.values():
             self.doubt(claim)
 
-    def _access(self, claim: Claim) -> Access:
+    def _access(self, claim: RegistrationState) -> ServiceAccess:
         return self.permissions.of(claim.offer.service)
 
     async def _next_batch(self) -> list[_Write]:
         """The next writes. They are chosen only when there is a lease, so that they have the checks' latest results."""
-        if not self.lease.is_alive and any(self._access(each) is not Access.NONE for each in self._due):
+        if not self.lease.is_alive and any(self._access(each) is not ServiceAccess.NONE for each in self._due):
             await self._replace_lease()
         batch: list[_Write] = []
         for claim in list(self._due):
             operations = self._operations(claim)
             is_known = claim.revision > 0 and claim.revision >= self._heard.get(claim, 0)
-            if self._access(claim) is Access.NONE or (is_known and not operations):
+            if self._access(claim) is ServiceAccess.NONE or (is_known and not operations):
                 self._settle(claim)
                 continue
             batch.append(self._prepare(claim, operations))
@@ -150,18 +150,18 @@ class Writer:
                 break
         return batch
 
-    def _operations(self, claim: Claim) -> list[RequestOp]:
-        return claim.operations(self.lease.id, self._own_leases, self._access(claim) is Access.ALL)
+    def _operations(self, claim: RegistrationState) -> list[RequestOp]:
+        return claim.operations(self.lease.id, self._own_leases, self._access(claim) is ServiceAccess.ALL)
 
-    def _prepare(self, claim: Claim, operations: Sequence[RequestOp]) -> _Write:
+    def _prepare(self, claim: RegistrationState, operations: Sequence[RequestOp]) -> _Write:
         self._heard.pop(claim, None)
-        return _Write(claim, claim.request(operations, self._access(claim) is Access.ALL))
+        return _Write(claim, claim.request(operations, self._access(claim) is ServiceAccess.ALL))
 
-    def _settle(self, claim: Claim) -> None:
+    def _settle(self, claim: RegistrationState) -> None:
         del self._due[claim]
         self._heard.pop(claim, None)
         claim.log_if_taken(self._own_leases)
-        if claim.phase is Phase.GONE:
+        if claim.phase is RegistrationPhase.GONE:
             del self.claims[claim.offer.key]
 
     async def _replace_lease(self) -> None:
@@ -205,7 +205,7 @@ class Writer:
         """A full database or prefix takes no report, but an instance that has failed must still leave."""
         writes = []
         for claim in self._due:
-            if self._access(claim) is not Access.NONE and not claim.is_wanted:
+            if self._access(claim) is not ServiceAccess.NONE and not claim.is_wanted:
                 deletes = [each for each in self._operations(claim) if each.HasField("request_delete_range")]
                 writes.append(self._prepare(claim, deletes))
         for start in range(0, len(writes), _MAX_BATCH):
@@ -224,18 +224,18 @@ class Writer:
             if claim.offer.service not in changed:
                 continue
             self.doubt(claim)
-            if self._access(claim) is not Access.ALL and self.lease.id in claim.leases:
+            if self._access(claim) is not ServiceAccess.ALL and self.lease.id in claim.leases:
                 self.lease.abandon()  # it would keep keys alive that can no longer be corrected
-            if self._access(claim) is Access.NO_STATUS:
+            if self._access(claim) is ServiceAccess.NO_STATUS:
                 claim.forget_status()
         if not self.lease.is_alive:
             self._mark_all()
         return bool(changed)
 
 
-def by_service(offers: Iterable[Offer]) -> dict[str, list[Offer]]:
+def by_service(offers: Iterable[RegistrationSpec]) -> dict[str, list[RegistrationSpec]]:
     """The offers of each service."""
-    found: dict[str, list[Offer]] = {}
+    found: dict[str, list[RegistrationSpec]] = {}
     for offer in offers:
         found.setdefault(offer.service, []).append(offer)
     return found

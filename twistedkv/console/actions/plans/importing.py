@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from twistedkv.console.sessions import Session
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, RPCError
 from twistedkv.keyspace.formats import Warn
-from twistedkv.keyspace.plans.kinds import Scope, plan_import
+from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan, name_of
 from twistedkv.keyspace.plans.planner import Planner
-from twistedkv.keyspace.prefixes import Neighbours
+from twistedkv.keyspace.prefixes import PrefixOverlap
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -25,7 +25,7 @@ _RECORD_OVERHEAD_BYTES: Final = 300  # what Python needs for a record, besides i
 
 
 @dataclass(frozen=True, slots=True)
-class Upload:
+class UploadedFile:
     """A file, and where its keys go.
 
     Attributes:
@@ -53,10 +53,12 @@ class Upload:
         return self.target + rest.removeprefix(b"/").removeprefix(self.target.removeprefix(b"/"))
 
 
-async def plan_upload(planner: Planner, session: Session, upload: Upload, reserve: Callable[[int], None]) -> Plan:
+async def plan_upload(
+    planner: Planner, session: ConsoleSession, upload: UploadedFile, reserve: Callable[[int], None]
+) -> Plan:
     """The plan that imports a file. Its warnings say where the stored keys will differ from the file."""
     notes: deque[str] = deque(maxlen=MAX_NAMED)
-    scope = Scope(upload.target if upload.target.endswith(b"/") else b"")
+    scope = ImportScope(upload.target if upload.target.endswith(b"/") else b"")
     plan = await plan_import(planner, _read_upload(session, upload, reserve, notes.append), scope)
     if notes:
         plan.warn(upload.name.encode(errors="replace"), "; ".join(notes))
@@ -70,7 +72,7 @@ async def plan_upload(planner: Planner, session: Session, upload: Upload, reserv
 
 
 async def _read_upload(
-    session: Session, upload: Upload, reserve: Callable[[int], None], warn: Warn
+    session: ConsoleSession, upload: UploadedFile, reserve: Callable[[int], None], warn: Warn
 ) -> AsyncGenerator[Sequence[KeyValue], None]:
     """The records of a file with their new names, in batches. They are parsed in a thread.
 
@@ -90,9 +92,9 @@ async def _read_upload(
         yield batch
 
 
-def _records(upload: Upload, warn: Warn) -> Iterator[KeyValue]:
+def _records(upload: UploadedFile, warn: Warn) -> Iterator[KeyValue]:
     file: Any = io.BufferedReader(io.BytesIO(upload.content))
-    neighbours = Neighbours(upload.source)
+    neighbours = PrefixOverlap(upload.source)
     names: dict[bytes, bytes] = {}  # in the file, by key
     for record in read_records(file, upload.name, upload.nested, warn):
         name = record.key

@@ -14,12 +14,12 @@ from twistedkv.client.kv.history import oldest_revision
 from twistedkv.console.actions.plans.following import follow
 from twistedkv.console.actions.plans.previews import describe_plan
 from twistedkv.console.encoding import parameter_of
-from twistedkv.console.jobs.job import Subject
-from twistedkv.console.jobs.resources import Claim
-from twistedkv.console.sessions import Session
+from twistedkv.console.jobs.job import JobSubject
+from twistedkv.console.jobs.resources import MemoryClaim
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import CompactedError, KVError, RPCError
-from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Action, Change, Plan
-from twistedkv.keyspace.plans.planner import Leases, Planner, PlanTooLargeError
+from twistedkv.keyspace.plans.plan import ENTRY_BYTES, KeyAction, Plan, PlannedChange
+from twistedkv.keyspace.plans.planner import LeasePolicy, Planner, PlanTooLargeError
 from twistedkv.scheduling.deferreds import DeferredGroup
 
 _PAUSE_S: Final = 0.005  # now and then, so that a member has time for other clients
@@ -27,14 +27,14 @@ _BACKUPS: Final = "Older values can be fetched from a backup: see `tkv snapshot 
 
 
 @dataclass(frozen=True, slots=True)
-class Past:
+class SourceRevision:
     """The earlier revision that a plan reads, and a key that the user may read."""
 
     revision: int
     key: bytes
 
 
-class Planning:
+class PlanRequest:
     """One request for a plan.
 
     Args:
@@ -44,11 +44,11 @@ class Planning:
         ReadOnlyError: the session may only read.
     """
 
-    def __init__(self, session: Session, parameters: Mapping[str, Any]) -> None:
+    def __init__(self, session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
         session.check_may_change()
         self._session = session
         self._is_preview = parameter_of(parameters, "isPreview", bool, default=False)
-        leases = Leases(
+        leases = LeasePolicy(
             live=parameter_of(parameters, "liveLeases", bool, default=False),
             ended=parameter_of(parameters, "endedLeases", bool, default=False),
         )
@@ -61,7 +61,7 @@ class Planning:
             on_change=self._note,
             report=self._report,
         )
-        self._claim = Claim()
+        self._claim = MemoryClaim()
         self._input_bytes = 0  # needed only until the plan is complete
         self._receipt_bytes = 0  # that its job will need
         self._progress: object = None  # that the page has not got yet
@@ -69,7 +69,7 @@ class Planning:
         self._news = DeferredGroup[None]()
 
     async def lines(
-        self, subject: Subject, make: Callable[[Planner], Awaitable[Plan]], past: Past | None = None
+        self, subject: JobSubject, make: Callable[[Planner], Awaitable[Plan]], past: SourceRevision | None = None
     ) -> AsyncGenerator[object, None]:
         """Yield the progress of ``make``, and then the preview, or the states of the job.
 
@@ -102,7 +102,7 @@ class Planning:
         self._resize_claim()
 
     async def _make(
-        self, subject: Subject, make: Callable[[Planner], Awaitable[Plan]], past: Past | None
+        self, subject: JobSubject, make: Callable[[Planner], Awaitable[Plan]], past: SourceRevision | None
     ) -> dict[str, Any]:
         session = self._session
         try:
@@ -113,7 +113,7 @@ class Planning:
             self._budget.release(self._claim)
             raise
 
-    async def _make_or_advise(self, make: Callable[[Planner], Awaitable[Plan]], past: Past | None) -> Plan:
+    async def _make_or_advise(self, make: Callable[[Planner], Awaitable[Plan]], past: SourceRevision | None) -> Plan:
         """Make the plan, or add to the error what the user can still do."""
         try:
             plan = await make(self._planner)
@@ -127,7 +127,7 @@ class Planning:
             raise RPCError(error.code, text) from None
         return plan
 
-    async def _describe_compaction(self, past: Past | None) -> str:
+    async def _describe_compaction(self, past: SourceRevision | None) -> str:
         meanwhile = "the history was compacted while the keys were read; nothing was changed, so try again"
         if past is None:
             return meanwhile
@@ -140,8 +140,8 @@ class Planning:
             return meanwhile
         return f"{gone}. Only later changes can still be reverted, back to revision {oldest}. {_BACKUPS}"
 
-    def _note(self, change: Change) -> None:
-        entries = 2 if change.action is Action.CREATE else 1
+    def _note(self, change: PlannedChange) -> None:
+        entries = 2 if change.action is KeyAction.CREATE else 1
         self._receipt_bytes += len(change.key) + entries * ENTRY_BYTES
         self._resize_claim()
 

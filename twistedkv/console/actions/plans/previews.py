@@ -7,16 +7,16 @@ from functools import partial
 from typing import Final
 
 from twistedkv.console.encoding import base64_of
-from twistedkv.console.jobs.job import Subject
-from twistedkv.console.sessions import Session
+from twistedkv.console.jobs.job import JobSubject
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.keyspace.linediff import line_diff
-from twistedkv.keyspace.plans.plan import Action, Change, Omitted, Plan, Reason
+from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.secrecy import looks_secret
 
 _INLINE_BYTES: Final = 8000  # of the values that a preview compares in the reactor's thread, where others wait
 
 
-async def describe_plan(session: Session, subject: Subject, plan: Plan) -> dict[str, object]:
+async def describe_plan(session: ConsoleSession, subject: JobSubject, plan: Plan) -> dict[str, object]:
     """The preview, without the plan's ID."""
     changes, compared_bytes = [], 0
     for change in plan.shown:
@@ -28,7 +28,7 @@ async def describe_plan(session: Session, subject: Subject, plan: Plan) -> dict[
             changes.append(await session.resources.in_thread(session.channel.reactor, describe))
     return {
         **describe_subject(subject, plan.place),
-        **{action.value: plan.counts[action] for action in Action},
+        **{action.value: plan.counts[action] for action in KeyAction},
         "changes": changes,
         "same": plan.same,
         "omitted": describe_omitted(plan.omitted),
@@ -38,13 +38,13 @@ async def describe_plan(session: Session, subject: Subject, plan: Plan) -> dict[
     }
 
 
-def describe_subject(subject: Subject, place: bytes) -> dict[str, object]:
+def describe_subject(subject: JobSubject, place: bytes) -> dict[str, object]:
     """What the page needs to name a plan or a job."""
     names = {"place": base64_of(place), "from": base64_of(subject.source), "to": base64_of(subject.target)}
     return {"kind": subject.kind.value, "undone": subject.undone, **names}
 
 
-def describe_omitted(omitted: Mapping[Reason, Omitted]) -> list[object]:
+def describe_omitted(omitted: Mapping[OmissionReason, OmittedKeys]) -> list[object]:
     """The keys that are left out, for each reason."""
     return [
         {"reason": reason.value, "count": each.count, "names": [base64_of(key) for key in each.keys]}
@@ -52,7 +52,7 @@ def describe_omitted(omitted: Mapping[Reason, Omitted]) -> list[object]:
     ]
 
 
-def _describe_change(change: Change, warning: str) -> object:
+def _describe_change(change: PlannedChange, warning: str) -> object:
     before, after = (None if pair is None else pair.value for pair in (change.before, change.after))
     return {
         "name": base64_of(change.key),
@@ -64,7 +64,7 @@ def _describe_change(change: Change, warning: str) -> object:
     }
 
 
-def _lease_of(change: Change) -> str:
+def _lease_of(change: PlannedChange) -> str:
     """What happens to the lease of a key."""
     had_lease = change.before is not None and change.before.lease != 0
     if change.after is None:

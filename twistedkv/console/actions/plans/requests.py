@@ -12,114 +12,114 @@ from functools import partial
 from typing import Any
 
 from twistedkv.console.actions.folders import is_shown
-from twistedkv.console.actions.plans.importing import Upload, plan_upload
-from twistedkv.console.actions.plans.planning import Past, Planning
+from twistedkv.console.actions.plans.importing import UploadedFile, plan_upload
+from twistedkv.console.actions.plans.planning import PlanRequest, SourceRevision
 from twistedkv.console.actions.words import words_of
 from twistedkv.console.encoding import bytes_list_of, bytes_of, number_of, objects_of, parameter_of
-from twistedkv.console.jobs.job import Kind, Subject
-from twistedkv.console.sessions import Session
+from twistedkv.console.jobs.job import JobKind, JobSubject
+from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, RPCError
 from twistedkv.keyspace.plans import kinds
-from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, Choice, Edit
+from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, KeySelection, ValueEdit
 
 Lines = AsyncGenerator[object, None]
 
 
-def restore_keys(session: Session, parameters: Mapping[str, Any]) -> Lines:
+def restore_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Revert the keys below ``prefix`` to ``otherRevision``, or copy those below another ``otherPrefix`` over them."""
-    planning = Planning(session, parameters)
+    planning = PlanRequest(session, parameters)
     prefix, other = bytes_of(parameters, "prefix"), bytes_of(parameters, "otherPrefix")
     revision, choice = number_of(parameters, "otherRevision"), _choice_of(parameters)
     if other == prefix:
         past = _past_of(revision, prefix, choice)
         return planning.lines(
-            Subject(Kind.REVERT), lambda each: kinds.plan_revert(each, prefix, revision, choice), past
+            JobSubject(JobKind.REVERT), lambda each: kinds.plan_revert(each, prefix, revision, choice), past
         )
     if revision:
         raise RPCError(Code.INVALID_ARGUMENT, "keys can be copied from another folder only as they are now")
-    return planning.lines(Subject(Kind.COPY), lambda each: kinds.plan_copy_over(each, other, prefix, choice))
+    return planning.lines(JobSubject(JobKind.COPY), lambda each: kinds.plan_copy_over(each, other, prefix, choice))
 
 
-def bring_back(session: Session, parameters: Mapping[str, Any]) -> Lines:
+def bring_back(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Create the keys below ``prefix`` that existed at ``revision``, and are missing now.
 
     Without ``names``, the ``lastRevision`` of a deletion leaves out the keys that were deleted after it.
     """
-    planning = Planning(session, parameters)
+    planning = PlanRequest(session, parameters)
     prefix, revision, choice = bytes_of(parameters, "prefix"), number_of(parameters, "revision"), _choice_of(parameters)
-    subject, past = Subject(Kind.BRING_BACK), _past_of(revision, prefix, choice)
+    subject, past = JobSubject(JobKind.BRING_BACK), _past_of(revision, prefix, choice)
     gone_at = number_of(parameters, "lastRevision", 0) if choice.names is None else 0
     make = partial(kinds.plan_bring_back, prefix=prefix, revision=revision, choice=choice, gone_at=gone_at)
     return planning.lines(subject, make, past)
 
 
-def import_file(session: Session, parameters: Mapping[str, Any]) -> Lines:
-    """Import the ``content`` of the file ``name``. :class:`Upload` explains ``from``, ``to`` and ``nested``."""
-    planning = Planning(session, parameters)
-    upload = Upload(
+def import_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
+    """Import the ``content`` of the file ``name``. :class:`UploadedFile` explains ``from``, ``to`` and ``nested``."""
+    planning = PlanRequest(session, parameters)
+    upload = UploadedFile(
         name=parameter_of(parameters, "name", str),
         content=bytes_of(parameters, "content"),
         source=bytes_of(parameters, "from"),
         target=bytes_of(parameters, "to"),
         nested=parameter_of(parameters, "nested", str, "") or None,
     )
-    return planning.lines(Subject(Kind.IMPORT), lambda each: plan_upload(each, session, upload, planning.reserve))
+    return planning.lines(JobSubject(JobKind.IMPORT), lambda each: plan_upload(each, session, upload, planning.reserve))
 
 
-def copy_keys(session: Session, parameters: Mapping[str, Any]) -> Lines:
+def copy_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Copy the key ``from`` to ``to``, or with ``isLevel`` all keys with that prefix. ``moves`` renames them."""
-    planning = Planning(session, parameters)
+    planning = PlanRequest(session, parameters)
     source, target = bytes_of(parameters, "from"), bytes_of(parameters, "to")
     choice = EVERYTHING if parameter_of(parameters, "isLevel", bool, default=False) else ONLY_THE_KEY
     moves = parameter_of(parameters, "moves", bool, default=False)
     if not target:
         raise RPCError(Code.INVALID_ARGUMENT, "the new name is empty")
-    subject = Subject(Kind.RENAME if moves else Kind.COPY, source=source, target=target)
+    subject = JobSubject(JobKind.RENAME if moves else JobKind.COPY, source=source, target=target)
     return planning.lines(subject, lambda each: kinds.plan_copy(each, source, target, choice, moves=moves))
 
 
-def delete_level(session: Session, parameters: Mapping[str, Any]) -> Lines:
+def delete_level(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Delete all keys with ``prefix``."""
-    planning = Planning(session, parameters)
+    planning = PlanRequest(session, parameters)
     prefix = bytes_of(parameters, "prefix")
-    return planning.lines(Subject(Kind.DELETE), lambda each: kinds.plan_delete(each, prefix))
+    return planning.lines(JobSubject(JobKind.DELETE), lambda each: kinds.plan_delete(each, prefix))
 
 
-def save_edits(session: Session, parameters: Mapping[str, Any]) -> Lines:
+def save_edits(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Save ``edits``. Each has a ``name``, a ``value`` or null to delete the key, and maybe ``seen`` and ``lease``."""
-    planning = Planning(session, parameters)
+    planning = PlanRequest(session, parameters)
     edits = {bytes_of(each, "name"): _edit_of(each) for each in objects_of(parameters, "edits")}
     if b"" in edits:
         raise RPCError(Code.INVALID_ARGUMENT, "the name of a key is empty")
-    kind = Kind.DELETE if all(each.value is None for each in edits.values()) else Kind.SAVE
-    return planning.lines(Subject(kind), lambda each: kinds.plan_edits(each, edits))
+    kind = JobKind.DELETE if all(each.value is None for each in edits.values()) else JobKind.SAVE
+    return planning.lines(JobSubject(kind), lambda each: kinds.plan_edits(each, edits))
 
 
-def undo_job(session: Session, parameters: Mapping[str, Any]) -> Lines:
+def undo_job(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Take back a ``job`` as far as it has got. The undo of an undo is a redo."""
-    planning = Planning(session, parameters)
+    planning = PlanRequest(session, parameters)
     job = session.jobs.find(parameter_of(parameters, "job", str))
     receipt = session.jobs.receipt_of(job)
     subject = replace(job.subject, undone=job.subject.undone + 1, undoes=job.id)
-    past = Past(receipt.revision, next(iter(receipt.written), job.place))
+    past = SourceRevision(receipt.revision, next(iter(receipt.written), job.place))
     return planning.lines(subject, lambda each: kinds.plan_undo(each, receipt), past)
 
 
-def _choice_of(parameters: Mapping[str, Any]) -> Choice:
+def _choice_of(parameters: Mapping[str, Any]) -> KeySelection:
     """The keys with ``names``, without the prefix, or else those that the table shows for ``filter``."""
     if "names" in parameters:
-        return Choice(names=bytes_list_of(parameters, "names"))
+        return KeySelection(names=bytes_list_of(parameters, "names"))
     words = words_of(bytes_of(parameters, "filter", ""))
-    return Choice(accepts=lambda each: is_shown(words, each)) if words else EVERYTHING
+    return KeySelection(accepts=lambda each: is_shown(words, each)) if words else EVERYTHING
 
 
-def _past_of(revision: int, prefix: bytes, choice: Choice) -> Past:
-    return Past(revision, prefix + choice.names[0] if choice.names else prefix)
+def _past_of(revision: int, prefix: bytes, choice: KeySelection) -> SourceRevision:
+    return SourceRevision(revision, prefix + choice.names[0] if choice.names else prefix)
 
 
-def _edit_of(fields: Mapping[str, Any]) -> Edit:
+def _edit_of(fields: Mapping[str, Any]) -> ValueEdit:
     is_deletion = fields.get("value", "") is None  # a value that is merely missing must not delete the key
-    return Edit(
+    return ValueEdit(
         value=None if is_deletion else bytes_of(fields, "value"),
         seen=number_of(fields, "seen") if "seen" in fields else None,
         lease=number_of(fields, "lease") if fields.get("lease") else 0,

@@ -17,7 +17,7 @@ from twistedkv.storage.sql.log.dialect import LogDialect, MemberLock
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 from twistedkv.storage.sql.log.table import WALDatabase, WALTable
 from twistedkv.storage.wal.base import DurableWAL, WALUnavailableError
-from twistedkv.storage.wal.format import Recovered
+from twistedkv.storage.wal.format import RecoveredLog
 
 if TYPE_CHECKING:
     _Base = SynchronousTestCase
@@ -75,11 +75,11 @@ class LogCase(_Base):
 
     def create(self, *, segment_bytes: int = SMALL) -> WALTable:
         """Create an empty log, and open it."""
-        self.location.create(Recovered(b"meta"))
+        self.location.create(RecoveredLog(b"meta"))
         wal, _ = self.open(segment_bytes=segment_bytes)
         return wal
 
-    def open(self, *, segment_bytes: int = SMALL) -> tuple[WALTable, Recovered]:
+    def open(self, *, segment_bytes: int = SMALL) -> tuple[WALTable, RecoveredLog]:
         """Open the log as a new process would."""
         self.patch(table, "SEGMENT_BYTES", segment_bytes)
         wal, recovered = WALDatabase(self.make_dialect(), keyring=None).open()
@@ -100,7 +100,7 @@ class LogCase(_Base):
         with dialect.watching_engine(WAIT_S).connect() as connection, dialect.transaction(connection):
             yield connection
 
-    def committed(self) -> Recovered:
+    def committed(self) -> RecoveredLog:
         """The log as another connection sees it, which is what a restart would find now."""
         with self.other_transaction() as connection:
             found = self.make_dialect().read_wal(connection, str(self.location), None)

@@ -12,7 +12,7 @@ from twistedkv.storage.contract.log.case import LogCase, entries, fill
 from twistedkv.storage.sql.log import table
 from twistedkv.storage.sql.log.dialect import ROWS_PER_PAGE
 from twistedkv.storage.sql.schema import raft_log
-from twistedkv.storage.wal.format import Recovered, WALDamagedError
+from twistedkv.storage.wal.format import RecoveredLog, WALDamagedError
 
 
 class StoredLogContract(LogCase):
@@ -23,10 +23,10 @@ class StoredLogContract(LogCase):
         self.assertFalse(self.location.exists())
         self.assertRaises(FileNotFoundError, self.location.open)
         self.patch(table, "RECORD_BYTES", 1000)
-        contents = Recovered(b"meta", SnapshotMeta(4, 1), HardState(1, 2, 5), entries(5, 10, size=400))
+        contents = RecoveredLog(b"meta", SnapshotMeta(4, 1), HardState(1, 2, 5), entries(5, 10, size=400))
         self.location.create(contents)
         self.assertTrue(self.location.exists())
-        self.assertRaises(FileExistsError, self.location.create, Recovered(b"other"))
+        self.assertRaises(FileExistsError, self.location.create, RecoveredLog(b"other"))
         _, recovered = self.open()
         self.assertEqual(recovered, contents)
 

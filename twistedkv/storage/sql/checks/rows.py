@@ -19,7 +19,7 @@ _REVISIONS_PER_SELECT = 500
 _row, _entry = revisions.c, key_revisions.c
 
 
-class Gaps:
+class HistoryGapCheck:
     """Checks that a member's history has every revision after the last compaction.
 
     Args:

@@ -32,7 +32,7 @@ from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.dialect import Dialect, DirectDialect, constant
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.schema import create_tables, has_own_table, raft_log, revisions
-from twistedkv.storage.wal.format import Recovered, WALContents
+from twistedkv.storage.wal.format import RecoveredLog, WALContents
 
 ROWS_PER_PAGE: Final = 64  # each may have more than 1 MB
 
@@ -157,7 +157,7 @@ class LogDialect(Dialect):
             yield from map(WALRow._make, rows)
             last = rows[-1].number
 
-    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None) -> Recovered | None:
+    def read_wal(self, connection: Connection, name: str, keyring: Keyring | None) -> RecoveredLog | None:
         if not self.has_wal(connection):
             return None
         contents = WALContents(keyring)

@@ -9,7 +9,7 @@ from twisted.logger import Logger
 _log = Logger()
 
 
-class Replication(Enum):
+class ReplicationMode(Enum):
     """Whether a commit waits until a replica has it."""
 
     NOT_SET_UP = auto()
@@ -18,18 +18,18 @@ class Replication(Enum):
 
 
 class ReplicationReport:
-    """Logs each change of a database's :class:`Replication`, also from one session to the next."""
+    """Logs each change of a database's :class:`ReplicationMode`, also from one session to the next."""
 
     def __init__(self, database: str) -> None:
         self._database = database
-        self._last = Replication.NOT_SET_UP
+        self._last = ReplicationMode.NOT_SET_UP
 
-    def note(self, replication: Replication, reason: str) -> None:
+    def note(self, replication: ReplicationMode, reason: str) -> None:
         """Take the current state. ``reason`` says why commits do not wait, and what to do; unused if they wait."""
         last, self._last = self._last, replication
         if replication is last:
             return
-        if replication is Replication.SYNCHRONOUS:
+        if replication is ReplicationMode.SYNCHRONOUS:
             _log.info("{database}: writes are now acknowledged only when a replica has them", database=self._database)
         else:
             _log.warn(

@@ -28,10 +28,17 @@ from twistedkv.storage.sql.log.dialect import LogDialect
 from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.log.session import WALSession
 from twistedkv.storage.sql.schema import buckets, has_schema, raft_log, raft_log_owner
-from twistedkv.storage.wal.base import DiskFullError, DurableWAL, Segment, WALLocation, WALUnavailableError, add_segment
+from twistedkv.storage.wal.base import (
+    DiskFullError,
+    DurableWAL,
+    WALLocation,
+    WALSegment,
+    WALUnavailableError,
+    add_segment,
+)
 from twistedkv.storage.wal.format import (
     RecordType,
-    Recovered,
+    RecoveredLog,
     WALContents,
     encode_append,
     encode_prologue,
@@ -55,7 +62,7 @@ class WALLostError(MustStopError):
 
 
 @dataclass(slots=True)
-class _Segment(Segment):
+class _Segment(WALSegment):
     """Consecutive rows, the first of which is a prologue."""
 
     first: int  # number of its first row
@@ -100,7 +107,7 @@ class WALDatabase(WALLocation):
         except (SQLAlchemyError, ImportError) as error:  # ImportError: the driver is not installed
             raise self.database.failure(error) from error
 
-    def create(self, contents: Recovered) -> None:
+    def create(self, contents: RecoveredLog) -> None:
         session = WALSession(self.database)
         try:
             connection = session.connect()
@@ -114,7 +121,7 @@ class WALDatabase(WALLocation):
         finally:
             session.close()
 
-    def open(self) -> tuple[WALTable, Recovered]:
+    def open(self) -> tuple[WALTable, RecoveredLog]:
         wal = WALTable(WALSession(self.database), str(self), self._keyring)
         try:
             return wal, wal.recover()
@@ -168,7 +175,7 @@ class WALTable(DurableWAL):
                 super().append(state, batch)
         super().append(hard_state, entries)
 
-    def recover(self) -> Recovered:
+    def recover(self) -> RecoveredLog:
         """Take over the WAL and read it; see :meth:`WALDatabase.open`."""
         connection, database = self._session.connect(), self._session.database
         if not database.has_wal(connection):
@@ -325,7 +332,7 @@ def _batches(entries: Iterable[Entry], limit_bytes: int) -> Iterator[list[Entry]
         yield batch
 
 
-def _first_rows(contents: Recovered, keyring: Keyring | None) -> Iterator[WALRow]:
+def _first_rows(contents: RecoveredLog, keyring: Keyring | None) -> Iterator[WALRow]:
     """The rows of a new WAL."""
     snapshot, state = contents.snapshot, contents.hard_state
     last = snapshot.index

@@ -14,7 +14,7 @@ _NO_REASON, _CONFIRMED, _REFUTED = range(3)
 MISMATCH = "the database is damaged: key_revisions does not match the rows of a compaction"
 
 
-class Compaction:
+class CompactionQueries:
     """The queries, built once. Of the rows that a step examines, only the last of each key can survive. So a step looks
     up each key once, however many rows it has, and may examine more rows if the previous step found few keys.
 

@@ -10,7 +10,7 @@ from functools import cached_property
 from sqlalchemy import Select, select
 
 from twistedkv.storage.sql.dialect import Dialect, SeekingDialect, highest
-from twistedkv.storage.sql.queries.compaction import Compaction
+from twistedkv.storage.sql.queries.compaction import CompactionQueries
 from twistedkv.storage.sql.queries.pages import KeyPages
 from twistedkv.storage.sql.queries.plain import (
     PlainCompaction,
@@ -81,8 +81,8 @@ class SeekingQueries:
         return PreviousRows(self._dialect)
 
     @cached_property
-    def compaction(self) -> Compaction:
-        return Compaction(self._dialect)
+    def compaction(self) -> CompactionQueries:
+        return CompactionQueries(self._dialect)
 
     @cached_property
     def times(self) -> RevisionTimes:

@@ -19,7 +19,7 @@ PAUSE_S: Final = 0.25  # short, because a member has to get its lock back before
 _REJECTION: Final = re.compile("password|authenticat|access denied", re.IGNORECASE)
 
 
-class Attempts:
+class ConnectRetry:
     """The attempts of one engine. Without a pause, each request of a client could cause one during an outage.
 
     During the pause, an attempt fails at once with the error of the last one.

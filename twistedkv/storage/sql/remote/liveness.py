@@ -38,7 +38,7 @@ _TRAFFIC: Final = slice(120, 136)  # tcpi_bytes_acked and tcpi_bytes_received in
 _log = Logger()
 
 
-class Finding(Enum):
+class SessionStatus(Enum):
     """What a second connection shows about a session. The values are for messages."""
 
     WORKING = "the server shows the statement as running; check its disk, its replicas, and the session's process"
@@ -51,24 +51,24 @@ class Finding(Enum):
 
 
 # How long a call may wait since the last sign that the server is working on it.
-PATIENCE_S: Final = {
-    Finding.WORKING: WORKING_S,
-    Finding.IDLE: LOST_S,
-    Finding.GONE: LOST_S,
-    Finding.SILENT: LOST_S,
-    Finding.NO_QUORUM: LOST_S,
-    Finding.HIDDEN: HIDDEN_S,
-    Finding.REFUSED: REFUSED_S,
+TIMEOUT_S: Final = {
+    SessionStatus.WORKING: WORKING_S,
+    SessionStatus.IDLE: LOST_S,
+    SessionStatus.GONE: LOST_S,
+    SessionStatus.SILENT: LOST_S,
+    SessionStatus.NO_QUORUM: LOST_S,
+    SessionStatus.HIDDEN: HIDDEN_S,
+    SessionStatus.REFUSED: REFUSED_S,
 }
 
 
-class Watched(Protocol):
-    """A driver's connection. Its methods are called on the thread of its :class:`Watch`."""
+class MonitoredConnection(Protocol):
+    """A driver's connection. Its methods are called on the thread of its :class:`LivenessMonitor`."""
 
     def traffic(self) -> bytes:
         """See :func:`traffic_of`."""
 
-    def ask_server(self, password: str | None) -> Finding:
+    def ask_server(self, password: str | None) -> SessionStatus:
         """Look at this session from a new one to the same address, by default with the same password.
 
         Blocks, but for at most :data:`ANSWER_S` in each step.
@@ -79,13 +79,13 @@ class Watched(Protocol):
 
 
 @dataclass
-class Wait:
+class StalledCall:
     """A call during which nothing has been sent or received."""
 
     total_s: float = 0.0
     unasked_s: float = 0.0  # since the server was last asked
     doubtful_s: float = 0.0  # since the server was last seen working
-    last: Finding | None = None
+    last: SessionStatus | None = None
 
     def add(self, elapsed_s: float) -> None:
         """Count the time of one step."""
@@ -94,18 +94,18 @@ class Wait:
         self.unasked_s += elapsed_s
         self.doubtful_s += elapsed_s
 
-    def is_ended_by(self, finding: Finding) -> bool:
+    def is_ended_by(self, finding: SessionStatus) -> bool:
         """Take a new finding, and return whether the call has to be given up."""
         previous, self.last = self.last, finding
         self.unasked_s = 0.0
-        if finding is Finding.WORKING:
+        if finding is SessionStatus.WORKING:
             self.doubtful_s = 0.0
-            return self.total_s >= PATIENCE_S[finding]
+            return self.total_s >= TIMEOUT_S[finding]
         # One finding is not enough: the answer may be on its way, or this process was suspended while it asked.
-        return previous is not None and self.doubtful_s >= max(PATIENCE_S[previous], PATIENCE_S[finding])
+        return previous is not None and self.doubtful_s >= max(TIMEOUT_S[previous], TIMEOUT_S[finding])
 
 
-class Watch:
+class LivenessMonitor:
     """Watches one session from a thread. Each call that waits for the server runs in ``with watch:``, not nested.
 
     Args:
@@ -123,7 +123,7 @@ class Watch:
         self._password: str | None = None  # a newer one than the session's
         self._stopped = Event()
 
-    def start(self, session: Watched, server: str, fresh_password: Callable[[], str | None]) -> None:
+    def start(self, session: MonitoredConnection, server: str, fresh_password: Callable[[], str | None]) -> None:
         """Watch until :meth:`stop` is called, or the session is garbage.
 
         Args:
@@ -146,17 +146,19 @@ class Watch:
         """End the thread, without waiting for it."""
         self._stopped.set()
 
-    def _run(self, reference: Callable[[], Watched | None], server: str, fresh: Callable[[], str | None]) -> None:
+    def _run(
+        self, reference: Callable[[], MonitoredConnection | None], server: str, fresh: Callable[[], str | None]
+    ) -> None:
         while not self._stopped.wait(TICK_S):
             session = reference() if self._is_waiting else None
             if session is not None:
                 self._follow_call(session, server, fresh)
             del session  # a connection that nobody has closed must not keep its locks
 
-    def _follow_call(self, session: Watched, server: str, fresh_password: Callable[[], str | None]) -> None:
+    def _follow_call(self, session: MonitoredConnection, server: str, fresh_password: Callable[[], str | None]) -> None:
         """Return when the current call has ended, has made progress, or was given up."""
         before = (self._calls, session.traffic())
-        wait = Wait()
+        wait = StalledCall()
         finding = None
         counted_s = monotonic()
         while not self._stopped.wait(TICK_S):
@@ -173,26 +175,26 @@ class Watch:
             if wait.is_ended_by(finding):
                 self._give_up(session, f"no answer from {server} for {wait.total_s:.0f} s: {finding.value}")
                 return
-            if is_new and finding is Finding.WORKING:
+            if is_new and finding is SessionStatus.WORKING:
                 _log.info("{server} is still working on a statement of this process", server=server)
-            if finding is Finding.REFUSED:  # the password may have expired; the command's next output may differ
+            if finding is SessionStatus.REFUSED:  # the password may have expired; the command's next output may differ
                 with suppress(BackendError):
                     self._password = fresh_password()
             finding = None
 
-    def _is_unchanged(self, session: Watched, before: tuple[int, bytes]) -> bool:
+    def _is_unchanged(self, session: MonitoredConnection, before: tuple[int, bytes]) -> bool:
         return self._is_waiting and (self._calls, session.traffic()) == before
 
-    def _ask(self, session: Watched) -> Finding:
+    def _ask(self, session: MonitoredConnection) -> SessionStatus:
         try:
             return session.ask_server(self._password)
         except OSError:  # this process has no descriptor left, which says nothing about the server
-            return Finding.REFUSED
+            return SessionStatus.REFUSED
         except Exception:  # without this thread, the call could wait for ever
             _log.failure("unexpected error while asking the database server about a session")
-            return Finding.REFUSED
+            return SessionStatus.REFUSED
 
-    def _give_up(self, session: Watched, reason: str) -> None:
+    def _give_up(self, session: MonitoredConnection, reason: str) -> None:
         self.reason = reason
         _log.warn("closing a connection to the database: {reason}", reason=reason)
         self.stop()

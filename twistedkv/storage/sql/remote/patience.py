@@ -9,12 +9,12 @@ from threading import Event
 from time import monotonic
 from typing import Final
 
-PATIENCE_S: Final = 5.0  # for a table that is in use; then the rebuilding fails
+TIMEOUT_S: Final = 5.0  # for a table that is in use; then the rebuilding fails
 PAUSE_S: Final = 1.0  # between two attempts
 STEP_S: Final = 0.02  # a step without an attempt takes this long, because its caller may call again at once
 
 
-class Patience:
+class LockRetry:
     """When to try again, and when to give up. The member does its other work between the steps."""
 
     def __init__(self) -> None:
@@ -31,10 +31,10 @@ class Patience:
     def note_in_use(self) -> bool:
         """An attempt has found the table in use. Returns whether to try again."""
         now_s = monotonic()
-        if self._first_s is None or now_s - self._last_s > PAUSE_S + PATIENCE_S:  # or the last caller has given up
+        if self._first_s is None or now_s - self._last_s > PAUSE_S + TIMEOUT_S:  # or the last caller has given up
             self._first_s = now_s
         self._last_s = now_s
-        if now_s - self._first_s < PATIENCE_S:
+        if now_s - self._first_s < TIMEOUT_S:
             return True
         self.reset()
         return False

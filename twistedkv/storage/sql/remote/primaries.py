@@ -1,7 +1,7 @@
 """Chooses among the servers of one URL, and notices when two of them accept writes.
 
 A lock holds on one server only. So before each connection that may write, and regularly afterwards, all servers are
-asked for their role and for what they have of the member's database. :class:`Choice` has the rules:
+asked for their role and for what they have of the member's database. :class:`PrimarySelector` has the rules:
 
 - A process that does not serve the member yet needs exactly one primary, and no other server may be ahead of it.
 - A process that serves the member stays on its server and warns, unless another process has used the other primary.
@@ -43,7 +43,7 @@ _silent: Final[set[str]] = set()
 _log = Logger()
 
 
-class Role(Enum):
+class ServerRole(Enum):
     """What a server does with writes."""
 
     PRIMARY = auto()
@@ -52,13 +52,13 @@ class Role(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Copy:
+class ServerStatus:
     """The member's database, as one address of the URL shows it."""
 
     address: str
     # Equal for all names of one server until it restarts. Within one survey, also equal for all nodes of one cluster.
     server: str
-    role: Role
+    role: ServerRole
     is_in_use: bool  # a process has locked it
     writer: bytes | None  # the process that has last written the state; None if that could not be read
     wal_rows: int | None  # the number of the WAL's last row; 0 without a WAL, and None if that could not be read
@@ -68,30 +68,30 @@ class Copy:
         facts = [f"log up to row {self.wal_rows}"] if self.wal_rows else []
         if self.is_in_use:
             facts.append("in use")
-        if self.role is Role.WRITABLE_REPLICA:
+        if self.role is ServerRole.WRITABLE_REPLICA:
             facts.append("a replica")
         return f"{self.address} ({', '.join(facts)})" if facts else self.address
 
-    def is_behind(self, other: Copy) -> bool:
+    def is_behind(self, other: ServerStatus) -> bool:
         """Whether ``other`` is known to have a longer WAL."""
         return self.wal_rows is not None and other.wal_rows is not None and self.wal_rows < other.wal_rows
 
 
-class Hosts(Protocol):
+class ServerList(Protocol):
     """The servers of a URL, with the means to log in."""
 
     @property
     def addresses(self) -> Sequence[str]:
         """Their names for messages, in the order of the URL."""
 
-    def look(self, address: str) -> Copy:
+    def look(self, address: str) -> ServerStatus:
         """Ask one server in a session of its own, within a time limit. Raises the driver's errors."""
 
-    def failure(self, answers: Mapping[str, Copy | Exception]) -> Exception:
+    def failure(self, answers: Mapping[str, ServerStatus | Exception]) -> Exception:
         """The error to raise because no server accepts writes."""
 
 
-class Abortable(Protocol):
+class AbortableSession(Protocol):
     """A connection of a driver."""
 
     @property
@@ -108,18 +108,18 @@ class _Place(NamedTuple):
     address: str
     server: str | None  # see Copy; None if no survey has chosen the address
 
-    def is_at(self, copy: Copy | None) -> bool:
+    def is_at(self, copy: ServerStatus | None) -> bool:
         return copy is not None and (self.address == copy.address or self.server == copy.server)
 
 
-class Verdict(NamedTuple):
+class PrimarySelection(NamedTuple):
     """The result of a survey in which at least one server accepts writes."""
 
-    chosen: Copy | None  # None if no server may be used
+    chosen: ServerStatus | None  # None if no server may be used
     problem: str = ""  # with its remedy; a warning if a server was chosen nevertheless
 
 
-class Choice:
+class PrimarySelector:
     """The rules by which one process chooses a server, and what it remembers for them. Does no I/O.
 
     Attributes:
@@ -129,27 +129,29 @@ class Choice:
     """
 
     def __init__(self) -> None:
-        self.last: Copy | None = None
+        self.last: ServerStatus | None = None
         self.is_serving = False
-        self._furthest: Copy | None = None  # the copy with the longest WAL when there were last several primaries
+        self._furthest: ServerStatus | None = (
+            None  # the copy with the longest WAL when there were last several primaries
+        )
 
-    def judge(self, copies: Sequence[Copy]) -> Verdict:
+    def judge(self, copies: Sequence[ServerStatus]) -> PrimarySelection:
         """Choose among the servers that have answered, of which at least one accepts writes."""
         writable = self._writable_servers(copies)
         if len(writable) > 1:
             return self._among_several(writable)
         (only,) = writable
         problem = self._why_outdated(only, [copy for copy in copies if copy.server != only.server])
-        return Verdict(None, problem) if problem else Verdict(only)
+        return PrimarySelection(None, problem) if problem else PrimarySelection(only)
 
-    def why_not_read(self, copies: Sequence[Copy]) -> str:
+    def why_not_read(self, copies: Sequence[ServerStatus]) -> str:
         """Why a session that only reads must not take the first of these servers; empty if it may."""
         writable = self._writable_servers(copies)
-        if self.is_serving or len(writable) < 2 or not any(copy.role is Role.PRIMARY for copy in writable):
+        if self.is_serving or len(writable) < 2 or not any(copy.role is ServerRole.PRIMARY for copy in writable):
             return ""
         return f"{_several(writable)}; one of them may be outdated, so name only the server that you want to read"
 
-    def remember(self, copies: Sequence[Copy], verdict: Verdict) -> None:
+    def remember(self, copies: Sequence[ServerStatus], verdict: PrimarySelection) -> None:
         """Note a verdict on which the process acts."""
         writable = self._writable_servers(copies)
         if len(writable) > 1:
@@ -163,43 +165,43 @@ class Choice:
             chosen = replace(chosen, writer=self.last.writer)
         self.last = chosen
 
-    def is_used_by_another(self, copy: Copy) -> bool:
+    def is_used_by_another(self, copy: ServerStatus) -> bool:
         """Whether a process has locked this copy that is not the last writer of the chosen one."""
         last = self.last
-        if last is None or copy.server == last.server or copy.role is Role.READ_ONLY:
+        if last is None or copy.server == last.server or copy.role is ServerRole.READ_ONLY:
             return False
         return copy.is_in_use and copy.writer not in (None, last.writer)
 
-    def _writable_servers(self, copies: Sequence[Copy]) -> list[Copy]:
+    def _writable_servers(self, copies: Sequence[ServerStatus]) -> list[ServerStatus]:
         """One copy for each server or cluster that accepts writes, if possible at the address that was used last."""
-        servers: dict[str, Copy] = {}
+        servers: dict[str, ServerStatus] = {}
         for copy in sorted(copies, key=lambda copy: not self._is_last(copy)):
-            if copy.role is not Role.READ_ONLY:
+            if copy.role is not ServerRole.READ_ONLY:
                 servers.setdefault(copy.server, copy)
         return list(servers.values())
 
-    def _is_last(self, copy: Copy) -> bool:
+    def _is_last(self, copy: ServerStatus) -> bool:
         return self.last is not None and copy.address == self.last.address
 
-    def _among_several(self, writable: Sequence[Copy]) -> Verdict:
+    def _among_several(self, writable: Sequence[ServerStatus]) -> PrimarySelection:
         several = _several(writable)
         own = self._own_among(writable)
         if own is None:
-            return Verdict(None, f"{several}; a second process could serve this member, so {_ONE_PRIMARY}")
+            return PrimarySelection(None, f"{several}; a second process could serve this member, so {_ONE_PRIMARY}")
         others = [copy for copy in writable if copy is not own]
         for other in others:
             if self._has_rival(other, own):
                 rival = f"another process has used {other.address}, so this one does not write"
-                return Verdict(None, f"{several}; {rival}; {_ONE_PRIMARY}")
-        primaries = [copy for copy in writable if copy.role is Role.PRIMARY]
+                return PrimarySelection(None, f"{several}; {rival}; {_ONE_PRIMARY}")
+        primaries = [copy for copy in writable if copy.role is ServerRole.PRIMARY]
         chosen = primaries[0] if len(primaries) == 1 else own  # after a switchover that has left out read_only
-        return Verdict(
+        return PrimarySelection(
             chosen,
             f"{several}; this process uses {chosen.address}, but none can start or take over until you stop the "
             "others, make them read-only, or remove them from --storage",
         )
 
-    def _own_among(self, writable: Sequence[Copy]) -> Copy | None:
+    def _own_among(self, writable: Sequence[ServerStatus]) -> ServerStatus | None:
         """The copy that has all writes of this process; None if it does not serve the member, or there is none."""
         if not self.is_serving or self.last is None:
             return None
@@ -209,7 +211,7 @@ class Choice:
         nodes = [copy for copy in writable if copy.is_cluster and copy.writer == self.last.writer]
         return nodes[0] if len(nodes) == 1 else None
 
-    def _has_rival(self, other: Copy, own: Copy) -> bool:
+    def _has_rival(self, other: ServerStatus, own: ServerStatus) -> bool:
         """Whether another process serves the member from ``other``, or has written there what ``own`` cannot have."""
         assert self.last is not None
         if other.writer is None or other.writer == (own.writer or self.last.writer):
@@ -218,7 +220,7 @@ class Choice:
             return True
         return bool(other.wal_rows) and own.wal_rows is not None and not other.is_behind(own)
 
-    def _why_outdated(self, only: Copy, read_only: Sequence[Copy]) -> str:
+    def _why_outdated(self, only: ServerStatus, read_only: Sequence[ServerStatus]) -> str:
         """Why the only writable server must not be used; empty if it may."""
         if self.is_serving and self.last is not None and (self._is_last(only) or only.writer == self.last.writer):
             return ""
@@ -237,8 +239,8 @@ class Choice:
         return ""
 
 
-class Primaries:
-    """Applies a :class:`Choice` to the sessions of one process. May be used on several threads.
+class PrimaryMonitor:
+    """Applies a :class:`PrimarySelector` to the sessions of one process. May be used on several threads.
 
     Args:
         database: the name for messages.
@@ -254,14 +256,14 @@ class Primaries:
         self._database = database
         self._interrupted = interrupted
         self._lock = Lock()
-        self._choice = Choice()
-        self._sessions: WeakKeyDictionary[Abortable, _Place] = WeakKeyDictionary()
+        self._choice = PrimarySelector()
+        self._sessions: WeakKeyDictionary[AbortableSession, _Place] = WeakKeyDictionary()
         self._watcher: Thread | None = None
         self._watch_at_s = -inf
-        self._hosts: Hosts | None = None  # of the watcher
+        self._hosts: ServerList | None = None  # of the watcher
         self._hosts_until_s = -inf
 
-    def choose(self, hosts: Hosts) -> str:
+    def choose(self, hosts: ServerList) -> str:
         """The address to connect to. Ends the sessions of this process on other servers. Blocks.
 
         Raises:
@@ -276,7 +278,7 @@ class Primaries:
             raise DatabaseUnavailableError(f"{self._database}: {verdict.problem}")
         return verdict.chosen.address
 
-    def allow_reading(self, hosts: Hosts) -> None:
+    def allow_reading(self, hosts: ServerList) -> None:
         """Check the servers before a connection that only reads. Blocks.
 
         Raises:
@@ -288,7 +290,7 @@ class Primaries:
         if problem:
             raise DatabaseUnavailableError(f"{self._database}: {problem}")
 
-    def add(self, session: Abortable, address: str) -> None:
+    def add(self, session: AbortableSession, address: str) -> None:
         """Note a new session that may write."""
         with self._lock:
             last = self._choice.last
@@ -300,7 +302,7 @@ class Primaries:
         self._choice.is_serving = True
         self._watch_at_s = -inf  # the last survey may be as old as the wait for the lock
 
-    def leave(self, reason: str, except_at: Copy | None = None) -> None:
+    def leave(self, reason: str, except_at: ServerStatus | None = None) -> None:
         """End the sessions that may write, so that the state and the WAL both choose a server again."""
         with self._lock:
             sessions = [session for session, place in self._sessions.items() if not place.is_at(except_at)]
@@ -312,7 +314,7 @@ class Primaries:
         for session in sessions:
             session.abort()
 
-    def watch(self, find_hosts: Callable[[], Hosts]) -> None:
+    def watch(self, find_hosts: Callable[[], ServerList]) -> None:
         """Begin a survey in the background if one is due. It ends the sessions if their server must not be used."""
         if monotonic() < self._watch_at_s or (self._watcher is not None and self._watcher.is_alive()):
             return
@@ -320,7 +322,7 @@ class Primaries:
         self._watcher = Thread(target=self._watch, args=(find_hosts,), name="primaries", daemon=True)
         self._watcher.start()
 
-    def _watch(self, find_hosts: Callable[[], Hosts]) -> None:
+    def _watch(self, find_hosts: Callable[[], ServerList]) -> None:
         last = self._choice.last
         try:
             if self._hosts is None or monotonic() >= self._hosts_until_s:
@@ -332,7 +334,7 @@ class Primaries:
         if last is None or last is not self._choice.last:
             return  # a new connection has made a later survey
         copies = _copies(answers)
-        if not isinstance(answers.get(last.address), Copy):
+        if not isinstance(answers.get(last.address), ServerStatus):
             # It may only refuse new sessions. If it is gone, the sessions notice that themselves.
             if self._choice.is_serving and any(self._choice.is_used_by_another(copy) for copy in copies):
                 self.leave(f"{last.address} does not answer, and another process uses another server")
@@ -340,14 +342,14 @@ class Primaries:
         if self._act_on(copies) is None:
             self.leave(f"{last.address} has become read-only")
 
-    def _act_on(self, copies: Sequence[Copy]) -> Verdict | None:
+    def _act_on(self, copies: Sequence[ServerStatus]) -> PrimarySelection | None:
         """Judge, warn, and end the sessions that are on a wrong server. Returns None if no server accepts writes."""
         if not _has_writable(copies):
             return None
         with self._lock:
             verdict = self._choice.judge(copies)
             self._choice.remember(copies, verdict)
-            self.are_several = len({copy.server for copy in copies if copy.role is not Role.READ_ONLY}) > 1
+            self.are_several = len({copy.server for copy in copies if copy.role is not ServerRole.READ_ONLY}) > 1
             had_warning = self._has_warned
             if verdict.chosen is not None:
                 self._has_warned = bool(verdict.problem)
@@ -362,7 +364,7 @@ class Primaries:
             self.leave(f"{verdict.chosen.address} is the primary now", except_at=verdict.chosen)
         return verdict
 
-    def _survey_twice(self, hosts: Hosts) -> dict[str, Copy | Exception]:
+    def _survey_twice(self, hosts: ServerList) -> dict[str, ServerStatus | Exception]:
         """Ask again if there is a problem, because answers from before and after a switchover may only suggest one."""
         answers = self._survey(hosts)
         copies = _copies(answers)
@@ -370,9 +372,9 @@ class Primaries:
             has_problem = _has_writable(copies) and bool(self._choice.judge(copies).problem)
         return self._survey(hosts) if has_problem else answers
 
-    def _survey(self, hosts: Hosts) -> dict[str, Copy | Exception]:
+    def _survey(self, hosts: ServerList) -> dict[str, ServerStatus | Exception]:
         """Ask all servers at once. The answers are in the order of the URL; late ones are missing."""
-        arrivals: SimpleQueue[tuple[str, Copy | Exception]] = SimpleQueue()
+        arrivals: SimpleQueue[tuple[str, ServerStatus | Exception]] = SimpleQueue()
 
         def ask(address: str) -> None:
             try:
@@ -389,7 +391,7 @@ class Primaries:
         hurried = (pending & _silent) - {last.address if last else ""}
         for address in pending:
             Thread(target=ask, args=(address,), name="survey", daemon=True).start()
-        answers: dict[str, Copy | Exception] = {}
+        answers: dict[str, ServerStatus | Exception] = {}
         found_s = inf  # when the first writable server has answered
         while pending and monotonic() < found_s + (SILENT_ANSWER_S if pending <= hurried else ANSWER_S):
             if self._interrupted.is_set():
@@ -398,19 +400,19 @@ class Primaries:
                 address, answer = arrivals.get(timeout=_INTERRUPT_S)
                 pending.remove(address)
                 answers[address] = answer
-                if isinstance(answer, Copy) and answer.role is not Role.READ_ONLY:
+                if isinstance(answer, ServerStatus) and answer.role is not ServerRole.READ_ONLY:
                     found_s = min(found_s, monotonic())
-        _silent.update(address for address in hosts.addresses if not isinstance(answers.get(address), Copy))
+        _silent.update(address for address in hosts.addresses if not isinstance(answers.get(address), ServerStatus))
         return {address: answers[address] for address in hosts.addresses if address in answers}
 
 
-def _several(writable: Sequence[Copy]) -> str:
+def _several(writable: Sequence[ServerStatus]) -> str:
     return f"several servers are writable: {' and '.join(map(str, writable))}"
 
 
-def _copies(answers: Mapping[str, Copy | Exception]) -> list[Copy]:
-    return [answer for answer in answers.values() if isinstance(answer, Copy)]
+def _copies(answers: Mapping[str, ServerStatus | Exception]) -> list[ServerStatus]:
+    return [answer for answer in answers.values() if isinstance(answer, ServerStatus)]
 
 
-def _has_writable(copies: Sequence[Copy]) -> bool:
-    return any(copy.role is not Role.READ_ONLY for copy in copies)
+def _has_writable(copies: Sequence[ServerStatus]) -> bool:
+    return any(copy.role is not ServerRole.READ_ONLY for copy in copies)

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.keepers import NEW_URL, KeeperCase, redemption
 from tests.support.wires import removed
 from twistedkv.app.pki.cluster.joining import asks_for_vote, remember_replica
-from twistedkv.config.invitations import Token
+from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
 from twistedkv.errors import Code
@@ -26,7 +26,7 @@ class VoteTests(SynchronousTestCase):
         (self.data / "pki").mkdir(parents=True)
 
     def config(self, *, for_replica: bool = False, **flags: str) -> Config:
-        token = Token(Invitation(name="r", is_member=True, is_replica=for_replica))
+        token = InvitationToken(Invitation(name="r", is_member=True, is_replica=for_replica))
         return load_config({"join": token.text, "data-dir": str(self.data), "address": "192.0.2.9", **flags}, {})
 
     def test_invited_as_replica(self) -> None:

@@ -12,7 +12,7 @@ from tests.support.keepers import BEGIN, KeeperCase
 from tests.support.logs import logged_warnings
 from tests.support.wires import removed
 from twistedkv.app.pki.cluster import records, rotation
-from twistedkv.app.pki.cluster.keeper import INTERVAL_S, State
+from twistedkv.app.pki.cluster.keeper import INTERVAL_S, ReconcilerState
 from twistedkv.app.pki.cluster.records import authorities_of, id_of
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.signing import Issuer, is_signed_by
@@ -20,7 +20,7 @@ from twistedkv.errors import Code, StoppedError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import CA_NAME, DER, key_pem, new_key
 from twistedkv.server.peersite import PeerSite
-from twistedkv.state.cluster.levels import CERTIFICATE_REGISTER
+from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY
 from twistedkv.state.cluster.register import revocation
 from twistedkv.storage.backend import BackendError, Bucket
 
@@ -29,7 +29,7 @@ ADOPT, ROTATE, FINISH = pb.AdoptRequest(), pb.RotateRequest(), pb.RotateRequest(
 
 class BeginningTests(KeeperCase):
     def assert_not_begun(self) -> None:
-        self.assertLess(self.stations[1].member.state.applier.feature_level, CERTIFICATE_REGISTER)
+        self.assertLess(self.stations[1].member.state.applier.feature_level, CERTIFICATE_REGISTRY)
         self.assertEqual(self.register.changes, 0)
 
     def test_not_until_needed(self) -> None:
@@ -165,13 +165,13 @@ class StepTests(KeeperCase):
         authority = self.home(1) / "ca.crt"
         moved = authority.rename(self.home(1) / "moved")  # any step would fail
         self.run_for(10.0)
-        self.assertIs(self.keeper.state, State.CURRENT)
+        self.assertIs(self.keeper.state, ReconcilerState.CURRENT)
         self.seen[1].saw(self.shop.public_bytes(DER))
         self.run_for(INTERVAL_S)
-        self.assertIs(self.keeper.state, State.OUTDATED)
+        self.assertIs(self.keeper.state, ReconcilerState.OUTDATED)
         moved.rename(authority)
         self.run_for(INTERVAL_S)
-        self.assertIs(self.keeper.state, State.CURRENT)
+        self.assertIs(self.keeper.state, ReconcilerState.CURRENT)
 
     def test_revocation_while_a_step_hangs(self) -> None:
         """A revocation takes effect within one interval, whatever the step waits for."""
@@ -186,7 +186,7 @@ class StepTests(KeeperCase):
         self.hang()
         warnings = logged_warnings(self)
         self.keeper.stopService()
-        self.assertEqual((self.keeper.state, warnings), (State.OUTDATED, []))
+        self.assertEqual((self.keeper.state, warnings), (ReconcilerState.OUTDATED, []))
         self.share = lambda: succeed(None)
         self.keeper.startService()
         self.until_stage(pb.CLIENTS)
@@ -206,7 +206,7 @@ class StepTests(KeeperCase):
         self.share = lambda: fail(BackendError("the database is away"))
         self.answer("Rotate", ROTATE)
         self.run_for(10.0)
-        self.assertEqual((self.keeper.state, self.register.authority.stage), (State.OUTDATED, pb.TRUSTING))
+        self.assertEqual((self.keeper.state, self.register.authority.stage), (ReconcilerState.OUTDATED, pb.TRUSTING))
         self.assertEqual(len(warnings), 1)
         self.share = lambda: succeed(None)
         self.until_stage(pb.CLIENTS)

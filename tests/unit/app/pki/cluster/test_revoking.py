@@ -10,16 +10,16 @@ from twisted.internet.defer import Deferred
 
 from tests.support.keepers import BEGIN, KeeperCase, peer_with, redemption
 from tests.support.wires import removed
-from twistedkv.app.pki.cluster.keeper import State
+from twistedkv.app.pki.cluster.keeper import ReconcilerState
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.records import described, id_of
 from twistedkv.app.pki.cluster.revoking import CONFIRM_PATH
-from twistedkv.app.pki.files.directory import Certificates, read_certificate, read_keys
+from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate, read_keys
 from twistedkv.app.pki.files.issuing import ensure_certificates, issue_user_certificate
 from twistedkv.errors import Code, UserNotFoundError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, new_key
-from twistedkv.protocols.tls.refusals import GRACE_S, Origin
+from twistedkv.protocols.tls.refusals import GRACE_S, ConnectionOrigin
 from twistedkv.server.peersite import PeerSite
 
 CONFIRMED = pb.Confirmation.CONFIRMED
@@ -91,7 +91,7 @@ class ConfirmationTests(_Case):
         sharing = []
         self.share = lambda: sharing.append(Deferred()) or sharing[-1]
         self.answer("Rotate", pb.RotateRequest())
-        self.until(lambda: sharing and self.keepers[1].state is State.OUTDATED)
+        self.until(lambda: sharing and self.keepers[1].state is ReconcilerState.OUTDATED)
         ann = read_certificate(issue_user_certificate(self.directory / "ca", "ann", None, now=BEGIN))
         self.seen[1].saw(ann.public_bytes(DER))
         self.assertEqual(self.outcomes(pb.RevokeRequest(name="ann")), [CONFIRMED] * 3)
@@ -112,7 +112,7 @@ class ConfirmationTests(_Case):
 
 class MemberKeyTests(_Case):
     def client_of(self, member_id: int) -> x509.Certificate:
-        pair = Certificates.at(self.home(member_id)).client
+        pair = CertificateFiles.at(self.home(member_id)).client
         certificate = read_certificate(pair)
         self.assertEqual(read_keys(pair)[0].public_key(), certificate.public_key())
         return certificate
@@ -172,7 +172,9 @@ class MemberKeyTests(_Case):
     def test_own_key(self) -> None:
         """Only a caller who revokes its own key keeps its connection, and only for that response."""
         caller = peer_with(self.client_of(1))
-        is_spared = partial(self.contexts[1].enforcement.spares, Origin(caller.host, caller.port, caller.certificate))
+        is_spared = partial(
+            self.contexts[1].enforcement.spares, ConnectionOrigin(caller.host, caller.port, caller.certificate)
+        )
         self.outcomes()
         self.assertFalse(is_spared())
         self.outcomes(by_file(self.client_of(1)))
@@ -223,7 +225,7 @@ class DeletionTests(_Case):
     def test_namesakes(self) -> None:
         """Members, their invitations and the administrators' certificates outlive users with the same names."""
         self.invite("d", is_member=True)
-        administrator = read_certificate(Certificates.at(self.directory / "ca").client)
+        administrator = read_certificate(CertificateFiles.at(self.directory / "ca").client)
         self.seen[2].saw(administrator.public_bytes(DER))
         for name in ("m1", "d", CLIENT_NAME):
             self.successResultOf(self.delete(name))

@@ -10,10 +10,10 @@ from cryptography import x509
 from tests.simulation.machines.tls import shake_hands, without_date_checks
 from tests.support.keepers import KeeperCase
 from tests.support.pki import limit_path_length
-from twistedkv.app.pki.cluster.following import Reporter
+from twistedkv.app.pki.cluster.following import ProgressReporter
 from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files import crosssigning
-from twistedkv.app.pki.files.directory import Certificates, read_chain
+from twistedkv.app.pki.files.directory import CertificateFiles, read_chain
 from twistedkv.app.pki.files.signing import Issuer, subject_of
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.contexts import TLSConfig
@@ -64,7 +64,7 @@ class RotationCase(KeeperCase):
 
     def verifies(self, authority: x509.Certificate, member_id: int = 1) -> bool:
         """Whether a client with a current certificate, which trusts only this CA, can connect."""
-        own = Certificates.at(self.home(member_id)).client
+        own = CertificateFiles.at(self.home(member_id)).client
         tls = TLSConfig(str(own.certificate), str(own.key), self.saved(authority))
         return self.connects(tls, self.contexts[member_id])
 
@@ -74,7 +74,7 @@ class RotationCase(KeeperCase):
         return self.connects(TLSConfig(pair, pair, self.saved(self.newest)), self.contexts[1])
 
     def chain(self, member_id: int = 1) -> list[x509.Certificate]:
-        return read_chain(Certificates.at(self.home(member_id)).server)
+        return read_chain(CertificateFiles.at(self.home(member_id)).server)
 
 
 class CrossSigningTests(RotationCase):
@@ -195,7 +195,7 @@ class ShutOutTests(RotationCase):
     def test_server_with_the_old_ca(self) -> None:
         """A cross-certificate does not make the new CA's clients valid for a server that trusts only the old CA."""
         old = self.saved(self.replace())
-        own = Certificates.at(self.home(1)).server
+        own = CertificateFiles.at(self.home(1)).server
         server = ServerContext(TLSConfig(str(own.certificate), str(own.key), old), self.clock)
         for issuer, is_admitted in ((self.first_issuer, True), (self.files[1].issuer(self.newest), False)):
             pair = self.saved(self.issued_by(issuer), *self.chain(), key=self.key)
@@ -270,14 +270,14 @@ class RestartTests(RotationCase):
 
     def test_member_of_an_earlier_release(self) -> None:
         """The program is waited for until all members send cross-certificates."""
-        current, earlier_releases = Reporter._progress, {3}
+        current, earlier_releases = ProgressReporter._progress, {3}
 
-        def progress(reporter: Reporter, authority: pb.Authority) -> pb.Progress:
+        def progress(reporter: ProgressReporter, authority: pb.Authority) -> pb.Progress:
             made = current(reporter, authority)
             made.sends_cross_certificates = made.member not in earlier_releases
             return made
 
-        self.patch(Reporter, "_progress", progress)
+        self.patch(ProgressReporter, "_progress", progress)
         self.begin_with_program()
         self.renewed(self.shop)
         self.assertEqual(self.awaited(), ["shop"])

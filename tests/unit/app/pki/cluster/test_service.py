@@ -9,13 +9,13 @@ from twisted.internet.defer import Deferred
 
 from tests.support.keepers import BEGIN, NEW_URL, KeeperCase, own_options, peer_with, redemption
 from tests.support.wires import removed
-from twistedkv.app.pki.cluster.records import RegisterWriter, id_of
+from twistedkv.app.pki.cluster.records import RegistryWriter, id_of
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.issuing import ensure_certificates, issue_user_certificate
 from twistedkv.app.pki.files.signing import CLIENT_AUTH, hosts_of, subject_names
 from twistedkv.errors import Code
 from twistedkv.pb import certificates_pb2 as pb
-from twistedkv.protocols.rpc import Peer
+from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import (
     CLIENT_NAME,
@@ -26,7 +26,7 @@ from twistedkv.protocols.tls.issued import (
     names_its_user,
     new_key,
 )
-from twistedkv.state.cluster.register import RegisterChangedError, revocation
+from twistedkv.state.cluster.register import RegistryChangedError, revocation
 
 INVALID, DENIED = Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED
 
@@ -103,19 +103,19 @@ class InvitationTests(KeeperCase):
         invitation = self.invite("shop")
         calls = [self.begin("Redeem", redemption([new_key()]), invitation, at) for at in (2, 2, 3)]
         self.done(*calls)
-        self.assertEqual([type(each.error) for each in calls if not each.sent], [RegisterChangedError] * 2)
+        self.assertEqual([type(each.error) for each in calls if not each.sent], [RegistryChangedError] * 2)
 
     def test_revoked_while_redeemed(self) -> None:
         """If a user is revoked just before its certificate is recorded, it does not get that certificate."""
         invitation = self.invite("shop")
-        propose = RegisterWriter.propose
+        propose = RegistryWriter.propose
 
-        def revoke_first(writer: RegisterWriter, records: Iterable[pb.Record]) -> Deferred[bytes]:
+        def revoke_first(writer: RegistryWriter, records: Iterable[pb.Record]) -> Deferred[bytes]:
             if (known := self.register.issued(id_of(invitation))) and known.redeemed_by:
                 propose(writer, [revocation(known)])
             return propose(writer, records)
 
-        self.patch(RegisterWriter, "propose", revoke_first)
+        self.patch(RegistryWriter, "propose", revoke_first)
         self.refused("Redeem", redemption([new_key()]), invitation, code=Code.ABORTED)
 
     def test_revoked_when_half_redeemed(self) -> None:
@@ -170,7 +170,7 @@ class SingleMemberTests(KeeperCase):
     def test_administrators(self) -> None:
         """Only the certificates of root and of members administer, even while authentication is disabled."""
         shop, root = self.user("shop"), self.user("root")
-        strangers = (peer_with(shop), peer_with(self.invite("root")), Peer("127.0.0.1", 1, None, False))
+        strangers = (peer_with(shop), peer_with(self.invite("root")), CallPeer("127.0.0.1", 1, None, False))
         for name, request in {
             "Invite": self.invitation("ann"),
             "List": pb.ListRequest(),

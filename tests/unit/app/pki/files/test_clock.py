@@ -16,7 +16,7 @@ from twistedkv.app.pki.files.clock import span_at
 from twistedkv.app.pki.files.directory import CertificateFileError, read_certificate
 from twistedkv.app.pki.files.issuing import issue_certificates
 from twistedkv.app.pki.files.options import own_files
-from twistedkv.app.pki.files.span import Span
+from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.load import load_config
 
 YEAR = 365
@@ -36,7 +36,7 @@ class ClockCase(SynchronousTestCase):
         self.files = own_files(self.config)
         self.home = self.files.ca.certificate.parent
 
-    def start(self, *days: float) -> Span:
+    def start(self, *days: float) -> ClockRange:
         """Start the member once on each of these days, by its clock. Returns what it makes of the last one."""
         for day in days:
             with_own_certificates(self.config, SetPlatform(Clock(), lambda day=day: on(day), "machine"))
@@ -77,7 +77,7 @@ class ConfirmationTests(ClockCase):
         self.start(0)
         for day in range(3, 20):
             now = on(day)
-            self.assertEqual(self.start(day), Span(now=now, earliest=now, latest=now, reached=now))
+            self.assertEqual(self.start(day), ClockRange(now=now, earliest=now, latest=now, reached=now))
 
     def test_wrong_for_a_day(self) -> None:
         """No wrong reading is confirmed in two days, whatever the number of starts."""

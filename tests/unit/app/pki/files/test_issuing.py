@@ -22,7 +22,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.certificates import authority
 from tests.support.pki import real_now
 from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere
-from twistedkv.app.pki.files.directory import CertificateFileError, Certificates, Pair
+from twistedkv.app.pki.files.directory import CertificateFileError, CertificateFiles, KeyPairFiles
 from twistedkv.app.pki.files.issuing import (
     ensure_certificates,
     given_certificates,
@@ -35,7 +35,7 @@ from twistedkv.protocols.tls.contexts import TLSConfig, client_context, server_c
 START = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
 
 
-def load(pair: Pair) -> x509.Certificate:
+def load(pair: KeyPairFiles) -> x509.Certificate:
     return x509.load_pem_x509_certificate(pair.certificate.read_bytes())
 
 
@@ -44,7 +44,7 @@ class EnsureCertificatesTests(SynchronousTestCase):
         self.home = Path(self.mktemp())
         self.now = START
 
-    def ensure(self, *hosts: str) -> Certificates:
+    def ensure(self, *hosts: str) -> CertificateFiles:
         return ensure_certificates(self.home, hosts, now=self.now)
 
     def content(self) -> dict[str, bytes]:
@@ -208,10 +208,10 @@ class OneAuthorityTests(SynchronousTestCase):
         self.root = Path(self.mktemp())
         self.now = START
 
-    def issue(self, name: str, *hosts: str) -> Certificates:
+    def issue(self, name: str, *hosts: str) -> CertificateFiles:
         return issue_certificates(self.root / name, self.root / "ca", hosts, now=self.now)
 
-    def given(self, name: str, *hosts: str) -> Certificates:
+    def given(self, name: str, *hosts: str) -> CertificateFiles:
         return given_certificates(self.root / name, hosts, now=self.now)
 
     def later(self, days: float) -> None:
@@ -310,7 +310,7 @@ class OtherAuthorityTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.root = Path(self.mktemp())
 
-    def issue(self) -> Certificates:
+    def issue(self) -> CertificateFiles:
         return issue_certificates(self.root / "a", self.root / "ca", ("10.0.0.1",), now=real_now())
 
     def assertRefused(self, reason: str) -> None:
@@ -368,7 +368,7 @@ class OtherAuthorityTests(SynchronousTestCase):
         self.assertRaises(CertificateFileError, given_certificates, self.root / "a", ("a.example.org",), now=START)
 
 
-def trust_each_other(made: Certificates) -> bool:
+def trust_each_other(made: CertificateFiles) -> bool:
     """Whether a server and a client with these certificates can connect."""
     ca = str(made.ca.certificate)
     server = server_context(TLSConfig(str(made.server.certificate), str(made.server.key), ca))

@@ -12,7 +12,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from twistedkv.client.discovery.checks import Check, Health
+from twistedkv.client.discovery.checks import Check, HealthMonitor
 from twistedkv.client.discovery.statuses import CheckResult
 
 
@@ -23,7 +23,7 @@ class HealthTests(SynchronousTestCase):
         self.runs = 0
         self.changes: list[CheckResult] = []
         self.warnings = logged_warnings(self)
-        self.health = Health(Check(self.database), cast(Any, self.clock), "web", False)
+        self.health = HealthMonitor(Check(self.database), cast(Any, self.clock), "web", False)
 
     async def database(self) -> object:
         self.runs += 1
@@ -97,7 +97,7 @@ class HealthTests(SynchronousTestCase):
                 cleanups.append(Deferred())
                 await cleanups[-1]
 
-        self.health = Health(Check(function), cast(Any, self.clock), "web", False)
+        self.health = HealthMonitor(Check(function), cast(Any, self.clock), "web", False)
         self.follow()
         self.assertEqual((self.after(20, None), len(cleanups)), ([(False, "no answer within 1 s")], 1))
         cleanups[0].callback(None)
@@ -120,7 +120,7 @@ class HealthTests(SynchronousTestCase):
 
     def test_own_pause(self) -> None:
         """An answer that could not be taken in time, because this process stood still, counts."""
-        self.health = Health(Check(self.database, failures=1), cast(Any, self.clock), "web", False)
+        self.health = HealthMonitor(Check(self.database, failures=1), cast(Any, self.clock), "web", False)
         self.follow()
         answer: Deferred[bool] = Deferred()
         self.after(1.9, answer)
@@ -135,7 +135,7 @@ class CheckTests(SynchronousTestCase):
         targets = ["http://a", "https://a", "tcp://a:1", "grpc://a:1/b", "grpcs://a:1", "true", print, lambda: None]
         checks = [*(Check(cast(Any, each), verify=False) for each in targets), Check("true", name="disk")]
         self.assertEqual(
-            [Health(each, cast(Any, Clock()), "", False).result.name for each in checks],
+            [HealthMonitor(each, cast(Any, Clock()), "", False).result.name for each in checks],
             ["http", "http", "tcp", "grpc", "grpc", "command", "print", "function", "disk"],
         )
 

@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.client.discovery.checks.httpprobe import HttpExchange
-from twistedkv.client.discovery.checks.outcomes import MAX_OUTPUT_BYTES, Excerpt, FailedError
+from twistedkv.client.discovery.checks.outcomes import MAX_OUTPUT_BYTES, FailedError, OutputSanitizer
 from twistedkv.client.discovery.checks.targets import parse_target
 
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -95,7 +95,7 @@ class ExcerptTests(SynchronousTestCase):
     def test_secrets(self) -> None:
         """A server that repeats the query or a header, or a part of them, does not get it stored."""
         headers = {"Authorization": "Bearer token-one", "Cookie": "a=cookie-two; b=c", "Host": "example.org"}
-        excerpt = Excerpt(parse_target("http://a/?full=true&key=th%2Free%21", headers, True).secrets())
+        excerpt = OutputSanitizer(parse_target("http://a/?full=true&key=th%2Free%21", headers, True).secrets())
         self.assertEqual(
             excerpt.of("401", b"/?full=true&key=th%2Free%21 th/ree! token-one cookie-two example.org true"),
             "401: /?*** *** *** *** example.org true",
@@ -104,7 +104,7 @@ class ExcerptTests(SynchronousTestCase):
     def test_escaped_secrets(self) -> None:
         """They are also found as pages, JSON and redirects to a login repeat them."""
         secret = 'ab/c+d "e"&<f>=='
-        excerpt = Excerpt(parse_target("http://a", {"X-Key": secret}, True).secrets())
+        excerpt = OutputSanitizer(parse_target("http://a", {"X-Key": secret}, True).secrets())
         in_json = json.dumps(secret)[1:-1]
         forms = [html.escape(secret), quote_plus(secret), quote(quote(secret)), in_json.replace("/", "\\/")]
         for form in (*forms, in_json.replace("&", "\\u0026"), secret.replace("/", "&#x2F;"), secret.upper()):
@@ -114,7 +114,9 @@ class ExcerptTests(SynchronousTestCase):
         """A token in the path, a decoded password, a cookie's value and secrets that overlap are hidden."""
         basic = b64encode(b"me:hunter:2").decode()
         headers = {"Authorization": f"Basic {basic}", "Cookie": 'a="x=y=z=1"; b=c', "A": "12345678", "B": "5678abcd"}
-        excerpt = Excerpt(parse_target("http://a/readiness/0123456789abcdeX?a=b&pin=123", headers, True).secrets())
+        excerpt = OutputSanitizer(
+            parse_target("http://a/readiness/0123456789abcdeX?a=b&pin=123", headers, True).secrets()
+        )
         self.assertEqual(
             excerpt.of("404", b"/readiness/0123456789abcdeX hunter:2 x=y=z=1 12345678abcd pin=123"),
             "404: /readiness/*** *** *** *** ***",
@@ -124,17 +126,17 @@ class ExcerptTests(SynchronousTestCase):
         """Commands and functions print URLs and headers that the check does not know, also where the output is cut."""
         for text in ("postgres://me:hush-hush@db", "http://a/?api_key=hush", "> Authorization: Bearer hush"):
             for padding in (0, *range(980, 1030)):
-                self.assertNotIn("hus", Excerpt().of("", f"{'.' * padding} {text}".encode()))
+                self.assertNotIn("hus", OutputSanitizer().of("", f"{'.' * padding} {text}".encode()))
 
     def test_secret_at_the_end(self) -> None:
         """No part of a secret is left where the output is cut."""
         for secret in ("s" * 10, "s" * 3000):
             for padding in range(0, 1100, 7):
-                self.assertNotIn("s", Excerpt([secret]).of("", b"." * padding + secret.encode() * 200))
+                self.assertNotIn("s", OutputSanitizer([secret]).of("", b"." * padding + secret.encode() * 200))
 
     @given(st.binary(), st.integers(1, 2000))
     def test_any_output(self, output: bytes, times: int) -> None:
         """It is short, and has nothing that a terminal would act on."""
-        text = Excerpt().of("200", output * times)
+        text = OutputSanitizer().of("200", output * times)
         self.assertLessEqual(len(text.encode()), MAX_OUTPUT_BYTES)
         self.assertNotRegex(text, "[\0\r\x1b\x9b]")

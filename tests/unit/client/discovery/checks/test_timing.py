@@ -6,13 +6,13 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.client.discovery.checks.timing import Batches, ConcurrencyLimiter, Deadline
+from twistedkv.client.discovery.checks.timing import CheckDeadline, CheckScheduler, ConcurrencyLimiter
 
 
 class DeadlineTests(SynchronousTestCase):
     def expiry_s(self, *steps_s: float) -> list[float]:
         clock, expired = Clock(), list[float]()
-        Deadline(clock, 1, lambda: expired.append(clock.seconds()))
+        CheckDeadline(clock, 1, lambda: expired.append(clock.seconds()))
         clock.pump(steps_s)
         return expired
 
@@ -34,7 +34,7 @@ class BatchesTests(SynchronousTestCase):
     def test_shared_timers(self) -> None:
         """Checks that are spread over a second need about ten timers, and each comes about on time."""
         clock, errors_s = Clock(), list[float]()
-        batches = Batches(clock)
+        batches = CheckScheduler(clock)
         for _ in range(200):
             due_s = clock.seconds() + 1
             batches.sleep(1).addCallback(lambda _, due_s=due_s: errors_s.append(abs(clock.seconds() - due_s)))
@@ -46,7 +46,7 @@ class BatchesTests(SynchronousTestCase):
     def test_cancelled_within_the_batch(self) -> None:
         """One check may end another of its batch."""
         clock = Clock()
-        batches = Batches(clock)
+        batches = CheckScheduler(clock)
         first, second, third = (batches.sleep(1) for _ in range(3))
         first.addCallback(lambda _: second.cancel())
         clock.advance(1)
