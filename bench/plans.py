@@ -22,7 +22,7 @@ from tests.support.servers.processes import Etcd37Process, EtcdProcess, Twistedk
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
-from twistedkv.keyspace.plans.applying import PlanExecutor, PlanReceipt
+from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt
 from twistedkv.keyspace.plans.kinds import plan_bring_back, plan_delete, plan_revert, plan_undo
 from twistedkv.keyspace.plans.plan import Plan
 from twistedkv.keyspace.plans.planner import LeasePolicy, Planner

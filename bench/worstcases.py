@@ -26,7 +26,7 @@ from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from tests.support.treecase import NOON_NS, RecordingHub
 from twistedkv.gocompat.forms import FormReader
 from twistedkv.keyspace.linediff import line_diff
-from twistedkv.keyspace.secrecy import looks_secret
+from twistedkv.keyspace.redaction import looks_secret
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.state.v2.tree import V2Store
 

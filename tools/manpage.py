@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS
+from twistedkv.app.process.startup import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS
 from twistedkv.cli.local import escaped
 from twistedkv.config.usage import sections, sentence
 

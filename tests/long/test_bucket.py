@@ -20,7 +20,7 @@ from tests.support.servers.s3 import PLACE, start_s3
 from tests.support.storage.databases import sqlite_at
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.bucket import S3Store
+from twistedkv.server.backup.s3 import S3Store
 from twistedkv.storage.backend import MAX_MAIN, last_of
 
 MAX_LOSS_S = 15

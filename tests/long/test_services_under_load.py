@@ -18,7 +18,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, Etcd37Process, ServerProcess, TwistedkvProcess
 from tests.support.servers.relay import Relay
 from tests.support.servicespage import ServicesPageCase
-from twistedkv.client.discovery.contact import GRACE_S
+from twistedkv.client.discovery.outages import GRACE_S
 
 _TTL_S: Final = 10  # the default
 _INSTANCES: Final = (8081, 8082, 8083)

@@ -17,7 +17,7 @@ from twistedkv.storage.mysql import rebuilding
 from twistedkv.storage.mysql.limits import OVERHEAD_BYTES, ServerLimits
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.log.table import WALDatabase
-from twistedkv.storage.sql.remote import patience
+from twistedkv.storage.sql.remote import lockretry
 from twistedkv.storage.sql.schema import STATE
 from twistedkv.storage.wal.base import WALUnavailableError
 from twistedkv.storage.wal.format import RecoveredLog
@@ -106,8 +106,8 @@ class ReaderTests(OnMySQL, SynchronousTestCase):
     def test_open_transaction(self) -> None:
         """Steps beside a reader return without the table, give up later, and succeed when the reader is gone."""
         self.backend = self.open_backend()
-        self.patch(patience, "TIMEOUT_S", 3600.0)
-        self.patch(patience, "PAUSE_S", 0.0)
+        self.patch(lockretry, "TIMEOUT_S", 3600.0)
+        self.patch(lockretry, "PAUSE_S", 0.0)
         with closing(connect(self.storage)) as reader:
             reader.begin()
             reader.cursor().execute("SELECT * FROM revisions")
@@ -119,7 +119,7 @@ class ReaderTests(OnMySQL, SynchronousTestCase):
             self.assertFalse(self.backend.erase(bytes))
             self.assertEqual(attempts.count("revisions"), 1 if MYSQLD else 0)  # MySQL has to try, for a second
             self.backend.write(Batch([put(2, b"a")]))
-            self.patch(patience, "TIMEOUT_S", 0.0)
+            self.patch(lockretry, "TIMEOUT_S", 0.0)
             self.assertIn("revisions", str(self.assertRaises(BackendError, self.backend.erase, bytes)))
         while not self.backend.erase(bytes):
             pass

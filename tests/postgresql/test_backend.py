@@ -18,7 +18,7 @@ from twistedkv.storage.sql import commits
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.commits import DatabaseChangedError
 from twistedkv.storage.sql.queries.sets import queries_of
-from twistedkv.storage.sql.remote import patience
+from twistedkv.storage.sql.remote import lockretry
 
 APPLIED = (Bucket.META, b"applied")
 
@@ -215,7 +215,7 @@ class SharedServerTests(SynchronousTestCase):
     def test_forgotten_transaction(self) -> None:
         """Another session's read transaction blocks neither writes nor a replacement; defragmentation reports it."""
         self.patch(postgresql, "WHOLE_TABLE_WAIT_S", 0.5)
-        self.patch(patience, "TIMEOUT_S", 0.0)
+        self.patch(lockretry, "TIMEOUT_S", 0.0)
         with connect(self.url) as reader:
             reader.execute("SET application_name = 'somebody''s psql'")
             reader.execute("BEGIN")
@@ -232,7 +232,7 @@ class SharedServerTests(SynchronousTestCase):
 
     def test_erasing_beside_a_reader(self) -> None:
         """No step waits for the lock of an open transaction, and the steps continue after its end."""
-        self.patch(patience, "TIMEOUT_S", 3600.0)
+        self.patch(lockretry, "TIMEOUT_S", 3600.0)
         with connect(self.url) as reader:
             reader.execute("BEGIN")
             reader.execute("SELECT count(*) FROM revisions")

@@ -16,7 +16,7 @@ from twistedkv.config.load import load_config
 from twistedkv.config.options import Config
 from twistedkv.config.urls import InitialCluster, parse_url
 from twistedkv.raft.messages import HardState
-from twistedkv.server.bootstrap.founding import BootstrapError, BootstrapPlan, new_cluster
+from twistedkv.server.bootstrap.plan import BootstrapError, BootstrapPlan, new_cluster
 from twistedkv.state.cluster.members import MemberInfo
 
 ELECTION_S = 0.5

@@ -13,14 +13,14 @@ from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.sockets import loopback
 from twistedkv.raft import state as raft
 from twistedkv.server.backup import backlog as shipping_backlog
-from twistedkv.server.backup import shipping
+from twistedkv.server.backup import shipper
 from twistedkv.server.core import proposals, readmemory, writequeues
 from twistedkv.server.persistence import database
 from twistedkv.server.tasks import scrub
 from twistedkv.server.watch import backlog as watch_backlog
 from twistedkv.server.watch import hub
 from twistedkv.state.v2 import history
-from twistedkv.storage.mvcc import past
+from twistedkv.storage.mvcc import recentrevisions
 
 MESSAGE_BYTES = 5_000  # of the entries in one append
 
@@ -36,7 +36,7 @@ def lowered_limits() -> MonkeyPatcher:
         (readmemory, "SMALL_READS_BYTES", 25_000),
         (readmemory, "LARGE_READS_BYTES", 30_000),
         (readmemory, "CONNECTION_BYTES", 24_000),
-        (past, "DELETED_RUNS", 5),
+        (recentrevisions, "DELETED_RUNS", 5),
         (watch_backlog, "BACKLOG_BYTES", 4_000),
         (hub, "MAX_SHARED_WATCHES", 2),
         (hub, "MAX_SEPARATE_FEEDS", 1),
@@ -57,8 +57,8 @@ def lowered_limits() -> MonkeyPatcher:
         (reader, "CLIENT_QUERIES", 1),
         # Background work.
         (shipping_backlog, "MAX_BYTES", 60_000),
-        (shipping, "PIECE_BYTES", 10_000),
-        (shipping, "EVERY_S", 1.5),
-        (shipping, "STEP_IN_S", 1.0),
+        (shipper, "PIECE_BYTES", 10_000),
+        (shipper, "EVERY_S", 1.5),
+        (shipper, "STEP_IN_S", 1.0),
         (scrub, "PAUSE_S", 3.0),
     )

@@ -17,12 +17,12 @@ from twistedkv.api.access import AccessControl
 from twistedkv.api.opencalls import OpenCalls
 from twistedkv.api.rest.leases import KeyLeases
 from twistedkv.api.services.reader import ReadRunner
-from twistedkv.app.healing.examination import IntegrityResult, IntegrityStatus
-from twistedkv.app.healing.healer import DatabaseRepairer
 from twistedkv.app.pki.cluster import ownfiles
-from twistedkv.app.pki.cluster.revoking import KeyRevoker
+from twistedkv.app.pki.cluster.revocation import KeyRevoker
 from twistedkv.app.pki.files.clock import _History
-from twistedkv.app.pki.files.span import ClockRange
+from twistedkv.app.pki.files.clockrange import ClockRange
+from twistedkv.app.repair.integrity import IntegrityResult, IntegrityStatus
+from twistedkv.app.repair.repairer import DatabaseRepairer
 from twistedkv.errors import KVError
 from twistedkv.protocols.tls.refusals import RevocationEnforcer
 from twistedkv.protocols.tls.revocation import RevocationWatch

@@ -6,7 +6,7 @@ from contextlib import closing
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import Batch, Bucket
-from twistedkv.storage.mvcc.moment import META_LAST_VALUE
+from twistedkv.storage.mvcc.consistency import META_LAST_VALUE
 
 
 def corrupt(member: ServerProcess, key: bytes) -> None:

@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.nopeers import NoPeers
 from tests.support.workers import InlineWorker
-from twistedkv.app.data.opening import StorageService
+from twistedkv.app.data.service import StorageService
 from twistedkv.app.data.urls import record_storage
 from twistedkv.app.member.raft import PeerPortService, RaftService
 from twistedkv.app.platform import Platform
@@ -30,7 +30,7 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.raft.messages import HardState, Message, Role
 from twistedkv.server.auth.tokens import open_tokens
 from twistedkv.server.bootstrap.firststart import create_wal
-from twistedkv.server.bootstrap.founding import BootstrapPlan, new_cluster
+from twistedkv.server.bootstrap.plan import BootstrapPlan, new_cluster
 from twistedkv.server.member import Member
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.parts import HostEnvironment

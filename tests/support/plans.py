@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.plans.applying import PlanExecutor
+from twistedkv.keyspace.plans.executor import PlanExecutor
 from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan
 from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.pb import methods

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twistedkv.config.options import Config
 from twistedkv.server.backup.archive import BackupArchive, no_progress
 from twistedkv.server.backup.replay import RestoredState, cluster_of, rebuilt
-from twistedkv.server.backup.spans import RestoreTarget
+from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.storage.backend import Backend
 

@@ -24,7 +24,7 @@ from tests.support.pauses import Pauses
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, ServerProcess, free_ports
-from twistedkv.client.discovery.contact import GRACE_S
+from twistedkv.client.discovery.outages import GRACE_S
 
 _AIM_S: Final = 2.0  # for an instance to be gone, in addition to the intervals
 _PROMETHEUS_S: Final = 11.0  # its refresh_interval, and two queues that it empties every five seconds

@@ -19,7 +19,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tools.reference._markdown import from_plain, table
 from twistedkv.api import standby
 from twistedkv.app.member.standby import StandbyState
-from twistedkv.app.pki.cluster.keeper import CertificateReconciler
+from twistedkv.app.pki.cluster.reconciler import CertificateReconciler
 from twistedkv.app.pki.files.expiry import CertificateDates
 from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.config.gates import GATES
@@ -28,7 +28,7 @@ from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.protocols.rpc import CallHeaders
 from twistedkv.quotas import metrics as quotas
 from twistedkv.server.backup.automatic import AutoBackup
-from twistedkv.server.backup.shipping import LogShipper
+from twistedkv.server.backup.shipper import LogShipper
 from twistedkv.server.metrics.metrics import ApplyLabels, Histogram, Metrics
 from twistedkv.server.metrics.peers import PeerMetrics
 from twistedkv.server.metrics.v2 import V2Metrics

@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from twistedkv.protocols.peer.receiver import PeerObserver, PeerReceiver
     from twistedkv.protocols.tls.layer import ClientContext, ServerContext
     from twistedkv.server.auth.tokens import TokenProvider
-    from twistedkv.server.backup.place import BackupStore
-    from twistedkv.server.bootstrap.founding import BootstrapPlan
+    from twistedkv.server.backup.store import BackupStore
+    from twistedkv.server.bootstrap.plan import BootstrapPlan
     from twistedkv.server.builder import MemberStorage
     from twistedkv.server.diagnosis.backupverifier import VerifyJob
     from twistedkv.server.member import Member

@@ -23,13 +23,13 @@ from twisted.python.runtime import seconds as wall_clock
 
 from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.freeports import real_ports
-from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.hints import explain_port
-from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.directory import DataDirectoryService
 from twistedkv.app.pki.files.automatic import explain_certificates
 from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.app.pki.renewal import CertificatesService
 from twistedkv.app.platform import Platform
+from twistedkv.app.repair.state import RepairTracker
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.addresses import is_local
 from twistedkv.config.options import Config
@@ -41,7 +41,7 @@ from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.auth.tokens import TokenOptionError
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError

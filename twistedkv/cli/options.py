@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.shell_completion import CompletionItem
 
-from twistedkv.client.config.choices import PREFIXES, ConnectionOptions
+from twistedkv.client.config.options import PREFIXES, ConnectionOptions
 from twistedkv.gocompat.durations import duration_text, parse_duration_s
 
 if TYPE_CHECKING:

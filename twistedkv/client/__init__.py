@@ -27,7 +27,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.concurrency.lock import Lock as Lock
     from twistedkv.client.concurrency.lock import LockLostError as LockLostError
     from twistedkv.client.concurrency.mirror import Mirror as Mirror
-    from twistedkv.client.config.choices import SetupError as SetupError
+    from twistedkv.client.config.options import SetupError as SetupError
     from twistedkv.client.discovery.catalog import Catalog as Catalog
     from twistedkv.client.discovery.checks import Check as Check
     from twistedkv.client.discovery.instances import Instance as Instance
@@ -81,7 +81,7 @@ _MODULES = {
     "client.concurrency.mirror": ["Mirror"],
     "client.discovery.registration": ["Registration"],
     "client.discovery.catalog": ["Catalog"],
-    "client.config.choices": ["SetupError"],
+    "client.config.options": ["SetupError"],
     "client.kv.changes": ["Change", "Changes"],
     "client.discovery.instances": ["Instance", "instances_in"],
     "client.kv.rangereader": ["RangeReader"],

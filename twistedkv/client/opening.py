@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final, NoReturn
 
-from twistedkv.client.config.choices import SetupError, from_environment
+from twistedkv.client.config.options import SetupError, from_environment
 from twistedkv.client.config.target import ConnectionTarget, lacks_certificates, own_certificates_now
 from twistedkv.client.transport.autosync import KnownMembers
 from twistedkv.client.transport.channel import Channel

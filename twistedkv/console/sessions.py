@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.jobs.ledger import JobRegistry
+from twistedkv.console.jobs.registry import JobRegistry
 from twistedkv.console.jobs.resources import JobResources
 from twistedkv.console.monitor import ClusterMonitor
 from twistedkv.console.snapshots import SnapshotDownloads

@@ -17,7 +17,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.api.http.gateway import error_answer
-from twistedkv.console.actions.table import ACTIONS, STREAMS, Action, Stream
+from twistedkv.console.actions.routes import ACTIONS, STREAMS, Action, Stream
 from twistedkv.console.files import INDEX, StaticFile, find_file, security_fields
 from twistedkv.console.forwarding import METHODS, forward
 from twistedkv.console.outages import describe_failure, describe_timeout

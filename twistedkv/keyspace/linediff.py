@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Final
 
 from twistedkv.gocompat.sizes import size_text
-from twistedkv.keyspace.aligning import DiffHunk, common_length, gaps, narrowed
+from twistedkv.keyspace.seqdiff import DiffHunk, common_length, gaps, narrowed
 
 MAX_PREVIEW_LINES: Final = 40  # that differ, of one value
 _MAX_PARTS: Final = 5  # that are marked in a line

@@ -25,13 +25,13 @@ from twistedkv.config.redaction import without_secrets
 from twistedkv.files.private import replace_file
 from twistedkv.keyspace.timeparse import parse_time
 from twistedkv.pod.authority import FirstAuthority, created_s
-from twistedkv.pod.ledger import RestoreDecision, RestoreRecords
-from twistedkv.pod.neighbours import PeerPods, log
+from twistedkv.pod.peers import PeerPods, log
+from twistedkv.pod.restorerecords import RestoreDecision, RestoreRecords
 from twistedkv.server.backup.archive import BackupArchive, no_progress, open_store
 from twistedkv.server.backup.location import BackupLocation
-from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import rebuilt
-from twistedkv.server.backup.spans import RestoreTarget
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.storage.encryption.sources import keyring_of
 
 _RECORD_NAME: Final = "restore-id"  # in the data directory; saves a member with data the look into the ledger

@@ -16,9 +16,9 @@ from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.config.options import Config
 from twistedkv.config.usage import MemberOptions
 from twistedkv.pod.authority import FirstAuthority
-from twistedkv.pod.beginning import Bootstrap, EmptyPod, JoinCluster, KeepWaiting, decide
-from twistedkv.pod.neighbours import PeerPods
-from twistedkv.server.backup.place import BackupError
+from twistedkv.pod.decision import Bootstrap, EmptyPod, JoinCluster, KeepWaiting, decide
+from twistedkv.pod.peers import PeerPods
+from twistedkv.server.backup.store import BackupError
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
@@ -159,8 +159,8 @@ def _start_of(given: argparse.Namespace) -> PodStartup:
     neighbours = PeerPods(config, values)
     restore = None
     if given.restore_id:
-        from twistedkv.pod.ledger import RestoreRecords
         from twistedkv.pod.restore import PodRestore, RestoreValues
+        from twistedkv.pod.restorerecords import RestoreRecords
         from twistedkv.server.backup.archive import open_store
 
         request = RestoreValues(

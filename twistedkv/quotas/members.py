@@ -10,7 +10,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.peer.identity import VERSION_PATH
 from twistedkv.scheduling.deferreds import all_of
-from twistedkv.server.bootstrap.founding import parse_versions
+from twistedkv.server.bootstrap.plan import parse_versions
 from twistedkv.server.parts import ClusterParts
 from twistedkv.state.cluster.levels import FIRST_LEVEL, QUOTAS
 from twistedkv.state.cluster.members import MemberInfo

@@ -24,13 +24,13 @@ from twistedkv.raft.node import RaftNode
 from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.clients import ClientActivity
+from twistedkv.server.core.events import MemberEvents
 from twistedkv.server.core.forwarded import ForwardedProposals
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.leaseclock import LeaseClock
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import ProposalQueue, Proposer
 from twistedkv.server.core.raftdriver import RaftDriver
-from twistedkv.server.core.reactions import MemberEvents
 from twistedkv.server.core.readmemory import ReadMemory
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.replication import Replicator

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from twisted.internet.defer import Deferred
 
 from twistedkv.raft.messages import Role
+from twistedkv.server.core.events import MemberEvents
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.raftdriver import RaftDriver
-from twistedkv.server.core.reactions import MemberEvents
 from twistedkv.server.parts import ClusterParts, HostEnvironment, MemberWAL, RequestParts
 from twistedkv.server.persistence.database import MemberState
 

@@ -23,6 +23,7 @@ from twistedkv.scheduling.slices import Steps
 from twistedkv.state.auth.caller import identified
 from twistedkv.state.auth.checks import PermissionChecker, auth_field
 from twistedkv.state.auth.store import AuthStore
+from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import (
     CERTIFICATE_REGISTRY,
@@ -36,7 +37,6 @@ from twistedkv.state.cluster.levels import (
 )
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.cluster.quotas import QuotaStore
-from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.state.lease import Lessor, encode_record, record_key
 from twistedkv.state.oldreads import are_checked_by_all, without_ranges
 from twistedkv.state.operations import Transaction, txn_cost

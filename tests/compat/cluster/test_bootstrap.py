@@ -16,7 +16,7 @@ from twistedkv.config.load import load_config
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.server.bootstrap.firststart import found_or_join
-from twistedkv.server.bootstrap.founding import BootstrapError, BootstrapPlan
+from twistedkv.server.bootstrap.plan import BootstrapError, BootstrapPlan
 
 
 class BesideEtcdTests(ServerCase, TestCase):

@@ -15,11 +15,11 @@ from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerPr
 from twistedkv.client import Client
 from twistedkv.console.actions import latest
 from twistedkv.console.encoding import base64_of
-from twistedkv.console.past import deletions
+from twistedkv.console.history import deletions
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import NoSpaceError
 from twistedkv.keyspace.plans import kinds
-from twistedkv.keyspace.plans.applying import PlanExecutor, PlanStoppedError
+from twistedkv.keyspace.plans.executor import PlanExecutor, PlanStoppedError
 from twistedkv.keyspace.plans.kinds import EVERYTHING, ValueEdit
 from twistedkv.keyspace.plans.outcome import TransactionProbe
 from twistedkv.keyspace.plans.plan import OmissionReason

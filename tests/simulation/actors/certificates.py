@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.connection import Connection
 from tests.simulation.checks.revocations import check_confirmed
-from twistedkv.app.pki.cluster.revoking import CONFIRM_S
+from twistedkv.app.pki.cluster.revocation import CONFIRM_S
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.pb.certificates_pb2 import (
     Invitation,

@@ -20,7 +20,7 @@ from tests.simulation.actors.clients import END_KEY, FIRST_KEY
 from tests.simulation.actors.connection import BaseConnection, Connection
 from tests.simulation.checks.revocations import check_confirmed
 from tests.simulation.checks.truth import Violation
-from twistedkv.app.pki.cluster.revoking import CONFIRM_S
+from twistedkv.app.pki.cluster.revocation import CONFIRM_S
 from twistedkv.errors import KVError, RoleExistsError, UserExistsError
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb

@@ -16,10 +16,10 @@ from tests.support.replay import restore_moment
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup
-from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import RestoredState
 from twistedkv.server.backup.restoreplan import AmbiguousError
-from twistedkv.server.backup.spans import RestoreTarget, recovery_windows
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.windows import RestoreTarget, recovery_windows
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.memory import MemoryBackend
 

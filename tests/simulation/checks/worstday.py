@@ -12,10 +12,10 @@ from twistedkv.app.restore.trustplan import CAOutcome, TrustSources, plan_trust
 from twistedkv.config.load import load_config
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.trust import TrustCopy, latest_trust
 from twistedkv.state.apply import Applier
-from twistedkv.state.cluster.register import CertificateRegistry
+from twistedkv.state.cluster.certificates import CertificateRegistry
 
 
 def why_trust_not_backed_up(world: Any, applier: Applier) -> str | None:

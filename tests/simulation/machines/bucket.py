@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Iterator
 from random import Random
 
 from tests.simulation.machines.condition import Device
-from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.store import BackupError
 
 
 class SimulatedBucket:
-    """A :class:`~twistedkv.server.backup.place.BackupStore` in memory, as one machine sees it.
+    """A :class:`~twistedkv.server.backup.store.BackupStore` in memory, as one machine sees it.
 
     Args:
         objects: by name; the same dictionary for all machines.

@@ -15,7 +15,7 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.raft.messages import Entry, HardState
 from twistedkv.scheduling.slices import Steps
-from twistedkv.server.core.reactions import MemberEvents
+from twistedkv.server.core.events import MemberEvents
 from twistedkv.state.apply import Applier, LoadedState
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult

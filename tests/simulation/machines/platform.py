@@ -16,15 +16,15 @@ from tests.simulation.machines.disk import SEGMENT_BYTES, SimulatedDisk
 from tests.simulation.machines.network import SimulatedTransport
 from tests.simulation.machines.observed import ObservedLog
 from tests.simulation.machines.workers import SimulatedWorker
-from twistedkv.app.healing.fetching import StateFetcher
 from twistedkv.app.platform import Platform
+from twistedkv.app.repair.fetcher import StateFetcher
 from twistedkv.app.restore.verifyworker import verify_newest
 from twistedkv.config.options import Config
 from twistedkv.raft.config import RaftConfig
-from twistedkv.raft.refill import RecoveringNode
+from twistedkv.raft.recovery import RecoveringNode
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.bootstrap.founding import BootstrapPlan
+from twistedkv.server.bootstrap.plan import BootstrapPlan
 from twistedkv.server.builder import MemberStorage, build_member
 from twistedkv.server.diagnosis.backupverifier import VerifyJob
 from twistedkv.server.member import Member

@@ -16,7 +16,7 @@ from twistedkv.app.service import MemberService
 from twistedkv.errors import RemovedError
 from twistedkv.protocols.sockets.loopback import LoopbackTransport
 from twistedkv.raft.messages import Entry
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.member import Member
 from twistedkv.state.apply import LoadedState
 from twistedkv.storage.backend import BackendError

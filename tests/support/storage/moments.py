@@ -16,7 +16,7 @@ from twistedkv.server.integrity.faults import FaultCollector
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.backend import BackendError, Batch, Bucket, DamagedError, pack
 from twistedkv.storage.copying import batches_of
-from twistedkv.storage.mvcc.moment import META_LAST_ROW, META_LAST_TIME, META_LAST_VALUE, MixedStateError
+from twistedkv.storage.mvcc.consistency import META_LAST_ROW, META_LAST_TIME, META_LAST_VALUE, MixedStateError
 from twistedkv.storage.mvcc.store import META_LIVE
 from twistedkv.storage.sql.commits import DatabaseChangedError
 from twistedkv.storage.sql.schema import STATE

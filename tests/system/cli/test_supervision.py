@@ -17,7 +17,7 @@ from tests.support.clients.supervised import Output, install_programs, is_runnin
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
-from twistedkv.agent.supervisor import companions
+from twistedkv.agent.supervisor import sentinels
 from twistedkv.agent.supervisor.processtree import Process, listed_by_ps, running_processes, send
 
 # Runs a command with the default for the signals that a test runner in the background ignores, and with a terminal.
@@ -327,10 +327,10 @@ class CompanionTests(Case):
 
     def test_other_shells(self) -> None:
         """They work where /bin/sh is BusyBox, which goes by its name, or bash, which obeys variables."""
-        self.patch(companions, "_SHELL", shutil.which("bash"))
+        self.patch(sentinels, "_SHELL", shutil.which("bash"))
         self.patch(os, "environ", {**os.environ, "TMOUT": "1", "SHELLOPTS": "noexec"})
         before = set(running_processes())
-        pair = companions.SentinelProcesses(has_group=True, abandoned_s=None)
+        pair = sentinels.SentinelProcesses(has_group=True, abandoned_s=None)
         self.addCleanup(pair.close)
         until("the witness answers", lambda: pair.group_signals() == set(), HANG_S)
         shells = [each for each in set(running_processes()) - before if each.parent == os.getpid()]

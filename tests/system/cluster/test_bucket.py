@@ -15,8 +15,8 @@ from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.s3 import PLACE, s3_client, start_s3
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.bucket import UPLOAD_BYTES, S3Store
-from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.s3 import UPLOAD_BYTES, S3Store
+from twistedkv.server.backup.store import BackupError
 from twistedkv.storage.encryption.streams import MAGIC
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.support.console import PASSWORD, MemberConsoleCase
 from tests.support.pki import issue_user_certificate
-from twistedkv.console.attempts import MAX_FAILURES
+from twistedkv.console.loginlimit import MAX_FAILURES
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
-from tests.support.keepers import peer_with
 from tests.support.pki import ensure_certificates, issue_user_certificate
+from tests.support.reconcilers import peer_with
 from tests.support.services import ServingMember
 from twistedkv.app.pki.cluster.records import described
 from twistedkv.app.pki.files.directory import read_certificate

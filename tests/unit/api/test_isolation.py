@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
 from tests.support.isolation import run_case
-from tests.support.keepers import BEGIN, own_options, peer_with, redemption
+from tests.support.reconcilers import BEGIN, own_options, peer_with, redemption
 from tests.support.services import ServingMember
 from twistedkv.app.pki.files.authority import existing_issuer
 from twistedkv.app.pki.files.directory import read_certificate

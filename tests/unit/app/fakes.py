@@ -8,8 +8,8 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.platform import Platform
+from twistedkv.app.repair.state import RepairTracker
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.options import Config
 

@@ -17,7 +17,7 @@ from twistedkv.cli.localcluster import PORTS, ClusterMember, LocalCluster, Local
 from twistedkv.config.load import load_config
 from twistedkv.config.options import OPTIONS, Config
 from twistedkv.config.sources import parse_flags
-from twistedkv.server.bootstrap.founding import check_advertised, check_named, new_cluster
+from twistedkv.server.bootstrap.plan import check_advertised, check_named, new_cluster
 
 
 class LocalClusterTests(SynchronousTestCase):

@@ -12,7 +12,7 @@ from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
 from twistedkv.client import Client, ConnectError, SetupError
-from twistedkv.client.config import choices, target
+from twistedkv.client.config import options, target
 from twistedkv.client.transport import channel
 from twistedkv.protocols.tls.contexts import TLSConfig
 
@@ -53,7 +53,7 @@ class FindingTests(MemoryClusterCase):
                 click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(GlobalSettings)
             )
             assert chosen is not None
-            ours = CommandTarget.find(choices.from_environment(), str)
+            ours = CommandTarget.find(options.from_environment(), str)
             self.assertEqual(ours, CommandTarget.of(chosen))
             self.assertEqual(self.client().channel.endpoints, ours.endpoints)
             found.add(ours)
@@ -74,7 +74,7 @@ class FindingTests(MemoryClusterCase):
             chosen = (
                 click.Command("tkv", params=list(GLOBAL_OPTIONS)).make_context("tkv", []).find_object(GlobalSettings)
             )
-            for found in (CommandTarget.of(chosen), CommandTarget.find(choices.from_environment(), str)):
+            for found in (CommandTarget.of(chosen), CommandTarget.find(options.from_environment(), str)):
                 self.assertEqual(found.members and found.members.is_saved, is_saved, variables)
 
     def test_renews_the_certificate_of_a_profile(self) -> None:

@@ -23,7 +23,7 @@ from twistedkv.config.sources import ConfigError, parse_flags
 from twistedkv.config.types import BOOL, parse_integer, parse_size
 from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
 from twistedkv.config.usage import MemberOptions
-from twistedkv.server.bootstrap.founding import new_cluster
+from twistedkv.server.bootstrap.plan import new_cluster
 
 _URLS = ((MemberURL("https", "127.0.0.1", 2379),), (MemberURL("https", "127.0.0.1", 2380),))  # to listen on by default
 

@@ -7,7 +7,7 @@ from twisted.python.failure import Failure
 
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
-from twistedkv.console.actions.table import ACTIONS, STREAMS
+from twistedkv.console.actions.routes import ACTIONS, STREAMS
 from twistedkv.console.jobs.resources import JobResources
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb

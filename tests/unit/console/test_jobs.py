@@ -6,7 +6,7 @@ from twisted.internet.defer import Deferred
 
 from tests.unit.console.streams import StreamCase, encoded
 from twistedkv.client import methods
-from twistedkv.console.jobs.ledger import (
+from twistedkv.console.jobs.registry import (
     MAX_JOBS,
     MAX_PREVIEWS,
     PREVIEW_TTL_S,

@@ -9,8 +9,8 @@ from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
 from twistedkv.console.actions import services
 from twistedkv.console.actions.latest import SHOWN, read_latest
-from twistedkv.console.actions.table import Action
-from twistedkv.console.past import lookback
+from twistedkv.console.actions.routes import Action
+from twistedkv.console.history import search
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import RPCError
 from twistedkv.pb import rpc_pb2 as pb
@@ -50,7 +50,7 @@ class LatestTests(MemoryClusterCase):
 
     def test_large_deletion(self) -> None:
         """Although a large revision is read in slices, all of its keys are counted and covered."""
-        self.patch(lookback, "SLICE", 2)
+        self.patch(search, "SLICE", 2)
         for name in ("a/x/1", "a/x/2", "a/x/3", "a/x/4", "a/x/5", "a/x/6", "a/y"):
             self.put(name)
         self.delete(b"a/", b"a0")

@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.console.actions.search import PAGE_BYTES, search_keys
-from twistedkv.console.actions.words import matches, piece_of, words_of
+from twistedkv.console.actions.textmatch import matches, piece_of, words_of
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 

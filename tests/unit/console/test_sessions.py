@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
-from twistedkv.console.attempts import MAX_ADDRESSES, MAX_FAILURES, PERIOD_S, AttemptLimiter
+from twistedkv.console.loginlimit import MAX_ADDRESSES, MAX_FAILURES, PERIOD_S, AttemptLimiter
 from twistedkv.console.sessions import MAX_IDLE_S, MAX_SAMPLING, MAX_SESSIONS, ConsoleSession, SessionStore
 from twistedkv.errors import RPCError
 from twistedkv.pb.methods import MEMBER_LIST

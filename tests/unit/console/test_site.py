@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.httpfakes import RecordingOutlet
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
-from twistedkv.console.actions.table import ACTIONS
+from twistedkv.console.actions.routes import ACTIONS
 from twistedkv.console.files import read_files
 from twistedkv.console.sessions import ConsoleSession, SessionStore
 from twistedkv.console.site import PROOF, ConsoleSite

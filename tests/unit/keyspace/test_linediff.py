@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.worstcases import repetitive_values
-from twistedkv.keyspace.aligning import gaps
 from twistedkv.keyspace.linediff import PREVIEW, DiffMark, line_diff
+from twistedkv.keyspace.seqdiff import gaps
 
 SIGNS = {DiffMark.SAME: " ", DiffMark.REMOVED: "-", DiffMark.ADDED: "+", DiffMark.NOTE: "#"}
 TRICKY = ["a", ",", " ", "\t", "\\t", "\\x20", "\n", "\r\n", "\r", "\ufeff", "\x1b", "\x85", "é", "e\u0301", "…"]

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from tests.support.plans import Content, PlanCase, apply_all, batches, omitted
 from twistedkv.errors import CompactedError
 from twistedkv.keyspace.plans import kinds, units
-from twistedkv.keyspace.plans.applying import PlanExecutor, PlanStoppedError
+from twistedkv.keyspace.plans.executor import PlanExecutor, PlanStoppedError
 from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, KeySelection, ValueEdit
 from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan
 from twistedkv.keyspace.plans.planner import PlanTooLargeError

@@ -15,7 +15,7 @@ from twistedkv.errors import (
     RPCError,
 )
 from twistedkv.keyspace.plans import access, kinds
-from twistedkv.keyspace.plans.applying import TIMEOUT_S, PlanExecutor, PlanStoppedError, UncertainError
+from twistedkv.keyspace.plans.executor import TIMEOUT_S, PlanExecutor, PlanStoppedError, UncertainError
 from twistedkv.keyspace.plans.kinds import EVERYTHING, KeySelection, ValueEdit
 from twistedkv.keyspace.plans.plan import OmissionReason, Plan
 from twistedkv.pb import methods

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from tests.support.plans import Content, PlanCase, apply_all, batches
 from twistedkv.errors import RequestTimeoutError
 from twistedkv.keyspace.plans import kinds
-from twistedkv.keyspace.plans.applying import PlanExecutor, PlanReceipt, PlanStoppedError
+from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt, PlanStoppedError
 from twistedkv.keyspace.plans.kinds import EVERYTHING, KeySelection, ValueEdit
 from twistedkv.keyspace.plans.plan import Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import Planner

@@ -21,7 +21,7 @@ from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddNode
 from twistedkv.pb.rpc_pb2 import Compare, PutRequest, RequestOp, TxnRequest
 from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.raft.messages import MessageType
-from twistedkv.server.bootstrap.founding import BootstrapError, RunningCluster, VersionResponse, check_replica
+from twistedkv.server.bootstrap.plan import BootstrapError, RunningCluster, VersionResponse, check_replica
 from twistedkv.server.membership.reconfiguration import NOT_LEARNER_TEXT, PROMOTE_PATH, Reconfiguration, promoted_by
 from twistedkv.server.tasks.background import BackgroundTasks, peer_site
 from twistedkv.state.cluster.levels import AUTOMATIC_LEVEL

@@ -52,11 +52,11 @@ from twistedkv.pb.rpc_pb2 import (
 from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, Alarms, Applier, LoadedState
 from twistedkv.state.auth.store import AuthStore
+from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import QUOTAS, NewerClusterError, level_entry
 from twistedkv.state.cluster.members import MemberInfo, Membership, bootstrap_changes
 from twistedkv.state.cluster.quotas import QuotaStore, key_of, quota_entry
-from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.state.lease import Lessor
 from twistedkv.state.operations import Transaction
 from twistedkv.state.responses import ApplyResult

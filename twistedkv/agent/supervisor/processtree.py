@@ -1,6 +1,6 @@
 """Finds and signals the processes that belong to a program.
 
-After tkv was killed, the guard in ``companions.py`` runs this file as a script. So it imports only the standard
+After tkv was killed, the guard in ``sentinels.py`` runs this file as a script. So it imports only the standard
 library.
 
 On macOS, a process that has lost its parent before the stop is found only if it is in the program's process group.

@@ -20,8 +20,8 @@ from twistedkv.agent.templates import Template, TemplateFunctions
 from twistedkv.agent.templates.output import OutputFile
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.checks import in_thread
-from twistedkv.client.discovery.contact import ServerProbe
 from twistedkv.client.discovery.instances import SERVICES, Instance, OnMalformed, log_malformed
+from twistedkv.client.discovery.outages import ServerProbe
 from twistedkv.client.discovery.statuses import STATUSES, entries_in, passing, statuses_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting

@@ -12,7 +12,7 @@ from twistedkv.api.rest.exchange import RestServices
 from twistedkv.api.rest.keys import KeyHandler
 from twistedkv.api.rest.leases import KeyLeases
 from twistedkv.api.rest.origins import AllowedOrigins
-from twistedkv.api.rest.past import RevisionResolver
+from twistedkv.api.rest.revisions import RevisionResolver
 from twistedkv.api.rest.site import RestHandlers, RestSite
 from twistedkv.api.rest.transactions import TransactionHandler
 from twistedkv.api.rest.watching.polls import LongPolls

@@ -15,9 +15,9 @@ import orjson
 from twistedkv.api.rest.conditions import NO_CONDITIONS, etag, precondition_failed
 from twistedkv.api.rest.documents import Document, entry_of, text_member
 from twistedkv.api.rest.exchange import Representation, RestExchange
-from twistedkv.api.rest.past import RevisionResolver
 from twistedkv.api.rest.problems import invalid, quoted
 from twistedkv.api.rest.requests import RestRequest, page_target
+from twistedkv.api.rest.revisions import RevisionResolver
 from twistedkv.api.services.reader import MemoryRequest, ReadRunner
 from twistedkv.keyspace.prefixes import PrefixOverlap, may_lack_slash, sample_ranges
 from twistedkv.pb import rpc_pb2 as pb

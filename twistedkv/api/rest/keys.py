@@ -10,9 +10,9 @@ from twistedkv.api.rest.conditions import ABSENT, ANY, NO_CONDITIONS, Preconditi
 from twistedkv.api.rest.documents import lease_text
 from twistedkv.api.rest.exchange import Representation, RestExchange
 from twistedkv.api.rest.leases import KeyLeases
-from twistedkv.api.rest.past import RevisionResolver
 from twistedkv.api.rest.problems import ProblemError, ProblemKind, quoted
 from twistedkv.api.rest.requests import KEYS_PATH, MAX_REVISION, RestRequest
+from twistedkv.api.rest.revisions import RevisionResolver
 from twistedkv.errors import Code, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue

@@ -27,7 +27,7 @@ from twistedkv.app.data.urls import (
 from twistedkv.app.data.wal import choose_location, find_wal, location_in
 from twistedkv.config.options import Config
 from twistedkv.files.private import sync_directory
-from twistedkv.server.bootstrap.founding import BootstrapPlan, check_advertised, check_named, new_cluster
+from twistedkv.server.bootstrap.plan import BootstrapPlan, check_advertised, check_named, new_cluster
 from twistedkv.server.etcdfiles.database import ClusterPart, SnapshotDamagedError
 from twistedkv.server.etcdfiles.datadir import read_member
 from twistedkv.server.etcdfiles.saved import OnProgress

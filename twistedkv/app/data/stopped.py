@@ -12,8 +12,8 @@ from twistedkv.app.data.directory import DataDirectory, DataDirectoryError
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.config.sources import ConfigError
 from twistedkv.files.private import make_directory
-from twistedkv.server.backup.place import BackupError
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.wal.base import WALLocation

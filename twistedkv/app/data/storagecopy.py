@@ -21,8 +21,8 @@ from twistedkv.storage.backend import Backend, BackendError, Bucket, TimedBacken
 from twistedkv.storage.copying import OnRow, copy_database, hash_database, is_empty
 from twistedkv.storage.encryption.database import needed_keys
 from twistedkv.storage.keyring import META_ENCRYPTION, Keyring
+from twistedkv.storage.mvcc.consistency import MixedStateError, check_store
 from twistedkv.storage.mvcc.loading import load
-from twistedkv.storage.mvcc.moment import MixedStateError, check_store
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.directory import WALDirectory

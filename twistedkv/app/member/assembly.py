@@ -19,12 +19,10 @@ from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.services.history import FindAuthors
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.app.data.lastindex import LastIndex
-from twistedkv.app.data.opening import StorageService
+from twistedkv.app.data.service import StorageService
 from twistedkv.app.data.urls import record_storage, recorded_since_s
-from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
-from twistedkv.app.member.certificates import CertificatesService
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.probes import CHECK_INTERVAL_S, ProbesService
 from twistedkv.app.member.raft import LeadershipService, PeerPortService, RaftService
@@ -33,7 +31,9 @@ from twistedkv.app.pki.cluster.clients import SeenClients
 from twistedkv.app.pki.cluster.joining import asks_for_vote, remember_address, remember_replica
 from twistedkv.app.pki.files.expiry import CertificateDates
 from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers, why_not_managed
+from twistedkv.app.pki.renewal import CertificatesService
 from twistedkv.app.platform import Platform
+from twistedkv.app.repair.state import RepairTracker
 from twistedkv.app.tree import OrderedMultiService
 from twistedkv.config.options import EXTENSIVE, Config
 from twistedkv.protocols.peer.peers import Peers
@@ -43,7 +43,7 @@ from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.server.auth.tokens import TokenProvider, open_tokens
 from twistedkv.server.backup.automatic import AutoBackup
-from twistedkv.server.backup.shipping import LogShipper
+from twistedkv.server.backup.shipper import LogShipper
 from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.member import Member
 from twistedkv.server.membership.address import PeerAddress

@@ -13,8 +13,8 @@ from twistedkv.api.access import AccessControl
 from twistedkv.app.member.client import own_endpoint
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.attempts import AttemptLimiter
 from twistedkv.console.jobs.resources import JobResources
+from twistedkv.console.loginlimit import AttemptLimiter
 from twistedkv.console.sessions import ConsoleSession, LoginMethod
 from twistedkv.errors import AuthFailedError, AuthNotEnabledError, Code, KVError, RPCError
 from twistedkv.pb.rpc_pb2 import AuthStatusRequest

@@ -15,9 +15,9 @@ from twisted.logger import Logger
 
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.api.standby import RepairEndpoints
-from twistedkv.app.healing.state import RepairState, RepairTracker
 from twistedkv.app.hints import explain_port
 from twistedkv.app.member.ports import ClientPorts
+from twistedkv.app.repair.state import RepairState, RepairTracker
 from twistedkv.protocols.rpc import CallObserver
 
 CHECK_INTERVAL_S: Final = 0.25  # between two looks at the state of healing, while the storage is opened

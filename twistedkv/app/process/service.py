@@ -18,8 +18,8 @@ from twisted.python.components import Componentized
 
 from twistedkv.app.process.busypoll import BusyPoller
 from twistedkv.app.process.garbage import GarbagePolicy
-from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter, stop_once
 from twistedkv.app.process.logging import ProcessLog
+from twistedkv.app.process.startup import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter, stop_once
 from twistedkv.app.process.systemd import ServiceManager
 from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.app.service import MemberService, assemble_member, explain, use_monotonic_time

@@ -18,9 +18,9 @@ from twistedkv.config.options import Config
 from twistedkv.server.backup.archive import BackupArchive, FetchedSnapshot, no_progress
 from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.manual import open_snapshot
-from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import RebuiltSnapshot, RestoredState, rebuilt
-from twistedkv.server.backup.spans import RecoveryWindow, RestoreTarget, recovery_windows
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.windows import RecoveryWindow, RestoreTarget, recovery_windows
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.keyring import Keyring

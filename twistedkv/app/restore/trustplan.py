@@ -43,8 +43,8 @@ from twistedkv.protocols.tls.issued import (
 from twistedkv.server.backup.trust import MEMBER_CERTIFICATES, REVOKED, TrustCopy, pki_files
 from twistedkv.state.apply import FEATURE_LEVEL
 from twistedkv.state.auth.store import ROOT
+from twistedkv.state.cluster.certificates import key_of, revocation
 from twistedkv.state.cluster.levels import check_known
-from twistedkv.state.cluster.register import key_of, revocation
 from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES, AUTHORITY_KEY
 
 ROOT_DAYS: Final = 7  # of the administrator's certificate, which nobody renews

@@ -13,10 +13,10 @@ from twistedkv.config.options import Config
 from twistedkv.server.backup.archive import BackupArchive, no_progress
 from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.manual import open_snapshot
-from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.replay import rebuilt
-from twistedkv.server.backup.spans import RestoreTarget
+from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.trust import TrustCopy, latest_trust
+from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.state.auth.store import ENABLED
 

@@ -29,7 +29,7 @@ from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.scheduling.commands import run_command
 from twistedkv.server.backup.archive import open_store
 from twistedkv.server.backup.location import BackupLocation
-from twistedkv.server.backup.place import BackupError, BackupStore
+from twistedkv.server.backup.store import BackupError, BackupStore
 from twistedkv.server.diagnosis.backupverifier import (
     LIMIT_S,
     MIN_FREE_DISK_BYTES,

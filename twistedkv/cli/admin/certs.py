@@ -1,4 +1,4 @@
-"""``certs``: creates, shows and renews files. :mod:`twistedkv.cli.admin.register` has the commands for a cluster."""
+"""``certs``: creates, shows and renews certificate files. ``clustercerts.py`` has the commands for a cluster."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.cli.admin import register
+from twistedkv.cli.admin import clustercerts
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.connections.target import DEFAULT_ENDPOINT, fill_in
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
@@ -125,7 +125,7 @@ def certs() -> None:
     """
 
 
-for _command in (register.list_certificates, register.revoke, register.rotate_ca, register.adopt):
+for _command in (clustercerts.list_certificates, clustercerts.revoke, clustercerts.rotate_ca, clustercerts.adopt):
     certs.add_command(_command)
 
 
@@ -227,7 +227,7 @@ def renew(directory: str | None, authority: str | None, hosts: tuple[str, ...], 
     if directory is None:
         if authority or hosts:
             raise click.UsageError("--ca and --host require a DIRECTORY")
-        register.renew_connection(force)
+        clustercerts.renew_connection(force)
         return
     from twistedkv.app.pki.files.directory import CertificateFileError  # slow to import
     from twistedkv.app.pki.files.issuing import renew_certificates

@@ -22,7 +22,7 @@ from twistedkv.cli.output import write_lines
 from twistedkv.cli.terminal import progress
 from twistedkv.config.options import Config
 from twistedkv.server.backup.names import Backup
-from twistedkv.server.backup.spans import RestoreTarget
+from twistedkv.server.backup.windows import RestoreTarget
 
 _COPIED_OPTIONS: Final = (  # from the restore to the command that starts the member
     *("address", "wal-dir", "storage-password-command"),

@@ -17,9 +17,9 @@ from twistedkv.cli.terminal import prompting
 
 if TYPE_CHECKING:
     from twistedkv.server.backup.location import BackupLocation
-    from twistedkv.server.backup.place import BackupStore
     from twistedkv.server.backup.restoreplan import AmbiguousError, RestoreCandidate
-    from twistedkv.server.backup.spans import RestoreTarget
+    from twistedkv.server.backup.store import BackupStore
+    from twistedkv.server.backup.windows import RestoreTarget
 
 _Result = TypeVar("_Result")
 
@@ -42,8 +42,8 @@ def list_spans(place: str) -> None:
     named twistedkv-TIME-rREVISION-MEMBER-CLUSTER-SERIES.db, with the time in UTC, so the names sort by time.
     """
     from twistedkv.server.backup.archive import BackupArchive, open_store
-    from twistedkv.server.backup.place import BackupError
-    from twistedkv.server.backup.spans import recovery_windows
+    from twistedkv.server.backup.store import BackupError
+    from twistedkv.server.backup.windows import recovery_windows
 
     with as_command_error(BackupError):
         spans = recovery_windows(BackupArchive(open_store(place), keyring=None))  # listing the backups needs no key
@@ -79,7 +79,7 @@ def newest_location(place: BackupStore, series: str) -> BackupLocation:
     from twistedkv.server.backup.archive import BackupArchive
     from twistedkv.server.backup.location import BackupLocation
     from twistedkv.server.backup.restoreplan import newest_snapshot
-    from twistedkv.server.backup.spans import RestoreTarget
+    from twistedkv.server.backup.windows import RestoreTarget
 
     archive = BackupArchive(place, keyring=None)  # listing the backups needs no key
     newest = asking_if_ambiguous(lambda _, chosen: newest_snapshot(archive, chosen), RestoreTarget(), series)

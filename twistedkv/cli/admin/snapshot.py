@@ -188,7 +188,7 @@ def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, ke
     from twistedkv.admin.servers import get_status
     from twistedkv.server.backup.archive import BackupArchive
     from twistedkv.server.backup.manual import DownloadedSnapshot, save_to_place, temporary_snapshot
-    from twistedkv.server.backup.place import BackupError
+    from twistedkv.server.backup.store import BackupError
 
     async def download(channel: Channel) -> tuple[ResponseHeader, str]:
         async with channel.only(await _choose_server(channel)) as server:
@@ -425,7 +425,7 @@ def _backup_source(name: str, at: str | None, rev: int | None, index: int | None
         text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {name} is none"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     from twistedkv.app.restore import BackupSource
-    from twistedkv.server.backup.spans import RestoreTarget
+    from twistedkv.server.backup.windows import RestoreTarget
 
     target = RestoreTarget(time_ms=None if at is None else time_ms(at), revision=rev, last=index)
     return BackupSource(name=name, location=location, stream=_stream(name), target=target, series=series)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.cli.admin.register import invite_user
+from twistedkv.cli.admin.clustercerts import invite_user
 from twistedkv.cli.arguments import exact_arguments, from_key_option, prefix_option
 from twistedkv.cli.command import Group
 from twistedkv.cli.failures import CommandError, ExitStatus

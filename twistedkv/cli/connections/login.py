@@ -12,8 +12,8 @@ import click
 
 from twistedkv.cli.admin.certs import load_certificates, subject_text
 from twistedkv.cli.command import Command, Group, settings
-from twistedkv.cli.connections.invited import accept, invitation_in, pinned_ids
-from twistedkv.cli.connections.sameness import authority_ids_of, check_replaceable
+from twistedkv.cli.connections.invitation import accept, invitation_in, pinned_ids
+from twistedkv.cli.connections.profilecheck import authority_ids_of, check_replaceable
 from twistedkv.cli.connections.target import ask_password_command, get_profile, load_profiles, save_profiles
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import GlobalSettings

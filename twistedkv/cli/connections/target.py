@@ -16,7 +16,7 @@ from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
 from twistedkv.cli.options import FORMATS, GlobalSettings, print_settings
 from twistedkv.client.config import profiles as stored
 from twistedkv.client.config import target as finding
-from twistedkv.client.config.choices import SetupError
+from twistedkv.client.config.options import SetupError
 from twistedkv.client.config.profiles import ProfileStore, profiles_file
 
 DEFAULT_ENDPOINT: Final = finding.DEFAULT_ENDPOINT

@@ -11,7 +11,7 @@ from typing import IO, Any, Final
 
 import click
 
-from twistedkv.admin.authors import MAX_REVISIONS, known_authors
+from twistedkv.admin.auditsearch import MAX_REVISIONS, known_authors
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.keyspace.diff import VALUE_WIDTH, shortened, value_changes

@@ -11,7 +11,7 @@ from twistedkv.cli.terminal import key_count, styled
 from twistedkv.keyspace.comparing import KeyDifference
 from twistedkv.keyspace.plans.plan import OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.printable import printable
-from twistedkv.keyspace.secrecy import looks_secret
+from twistedkv.keyspace.redaction import looks_secret
 
 _INDENT: Final = "    "
 

@@ -20,7 +20,7 @@ from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
-from twistedkv.keyspace.plans.applying import PlanExecutor, PlanStoppedError, UncertainError
+from twistedkv.keyspace.plans.executor import PlanExecutor, PlanStoppedError, UncertainError
 from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.keyspace.printable import printable

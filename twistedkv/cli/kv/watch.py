@@ -22,7 +22,7 @@ from twistedkv.cli.failures import CommandError, ExitStatus, hint
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, pair_fields, pair_lines, quoted, show
 from twistedkv.cli.services.options import signal_group_option
 from twistedkv.cli.session import run_connected
-from twistedkv.client.config.choices import PREFIXES
+from twistedkv.client.config.options import PREFIXES
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError

@@ -28,7 +28,7 @@ from twistedkv.cli.v2.client import (
 )
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.keyspace.plans.applying import PlanStoppedError
+from twistedkv.keyspace.plans.executor import PlanStoppedError
 from twistedkv.keyspace.plans.kinds import plan_import
 from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import Planner

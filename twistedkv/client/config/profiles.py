@@ -12,7 +12,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from twistedkv.client.config.choices import SetupError
+from twistedkv.client.config.options import SetupError
 
 LOCAL: Final = "local"  # not saved: the member on this machine
 

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Final, Self
 
 from twistedkv.client.config.certificates import certificates_for
-from twistedkv.client.config.choices import PREFIXES, ConnectionOptions, SetupError
+from twistedkv.client.config.options import PREFIXES, ConnectionOptions, SetupError
 from twistedkv.client.config.profiles import LOCAL, Profile, ask_password_command, load_profiles, members_file
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.autosync import KnownMembers

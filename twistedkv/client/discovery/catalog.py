@@ -14,10 +14,10 @@ from twisted.logger import Logger
 
 from twistedkv.client.awaitable import returns_deferred
 from twistedkv.client.concurrency.task import PersistentTask
-from twistedkv.client.discovery.contact import GRACE_S, OutageDetector, ProbeReply, ServerProbe
 from twistedkv.client.discovery.entries import CatalogEntries
 from twistedkv.client.discovery.instances import SERVICES, Instance, is_service_name
-from twistedkv.client.discovery.merged import MergedWatch
+from twistedkv.client.discovery.mergedwatch import MergedWatch
+from twistedkv.client.discovery.outages import GRACE_S, OutageDetector, ProbeReply, ServerProbe
 from twistedkv.client.discovery.statuses import STATUSES, Status, passing
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from twistedkv.client.discovery.contact import Outage, OutageDetector
 from twistedkv.client.discovery.instances import Instance, log_malformed
+from twistedkv.client.discovery.outages import Outage, OutageDetector
 from twistedkv.client.discovery.statuses import Entry, HealthReport, Maintenance, Status, parse_entry, statuses_of
 from twistedkv.pb.kv_pb2 import KeyValue
 

@@ -1,1 +1,1 @@
-"""Answers the page's requests that etcd's own API does not cover. ``table.py`` lists them."""
+"""Answers the page's requests that etcd's own API does not cover. ``routes.py`` lists them."""

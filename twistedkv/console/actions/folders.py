@@ -15,7 +15,7 @@ from twistedkv.client.kv.history import oldest_revision
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import TooEarlyError, known_times, revision_at
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.actions.words import matches, words_of
+from twistedkv.console.actions.textmatch import matches, words_of
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, parameter_of
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, CompactedError, RPCError

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any
 
-from twistedkv.admin.authors import known_authors
+from twistedkv.admin.auditsearch import known_authors
 from twistedkv.client.kv.history import KeyHistory, KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.console.encoding import bytes_of, numbers_of, preview_of

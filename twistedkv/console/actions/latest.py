@@ -19,7 +19,7 @@ from twistedkv.client.kv.history import KeyRevision
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.encoding import base64_of, bytes_of, number_of, preview_of
-from twistedkv.console.past.deletions import (
+from twistedkv.console.history.deletions import (
     Deletion,
     DeletionGrouper,
     DeletionStep,
@@ -27,7 +27,7 @@ from twistedkv.console.past.deletions import (
     folder_of,
     lost_keys,
 )
-from twistedkv.console.past.lookback import (
+from twistedkv.console.history.search import (
     GLANCE,
     SEARCH,
     HistorySearch,

@@ -15,11 +15,11 @@ from twisted.internet.task import deferLater
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.levels import PAGE_ENTRIES, SEPARATOR, key_entries
-from twistedkv.console.actions.words import matches, piece_of, words_of
+from twistedkv.console.actions.textmatch import matches, piece_of, words_of
 from twistedkv.console.encoding import base64_of, bytes_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import ConsoleSession
-from twistedkv.keyspace.secrecy import looks_secret
+from twistedkv.keyspace.redaction import looks_secret
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue

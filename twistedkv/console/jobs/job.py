@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.outages import describe_failure
 from twistedkv.errors import KVError
-from twistedkv.keyspace.plans.applying import PlanExecutor, PlanReceipt, UncertainError
+from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt, UncertainError
 from twistedkv.keyspace.plans.plan import Plan, name_of
 from twistedkv.protocols.status import for_client
 from twistedkv.scheduling.deferreds import DeferredGroup

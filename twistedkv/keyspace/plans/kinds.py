@@ -16,7 +16,7 @@ from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.keyspace.comparing import KeyDifference, side_by_side
 from twistedkv.keyspace.formats import RecordError
 from twistedkv.keyspace.plans.access import Found
-from twistedkv.keyspace.plans.applying import PlanReceipt, PlanStoppedError, digest
+from twistedkv.keyspace.plans.executor import PlanReceipt, PlanStoppedError, digest
 from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, OmittedKeys, Plan, PlannedChange, name_of
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.plans.units import ByteSpool

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from twistedkv.raft import confchange
 from twistedkv.raft.confchange import ConfChangeError
 from twistedkv.raft.leading.deferral import QuorumSelector
+from twistedkv.raft.leading.handoff import LeaderHandoff
 from twistedkv.raft.leading.readindex import ReadIndex, ReadRequest
-from twistedkv.raft.leading.succession import LeaderHandoff
 from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry, EntryType, Message, MessageType, ProposalDropped, ReadState
 from twistedkv.raft.progress import Progress, ProgressState

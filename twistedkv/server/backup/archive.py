@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 from twistedkv.config.types import RetentionPolicy
-from twistedkv.server.backup.bucket import SCHEME, S3Store
 from twistedkv.server.backup.names import (
     BEFORE_BASES,
     COMPRESSED,
@@ -23,8 +22,9 @@ from twistedkv.server.backup.names import (
     before_pieces,
     folder_of,
 )
-from twistedkv.server.backup.place import INCOMPLETE, PART_BYTES, BackupError, BackupStore, DirectoryStore, explained
 from twistedkv.server.backup.retention import bases_in, select_snapshots, surplus_changes
+from twistedkv.server.backup.s3 import SCHEME, S3Store
+from twistedkv.server.backup.store import INCOMPLETE, PART_BYTES, BackupError, BackupStore, DirectoryStore, explained
 from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES, AUTHORITY_KEY, opened_stream, sealed_stream
 from twistedkv.storage.keyring import Keyring, MissingKeyError

@@ -38,10 +38,10 @@ from twistedkv.errors import KVError
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.changes import write_link
 from twistedkv.server.backup.names import Backup, BaseSnapshot, PendingSnapshot, SeriesLink, positions_of
-from twistedkv.server.backup.place import PART_BYTES, BackupError, DirectoryStore, explained
-from twistedkv.server.backup.spans import recovery_windows
+from twistedkv.server.backup.segments import write_link
+from twistedkv.server.backup.store import PART_BYTES, BackupError, DirectoryStore, explained
+from twistedkv.server.backup.windows import recovery_windows
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.etcdfiles.writer import StateCopy, copy_state
 from twistedkv.server.metrics.metrics import single

@@ -10,7 +10,7 @@ from typing import Final
 
 from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry
-from twistedkv.server.backup.changes import AppliedBatch
+from twistedkv.server.backup.segments import AppliedBatch
 
 MAX_BYTES: Final = 64 << 20  # beyond it, the oldest entries are dropped, which leaves a gap in the backups
 ENTRY_BYTES: Final = 160  # memory of an entry without its data

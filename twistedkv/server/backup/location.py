@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.bucket import SCHEME, S3Store
 from twistedkv.server.backup.names import COMPRESSED, DATABASE
-from twistedkv.server.backup.place import BackupError, BackupStore, DirectoryStore
+from twistedkv.server.backup.s3 import SCHEME, S3Store
+from twistedkv.server.backup.store import BackupError, BackupStore, DirectoryStore
 
 
 class BackupLocation(NamedTuple):

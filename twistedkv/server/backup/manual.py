@@ -13,7 +13,7 @@ from typing import IO, NamedTuple
 from twistedkv.server.backup.archive import BackupArchive, FetchedSnapshot, no_progress, path_of
 from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.names import Backup, PendingSnapshot
-from twistedkv.server.backup.place import BackupStore, DirectoryStore, parts_of
+from twistedkv.server.backup.store import BackupStore, DirectoryStore, parts_of
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 from twistedkv.server.etcdfiles.packed import unpacked
 from twistedkv.server.etcdfiles.saved import revision_of, snapshot_status

@@ -20,7 +20,7 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
-from twistedkv.server.backup.place import INCOMPLETE
+from twistedkv.server.backup.store import INCOMPLETE
 
 DATABASE: Final = ".db"
 COMPRESSED: Final = ".gz"
@@ -156,7 +156,7 @@ class SeriesLink(NamedTuple):
 
 
 class LogSegment(NamedTuple):
-    """Consecutive entries of the log; see :mod:`twistedkv.server.backup.changes`. Pieces may overlap."""
+    """Consecutive entries of the log; see :mod:`twistedkv.server.backup.segments`. Pieces may overlap."""
 
     last: int  # index, inclusive
     first: int

@@ -20,11 +20,11 @@ from twistedkv.config.options import Config
 from twistedkv.errors import MustStopError
 from twistedkv.raft.messages import SnapshotMeta
 from twistedkv.server.backup.archive import BackupArchive, path_of
-from twistedkv.server.backup.changes import LoggedEntry, read_piece
 from twistedkv.server.backup.names import LogSegment, folder_of
-from twistedkv.server.backup.place import PART_BYTES, BackupError
 from twistedkv.server.backup.restoreplan import RestorePlan, SeriesHistory, choose
-from twistedkv.server.backup.spans import RestorePoint, RestoreTarget
+from twistedkv.server.backup.segments import LoggedEntry, read_piece
+from twistedkv.server.backup.store import PART_BYTES, BackupError
+from twistedkv.server.backup.windows import RestorePoint, RestoreTarget
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.etcdfiles.writer import StateCopy

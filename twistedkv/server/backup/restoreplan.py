@@ -11,10 +11,10 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.changes import read_links, read_piece
 from twistedkv.server.backup.names import Backup, LogSegment, SeriesLink
-from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.spans import (
+from twistedkv.server.backup.segments import read_links, read_piece
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.windows import (
     RecoveryWindow,
     RestorePoint,
     RestoreTarget,

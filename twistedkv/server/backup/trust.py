@@ -27,13 +27,13 @@ from twistedkv.pb.certificates_pb2 import Record
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import BackupArchive, authority_files
 from twistedkv.server.backup.names import folder_of
-from twistedkv.server.backup.place import BackupError, explained
+from twistedkv.server.backup.store import BackupError, explained
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
 from twistedkv.server.parts import ClusterParts
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import FEATURE_LEVEL, Applier
+from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.levels import FIRST_LEVEL
-from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.storage.encryption.streams import AUTHORITY_KEY
 
 CHECK_S: Final = 1.0

@@ -29,7 +29,7 @@ from twisted.names.resolve import ResolverChain
 from twistedkv.config.options import Config
 from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
 from twistedkv.scheduling.reactor import Reactor
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 
 RESOLVER_FILE: Final = "/etc/resolv.conf"
 TIMEOUTS_S: Final = (1, 3, 6)  # of each attempt of one query

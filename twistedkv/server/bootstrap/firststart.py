@@ -1,6 +1,6 @@
 """The first start of a member: queries the other members, determines the member's identity and creates its WAL.
 
-This module sends the queries; :mod:`twistedkv.server.bootstrap.founding` decides what follows from the answers. On
+This module sends the queries; :mod:`twistedkv.server.bootstrap.plan` decides what follows from the answers. On
 later starts, the identity and the members come from the WAL, and the bootstrap options are ignored. The exception is
 ``--force-new-cluster``, which changes an existing WAL.
 
@@ -28,7 +28,7 @@ from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.reactor import Reactor
-from twistedkv.server.bootstrap.founding import (
+from twistedkv.server.bootstrap.plan import (
     BootstrapError,
     BootstrapPlan,
     RunningCluster,
@@ -173,7 +173,7 @@ def force_alone(
 ) -> RecoveredLog:
     """Make this member the only one of its cluster, and return the new contents of the WAL. Blocks.
 
-    Repeating this changes nothing. For the arguments see :func:`twistedkv.server.bootstrap.founding.force_new_cluster`.
+    Repeating this changes nothing. For the arguments see :func:`twistedkv.server.bootstrap.plan.force_new_cluster`.
 
     Raises:
         BootstrapError: this member was removed.

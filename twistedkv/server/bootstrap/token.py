@@ -22,7 +22,7 @@ from twistedkv.errors import KVError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.reactor import Reactor
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.state.cluster.members import member_id
 
 RETRY_S: Final = 2.0

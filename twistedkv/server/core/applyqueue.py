@@ -31,7 +31,7 @@ from twistedkv.raft.messages import Entry, EntryType
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.scheduling.slices import Steps, asking
 from twistedkv.scheduling.turns import Slicer
-from twistedkv.server.core.reactions import MemberEvents
+from twistedkv.server.core.events import MemberEvents
 from twistedkv.server.metrics.metrics import ApplyLabels, Metrics
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.sweeper import CompactionSweeper

@@ -25,10 +25,10 @@ from twistedkv.raft.messages import Entry, EntryType, ProposalDropped, ReadState
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.applyqueue import ApplyQueue
 from twistedkv.server.core.clients import ClientActivity
+from twistedkv.server.core.events import MemberEvents
 from twistedkv.server.core.installer import SnapshotInstaller
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import ProposalQueue
-from twistedkv.server.core.reactions import MemberEvents
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.core.replication import Replicator
 from twistedkv.server.core.watchdog import Watchdog

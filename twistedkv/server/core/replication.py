@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from twistedkv.errors import KVError, RemovedError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeV2
 from twistedkv.protocols.peer.interfaces import PeerTransport
-from twistedkv.raft import confchange, sharing
+from twistedkv.raft import confchange, learnersnapshot
 from twistedkv.raft.messages import Entry, Message, MessageType
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.core.forwarded import ForwardedProposals
@@ -142,9 +142,9 @@ class Replicator:
         try:
             if message.type is MessageType.PROPOSE:
                 self.forwarded.add(message)
-            elif sharing.is_request(message):
+            elif learnersnapshot.is_request(message):
                 self._share_state(message)
-            elif not sharing.is_state(message):  # too late for a healing; the drive loop deletes its file
+            elif not learnersnapshot.is_state(message):  # too late for a healing; the drive loop deletes its file
                 self.node.step(message)
         except Exception:
             self.life.halt(Failure())
@@ -180,7 +180,7 @@ class Replicator:
 
     def _share_state(self, request: Message) -> None:
         voter = request.sender
-        snapshot = sharing.answer(self.node, request)
+        snapshot = learnersnapshot.answer(self.node, request)
         if snapshot is not None and voter not in self._recently_served:
             self._recently_served.add(voter)
             self.life.later(SNAPSHOT_RETRY_S, self._recently_served.discard, voter)

@@ -1,7 +1,7 @@
 """Notices that this member is stuck: it runs, but has work for its WAL or its state that makes no progress.
 
 The watchdog looks at progress, not at causes, so it also notices calls that neither return nor fail. It tells Raft,
-which makes another member the leader (:mod:`twistedkv.raft.leading.succession`), and the health checks, which send
+which makes another member the leader (:mod:`twistedkv.raft.leading.handoff`), and the health checks, which send
 clients elsewhere. A member that is only slow is not stuck: each finished write, each slice of a large entry, and each
 answer of the database counts as progress. The limit also grows with the duration of syncs and with the size of a write:
 the largest write to the database, after a burst of changes, may take 13 seconds.

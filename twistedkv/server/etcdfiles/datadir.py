@@ -19,7 +19,7 @@ from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, Snapshot
 from twistedkv.raft.messages import Entry, EntryType, HardState
-from twistedkv.server.bootstrap.founding import BootstrapPlan
+from twistedkv.server.bootstrap.plan import BootstrapPlan
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.wal import read_wal
 from twistedkv.state.apply import Alarms, Applier

@@ -27,7 +27,7 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.encryption.database import EncryptedBackend, needed_keys
 from twistedkv.storage.keyring import Keyring
-from twistedkv.storage.mvcc.moment import check_last_row, check_live_keys, times_repair
+from twistedkv.storage.mvcc.consistency import check_last_row, check_live_keys, times_repair
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_REVISION
 from twistedkv.storage.paging import scan_page
 from twistedkv.storage.sql.backend import SQLBackend

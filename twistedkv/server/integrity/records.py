@@ -21,11 +21,11 @@ from twistedkv.state.apply import (
     META_INSTALLED,
 )
 from twistedkv.state.auth.store import ENABLED, REVISION
+from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import OWN_LEVEL
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.cluster.quotas import QuotaStore
-from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.state.lease import record_key
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.storage.backend import MAX_MAIN, Bucket

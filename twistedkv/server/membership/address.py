@@ -23,7 +23,7 @@ from twistedkv.config.urls import MemberURL, is_address, parse_url
 from twistedkv.errors import KVError, PeerURLExistsError
 from twistedkv.protocols.tls.certificates import is_good_for
 from twistedkv.scheduling.repeatederror import RepeatedError
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 

@@ -13,8 +13,8 @@ from twistedkv.config.joining import plain_name
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.certificates_pb2 import Issued, Record
 from twistedkv.server.membership.reconfiguration import parse_peer_urls
+from twistedkv.state.cluster.certificates import CertificateRegistry, revocation
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.state.cluster.register import CertificateRegistry, revocation
 
 
 def members_named(membership: Membership, name: str) -> list[MemberInfo]:

@@ -45,7 +45,7 @@ from twistedkv.pb.raft_pb2 import (
 )
 from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.raft.messages import Role
-from twistedkv.server.bootstrap.founding import parse_members
+from twistedkv.server.bootstrap.plan import parse_members
 from twistedkv.server.member import Member
 from twistedkv.state.cluster.members import MemberInfo, promotion
 from twistedkv.state.cluster.members import member_id as make_member_id

@@ -38,8 +38,8 @@ from twistedkv.storage.backend import (
 )
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.mvcc.consistency import META_LAST_VALUE, add_marks
 from twistedkv.storage.mvcc.fetching import StorageQuery, read_unless_compacted
-from twistedkv.storage.mvcc.moment import META_LAST_VALUE, add_marks
 from twistedkv.storage.mvcc.store import META_LIVE
 
 MAX_CALLS = 4096  # of run_after_flush() that wait or run

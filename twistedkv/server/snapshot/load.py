@@ -22,19 +22,19 @@ from twistedkv.server.etcdfiles.reader import SnapshotReader
 from twistedkv.server.etcdfiles.writer import crc32c_of
 from twistedkv.state.apply import CLUSTER_VERSION, DOWNGRADE, FEATURE_LEVEL, Alarms, LoadedState
 from twistedkv.state.auth.store import AuthStore
+from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.downgrade import Downgrade
 from twistedkv.state.cluster.levels import FIRST_LEVEL, check_known
 from twistedkv.state.cluster.members import Membership
 from twistedkv.state.cluster.quotas import QuotaStore
-from twistedkv.state.cluster.register import CertificateRegistry
 from twistedkv.state.lease import Lessor, load_leases, min_ttl_s
 from twistedkv.state.v2.records import META_DIRECTORY_INDEX, load_or_create
 from twistedkv.storage.backend import Backend, Batch, Bucket, DamagedError, TimedBackend
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.encryption.database import needed_keys
 from twistedkv.storage.encryption.scratch import ScratchFile, open_content
+from twistedkv.storage.mvcc.consistency import check_store
 from twistedkv.storage.mvcc.loading import load
-from twistedkv.storage.mvcc.moment import check_store
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 
 TAKEOVER_CHECK_ROWS: Final = 50_000  # a standby must take over at once, so it leaves a larger database to the scan

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from twistedkv.pb.raft_pb2 import ConfChange
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.server.bootstrap.firststart import create_wal
-from twistedkv.server.bootstrap.founding import BootstrapPlan
+from twistedkv.server.bootstrap.plan import BootstrapPlan
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import OnProgress
 from twistedkv.server.ids import new_history, owner_records

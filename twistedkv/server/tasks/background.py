@@ -14,9 +14,9 @@ from twistedkv.protocols.peer.identity import LEASES_INTERNAL_PATH, LEASES_PATH
 from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.automatic import AutoBackup
-from twistedkv.server.backup.changes import options_of
-from twistedkv.server.backup.place import BackupStore
-from twistedkv.server.backup.shipping import LogShipper
+from twistedkv.server.backup.segments import options_of
+from twistedkv.server.backup.shipper import LogShipper
+from twistedkv.server.backup.store import BackupStore
 from twistedkv.server.backup.trust import TrustBackup
 from twistedkv.server.diagnosis.links import MEMBER_ID_PATH, answer_member_id
 from twistedkv.server.lease.peerapi import LeaseSite

@@ -33,7 +33,7 @@ from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.raft.messages import Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.periodic import PeriodicTask
-from twistedkv.server.bootstrap.founding import VersionResponse, parse_versions
+from twistedkv.server.bootstrap.plan import VersionResponse, parse_versions
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue
 from twistedkv.server.parts import ClusterParts

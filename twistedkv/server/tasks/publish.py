@@ -19,7 +19,7 @@ from twistedkv.errors import KVError
 from twistedkv.pb.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.raft.node import RaftNode
-from twistedkv.server.bootstrap.founding import BootstrapError, voter_as_replica
+from twistedkv.server.bootstrap.plan import BootstrapError, voter_as_replica
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.core.proposals import Proposer
 from twistedkv.server.core.reads import ReadIndexQueue

@@ -17,7 +17,7 @@ from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.storage.backend import MAX_MAIN, Backend, BackendError, Batch, Bucket, RevisionTime, TimedBackend
 from twistedkv.storage.capabilities import Capabilities
-from twistedkv.storage.mvcc.moment import META_LAST_TIME
+from twistedkv.storage.mvcc.consistency import META_LAST_TIME
 
 CHECK_S: Final = 1.0
 MIN_STEP_S: Final = 10  # the real time soon catches up with a smaller one

@@ -25,7 +25,7 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 
 FIRST_LEVEL: Final = 1
 RANGES_CHECKED_BY_ALL: Final = 2  # see twistedkv.state.oldreads
-CERTIFICATE_REGISTRY: Final = 3  # see twistedkv.state.cluster.register
+CERTIFICATE_REGISTRY: Final = 3  # see twistedkv.state.cluster.certificates
 QUOTAS: Final = 4  # see twistedkv.state.cluster.quotas
 
 OWN_LEVEL: Final = QUOTAS

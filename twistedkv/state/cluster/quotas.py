@@ -14,7 +14,7 @@ from typing import Final
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import RangeRequest
-from twistedkv.state.cluster.register import Write
+from twistedkv.state.cluster.certificates import Write
 from twistedkv.storage.backend import Bucket
 
 PREFIX: Final = b"twistedkvQuotas/"  # of the records' keys in Bucket.CLUSTER

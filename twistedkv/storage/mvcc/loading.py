@@ -18,11 +18,11 @@ from twistedkv.storage.backend import (
     pack,
 )
 from twistedkv.storage.mvcc.chunks import REVISION, VALUE_BYTES
+from twistedkv.storage.mvcc.consistency import MixedStateError
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.mvcc.fetching import chunks_of, read_pairs
 from twistedkv.storage.mvcc.fetching import compacted_in as compacted_in
 from twistedkv.storage.mvcc.index import CHUNK_KEYS, KeyIndex
-from twistedkv.storage.mvcc.moment import MixedStateError
 from twistedkv.storage.mvcc.store import META_REVISION, Store
 from twistedkv.storage.paging import exact_columns_at, last_indexed, scan_page
 

@@ -26,8 +26,8 @@ from twistedkv.storage.mvcc.chunks import NUMBERS, REVISION, EvictedValue, Index
 from twistedkv.storage.mvcc.cleared import ClearedPrefix, ClearingRecords, places_within
 from twistedkv.storage.mvcc.fetching import META_COMPACTED as META_COMPACTED
 from twistedkv.storage.mvcc.index import KeyIndex
-from twistedkv.storage.mvcc.past import RecentDeletions, old_keys
 from twistedkv.storage.mvcc.ranges import PageTotals, RangeSelection, keys_needed, old_range, select
+from twistedkv.storage.mvcc.recentrevisions import RecentDeletions, old_keys
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 
 META_REVISION = b"revision"  # decimal; the store's revision as of the last batch

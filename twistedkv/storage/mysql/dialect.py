@@ -30,7 +30,7 @@ from twistedkv.storage.mysql.rebuilding import rows_of, try_to_rebuild
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, DirectDialect, constant
-from twistedkv.storage.sql.remote.patience import LockRetry
+from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.remote.primaries import WATCH_S, PrimaryMonitor
 from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata, view_queries
 

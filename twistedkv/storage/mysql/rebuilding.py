@@ -10,7 +10,7 @@ from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mysql.advice import number_of
-from twistedkv.storage.sql.remote.patience import LockRetry
+from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.schema import dialect_of
 
 PROBE_S: Final = 0.1  # how long MariaDB waits for the table before the rebuilding begins

@@ -61,7 +61,7 @@ from twistedkv.storage.postgresql.servers import ServerConnector
 from twistedkv.storage.postgresql.url import LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
-from twistedkv.storage.sql.remote.patience import LockRetry
+from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.schema import (
     DELETED,
     HEAD_BYTES,

@@ -8,7 +8,7 @@ from typing import Final
 from sqlalchemy import Connection
 
 from twistedkv.storage.backend import BackendError
-from twistedkv.storage.sql.remote.patience import LockRetry
+from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.schema import dialect_of
 
 PROBE_S: Final = 0.1  # the rebuilding waits for transactions that are shorter

@@ -47,7 +47,7 @@ from twistedkv.storage.backend import (
 from twistedkv.storage.mvcc.fetching import compacted_in
 from twistedkv.storage.paging import PAGE_BYTES, ColumnPage, KeyColumns, Page, SizedBackend
 from twistedkv.storage.previous import PreviousRow
-from twistedkv.storage.sql.checks.moment import check_counts
+from twistedkv.storage.sql.checks.consistency import check_counts
 from twistedkv.storage.sql.checks.records import read_records
 from twistedkv.storage.sql.checks.rows import (
     HistoryGapCheck,

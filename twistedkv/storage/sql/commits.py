@@ -21,7 +21,7 @@ from sqlalchemy import Connection, delete, insert, select, update
 from twistedkv.errors import MustStopError
 from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import Batch, Bucket, DamagedError
-from twistedkv.storage.sql.checks.moment import check_ends
+from twistedkv.storage.sql.checks.consistency import check_ends
 from twistedkv.storage.sql.schema import buckets
 
 MARK = b"session"  # the key in Bucket.META; the value is the name of the process, a space, and a number

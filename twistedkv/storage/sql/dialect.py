@@ -76,7 +76,7 @@ from twistedkv.storage.backend import (
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql import drivers
 from twistedkv.storage.sql.passwords import PasswordCommand, shared_command
-from twistedkv.storage.sql.remote.attempts import ConnectRetry
+from twistedkv.storage.sql.remote.connectretry import ConnectRetry
 from twistedkv.storage.sql.views.expressions import Expressions
 from twistedkv.storage.wal.format import RecoveredLog
 

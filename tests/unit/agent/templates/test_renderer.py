@@ -17,8 +17,8 @@ from twistedkv.agent.errors import CommandError
 from twistedkv.agent.templates import Template, renderer
 from twistedkv.agent.templates.output import OutputFile
 from twistedkv.client.discovery.checks import in_thread
-from twistedkv.client.discovery.contact import GRACE_S
 from twistedkv.client.discovery.instances import SERVICES
+from twistedkv.client.discovery.outages import GRACE_S
 from twistedkv.client.discovery.statuses import maintenance_key
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.auth_pb2 import Permission

@@ -8,10 +8,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.grpcpeers import Counts
 from twistedkv.api.http.site import HTTPSite
-from twistedkv.app.healing.state import RepairTracker
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.probes import ProbesService
 from twistedkv.app.pki.files.options import tls_for_clients
+from twistedkv.app.repair.state import RepairTracker
 from twistedkv.config.load import load_config
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ServerContext

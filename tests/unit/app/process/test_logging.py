@@ -26,9 +26,9 @@ from zope.interface import Interface, implementer
 
 from tests.support.workers import InlineWorker
 from twistedkv.app.member.auditfile import AuditLogService
-from twistedkv.app.process.launch import StartupReporter
 from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twistd
 from twistedkv.app.process.service import MemberProcess
+from twistedkv.app.process.startup import StartupReporter
 from twistedkv.app.service import MemberService
 from twistedkv.config.load import load_config
 

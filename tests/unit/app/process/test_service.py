@@ -20,12 +20,12 @@ from tests.support.pki import issue_certificates
 from tests.unit.app.fakes import FakeAssembly, SlowService
 from twistedkv.app import service
 from twistedkv.app.data.directory import DataDirectory
-from twistedkv.app.process.launch import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter
 from twistedkv.app.process.service import MemberProcess, make_service
+from twistedkv.app.process.startup import HALTED_STATUS, REMOVED_STATUS, START_FAILED_STATUS, StartupReporter
 from twistedkv.app.service import MemberService, use_monotonic_time
 from twistedkv.config.load import load_config
 from twistedkv.errors import InconsistentDataError, RemovedError, StoppedError
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.storage.backend import DatabaseInUseError, DatabaseUnavailableError
 from twistedkv.storage.wal.files import WALDamagedError
 

@@ -15,8 +15,8 @@ from twistedkv.app.data.offline import locked_database
 from twistedkv.app.restore import BackupSource, RestoreRequest, restore, verify
 from twistedkv.server.backup.location import BackupLocation
 from twistedkv.server.backup.names import Backup, LogSegment
-from twistedkv.server.backup.place import BackupError
-from twistedkv.server.backup.spans import RestoreTarget
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.server.snapshot.load import load_state
 
 

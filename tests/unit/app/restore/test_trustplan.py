@@ -19,21 +19,21 @@ from tests.support.etcdfiles import buckets, saved
 from tests.support.pki import ensure_certificates, issue_certificates, real_now
 from tests.support.storage.databases import sqlite_at
 from twistedkv.app.pki.cluster.records import authorities_of, described, id_of
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.app.pki.files.signing import Issuer, is_signed_by
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.main import main
 from twistedkv.pb.certificates_pb2 import CLIENTS, STEADY, Authority, Issued, Progress, Record
 from twistedkv.protocols.tls.issued import CA_NAME, DER, PEM, key_pem, names_its_user
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import PendingSnapshot
-from twistedkv.server.backup.place import DirectoryStore
+from twistedkv.server.backup.store import DirectoryStore
 from twistedkv.server.backup.trust import TrustCopy, TrustFile, pki_files, write_trust
 from twistedkv.server.snapshot import memberdata
 from twistedkv.state.apply import FEATURE_LEVEL
+from twistedkv.state.cluster.certificates import CertificateRegistry, key_of
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY
-from twistedkv.state.cluster.register import CertificateRegistry, key_of
 from twistedkv.storage.backend import Bucket
 from twistedkv.storage.encryption.database import encrypted
 

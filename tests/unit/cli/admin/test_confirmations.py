@@ -11,7 +11,7 @@ from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.admin.register import check_confirmations
+from twistedkv.cli.admin.clustercerts import check_confirmations
 from twistedkv.cli.failures import CommandError
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint

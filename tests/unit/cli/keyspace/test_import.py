@@ -15,7 +15,7 @@ from tests.support.commands.changes import ChangeCase, Terminal
 from twistedkv.cli.keyspace import transfer
 from twistedkv.cli.options import GlobalSettings, cluster_options
 from twistedkv.errors import NoLeaderError
-from twistedkv.keyspace.plans.applying import PlanExecutor, UncertainError
+from twistedkv.keyspace.plans.executor import PlanExecutor, UncertainError
 
 
 class ImportCase(ChangeCase):

@@ -10,9 +10,9 @@ from tests.support.readers import ReaderCase, ports, web
 from tests.support.services import ServingMember, methods_for_keys
 from twistedkv.client.discovery import catalog, entries
 from twistedkv.client.discovery.catalog import PERMISSION_CHECK_S, Catalog
-from twistedkv.client.discovery.contact import GRACE_S, ServerProbe
 from twistedkv.client.discovery.instances import SERVICES
-from twistedkv.client.discovery.merged import MAX_HOLD_S, MergedWatch
+from twistedkv.client.discovery.mergedwatch import MAX_HOLD_S, MergedWatch
+from twistedkv.client.discovery.outages import GRACE_S, ServerProbe
 from twistedkv.client.discovery.statuses import STATUSES, State
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.errors import NoLeaderError, PermissionDeniedError

@@ -17,9 +17,9 @@ from tests.support.certificates import authority
 from tests.support.logs import logged_warnings
 from tests.support.memorycluster import MemoryClusterCase
 from tests.support.pki import ensure_certificates
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFiles, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer, subject_of
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.client.transport.renewal import LOOK_S, CertificateRenewer, check_file, is_check_due
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.certificates_pb2 import RenewResponse

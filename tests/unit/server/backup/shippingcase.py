@@ -19,7 +19,7 @@ from twistedkv.config.load import load_config
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.backup.automatic import AutoBackup
-from twistedkv.server.backup.shipping import LogShipper
+from twistedkv.server.backup.shipper import LogShipper
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.state.cluster.levels import level_entry
 from twistedkv.state.v2.records import records_of

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from tests.support.station import HeldWorker, Station
 from twistedkv.server.backup.archive import open_store
-from twistedkv.server.backup.place import BackupError, BackupStore
+from twistedkv.server.backup.store import BackupError, BackupStore
 from twistedkv.server.tasks.background import DataTasks, data_tasks
 
 

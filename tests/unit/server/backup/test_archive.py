@@ -14,7 +14,7 @@ from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.types import BACKUP_KEEP
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup, PendingSnapshot
-from twistedkv.server.backup.place import BackupError, DirectoryStore
+from twistedkv.server.backup.store import BackupError, DirectoryStore
 
 DAY_S = 86_400.0
 NOW_S = 1_798_088_400.0  # 2026-12-24 05:00:00

@@ -11,7 +11,7 @@ from twistedkv.server.backup import location
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.location import locate
 from twistedkv.server.backup.names import PendingSnapshot
-from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.store import BackupError
 
 
 class LocationTests(SynchronousTestCase):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.unit.server.backup.shippingcase import ShippingCase
-from twistedkv.server.backup import backlog, shipping
+from twistedkv.server.backup import backlog, shipper
 
 
 class OutageTests(ShippingCase):
@@ -61,4 +61,4 @@ class OutageTests(ShippingCase):
         self.put(3, 14.0)
         self.assertEqual(self.restored(), self.state())
         stopping = self.tasks[leader.member_id][0].stopService()
-        self.until(lambda: stopping.called, shipping.STOP_S + 0.1)
+        self.until(lambda: stopping.called, shipper.STOP_S + 0.1)

@@ -17,9 +17,9 @@ from tests.support.replay import restore_moment
 from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.load import load_config
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.changes import AppliedBatch, read_piece, write_piece
 from twistedkv.server.backup.names import PendingSnapshot, folder_of
-from twistedkv.server.backup.spans import RestoreTarget
+from twistedkv.server.backup.segments import AppliedBatch, read_piece, write_piece
+from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.storage.backend import MAX_MAIN, last_of
 from twistedkv.storage.memory import MemoryBackend
 

@@ -10,11 +10,11 @@ from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.load import load_config
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.changes import AppliedBatch, options_of, write_link, write_piece
 from twistedkv.server.backup.names import PendingSnapshot, SeriesLink
-from twistedkv.server.backup.place import BackupError
 from twistedkv.server.backup.restoreplan import AmbiguousError, choose, newest_snapshot
-from twistedkv.server.backup.spans import RestoreTarget
+from twistedkv.server.backup.segments import AppliedBatch, options_of, write_link, write_piece
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.windows import RestoreTarget
 
 A, B, C = (letter * 16 for letter in "abc")
 START_S, YEAR_S = 1_800_000_000, 365 * 86_400

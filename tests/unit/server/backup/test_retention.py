@@ -9,7 +9,7 @@ from twistedkv.config.types import BACKUP_KEEP
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import LogSegment, PendingSnapshot, folder_of
 from twistedkv.server.backup.retention import MAX_FACTOR
-from twistedkv.server.backup.spans import recovery_windows
+from twistedkv.server.backup.windows import recovery_windows
 
 SERIES = "a" * 16
 START_S, HOUR_S, DAY_S = 1_800_000_000, 3600, 86_400

@@ -10,10 +10,10 @@ from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.server.backup import trust
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.place import BackupError
+from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.trust import TrustCopy, TrustFile, read_trust, trust_files, write_trust
+from twistedkv.state.cluster.certificates import revocation
 from twistedkv.state.cluster.levels import CERTIFICATE_REGISTRY, level_entry
-from twistedkv.state.cluster.register import revocation
 
 SERIES = "a" * 16
 SOON_S = 2 * trust.CHECK_S

@@ -18,7 +18,7 @@ from twistedkv.config.load import load_config
 from twistedkv.config.urls import InitialCluster
 from twistedkv.server.bootstrap import dns as discovery
 from twistedkv.server.bootstrap.dns import discover_members, system_resolver
-from twistedkv.server.bootstrap.founding import BootstrapError, new_cluster
+from twistedkv.server.bootstrap.plan import BootstrapError, new_cluster
 
 DOMAIN = "example.com"
 SECURE, PLAIN = "_etcd-server-ssl._tcp.example.com", "_etcd-server._tcp.example.com"

@@ -28,7 +28,7 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.raft.messages import HardState
 from twistedkv.server.bootstrap.firststart import ANSWER_TIMEOUT_S, create_wal, force_alone, found_or_join
-from twistedkv.server.bootstrap.founding import BootstrapError, BootstrapPlan, new_cluster
+from twistedkv.server.bootstrap.plan import BootstrapError, BootstrapPlan, new_cluster
 from twistedkv.state.cluster.members import MemberInfo, cluster_id, member_id
 from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 
 from tests.support.pki import ensure_certificates
 from tests.support.wires import WiredCase
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.membership.address import DIAL_WAIT_S, PeerAddress
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.tasks.background import BackgroundTasks

@@ -15,7 +15,7 @@ from tests.support.storage.databases import sqlite_at
 from tests.support.wires import WiredCase, added, founder
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.spans import RestoreTarget
+from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.server.tasks.encryption import FILE_S, RETRY_S
 from twistedkv.storage.backend import MAX_MAIN, BackendError, last_of
 from twistedkv.storage.encryption import database

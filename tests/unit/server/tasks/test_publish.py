@@ -9,7 +9,7 @@ from tests.support.station import Station
 from tests.support.wires import WiredCase, founder
 from twistedkv.errors import KVError, StoppedError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode, ConfChangeAddNode
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.tasks.background import BackgroundTasks
 from twistedkv.server.tasks.publish import NO_LEADER, RETRY_S
 from twistedkv.state.cluster.members import MemberInfo

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.encryption import MARKER, NEW, OLD, files_with, keyring, write_keys
 from twistedkv.raft.messages import Entry, HardState
 from twistedkv.server.backup.archive import BackupArchive
-from twistedkv.server.backup.place import BackupError, DirectoryStore
+from twistedkv.server.backup.store import BackupError, DirectoryStore
 from twistedkv.storage import keyring as module
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.scratch import open_content, temporary_file

@@ -18,7 +18,7 @@ from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql import passwords
 from twistedkv.storage.sql.passwords import KEEP_S, PasswordCommand, run_password_command
-from twistedkv.storage.sql.remote.attempts import FREE_ATTEMPTS, PAUSE_S, ConnectRetry
+from twistedkv.storage.sql.remote.connectretry import FREE_ATTEMPTS, PAUSE_S, ConnectRetry
 
 
 class PasswordCommandTests(SynchronousTestCase):

@@ -12,9 +12,9 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from twistedkv.api.rest.exchange import RestExchange
-from twistedkv.api.rest.past import RevisionResolver
 from twistedkv.api.rest.problems import ProblemError, ProblemKind
 from twistedkv.api.rest.requests import RestHeaders, RestRequest
+from twistedkv.api.rest.revisions import RevisionResolver
 from twistedkv.api.rest.watching import events
 from twistedkv.api.rest.watching.events import EncodedEvents, EncodingState, StreamPosition
 from twistedkv.errors import Code, FutureRevisionError, KVError, RPCError, error_of

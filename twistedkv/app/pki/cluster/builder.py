@@ -12,21 +12,21 @@ from typing import Any
 from twistedkv.api.services.auth import DeleteUser
 from twistedkv.api.services.builder import response_headers
 from twistedkv.app.pki.cluster.clients import SeenClients
-from twistedkv.app.pki.cluster.following import OwnCertificates, ProgressReporter
 from twistedkv.app.pki.cluster.invitations import InvitationIssuer
 from twistedkv.app.pki.cluster.joining import become_voter
-from twistedkv.app.pki.cluster.keeper import CertificateReconciler
-from twistedkv.app.pki.cluster.leading import CARotator
-from twistedkv.app.pki.cluster.others import CertificatePeers
+from twistedkv.app.pki.cluster.owncertificates import OwnCertificates, ProgressReporter
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.peers import CertificatePeers
+from twistedkv.app.pki.cluster.reconciler import CertificateReconciler
 from twistedkv.app.pki.cluster.records import RegistryWriter
-from twistedkv.app.pki.cluster.revoking import KeyRevoker, RevocationConfirmer
+from twistedkv.app.pki.cluster.revocation import KeyRevoker, RevocationConfirmer
+from twistedkv.app.pki.cluster.rotator import CARotator
 from twistedkv.app.pki.cluster.service import CertificateService
 from twistedkv.app.pki.cluster.trust import TrustedAuthorities
 from twistedkv.app.pki.files.clock import span_at
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.options import why_not_managed
 from twistedkv.app.pki.files.signing import date_of
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.protocols.rpc import ServerMethod
 from twistedkv.protocols.tls.layer import ReloadingContext, ServerContext
 from twistedkv.server.member import Member

@@ -11,7 +11,7 @@ from twistedkv.app.pki.cluster.records import described, for_one_entry
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME
-from twistedkv.state.cluster.register import CertificateRegistry
+from twistedkv.state.cluster.certificates import CertificateRegistry
 
 MAX_SEEN: Final = 10_000  # certificates that wait, and about as many settled ones; ours have less than 500 bytes
 

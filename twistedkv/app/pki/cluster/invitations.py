@@ -16,13 +16,13 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
-from twistedkv.app.pki.cluster.keeper import CertificateReconciler
-from twistedkv.app.pki.cluster.others import CertificatePeers
+from twistedkv.app.pki.cluster.peers import CertificatePeers
+from twistedkv.app.pki.cluster.reconciler import CertificateReconciler
 from twistedkv.app.pki.cluster.records import INVITATIONS, RegistryWriter, described, id_of
 from twistedkv.app.pki.cluster.rotation import name_of
 from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.signing import subject_names, subject_of
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.addresses import is_local
 from twistedkv.config.urls import MemberURL, parse_url
 from twistedkv.pb import certificates_pb2 as pb
@@ -30,8 +30,8 @@ from twistedkv.protocols.tls.certificates import key_id
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, INVITED, PEER_NAME, PEM, SERVER_NAME
 from twistedkv.server.membership.names import InvitedNames
 from twistedkv.server.membership.reconfiguration import Reconfiguration, parse_peer_urls
+from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.members import MemberInfo, Membership
-from twistedkv.state.cluster.register import CertificateRegistry
 
 INVITATION_LIFE: Final = timedelta(hours=1)
 

@@ -25,7 +25,7 @@ from twistedkv.files.private import replace_file
 from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
 from twistedkv.protocols.tls.issued import signing_request
 from twistedkv.scheduling.repeatederror import RepeatedError
-from twistedkv.server.bootstrap.founding import BootstrapError
+from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.state.cluster.members import MemberInfo
 from twistedkv.storage.wal.files import WAL
 

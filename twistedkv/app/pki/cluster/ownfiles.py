@@ -9,11 +9,11 @@ from cryptography import x509
 from twistedkv.app.pki.cluster.records import authorities_of
 from twistedkv.app.pki.cluster.rotation import links_of, signer_of
 from twistedkv.app.pki.files.authority import issuers_among, trusted_authorities
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import parse_keys, read_certificate, read_keys
 from twistedkv.app.pki.files.issuing import reissue
 from twistedkv.app.pki.files.options import own_files, revoked_file, validity_days
 from twistedkv.app.pki.files.signing import Issuer, subject_of
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.options import Config
 from twistedkv.files.private import replace_file
 from twistedkv.pb.certificates_pb2 import Authority

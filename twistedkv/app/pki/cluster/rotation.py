@@ -39,8 +39,8 @@ from twistedkv.pb.certificates_pb2 import (
 )
 from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import DER, Key
+from twistedkv.state.cluster.certificates import CertificateRegistry, revocation
 from twistedkv.state.cluster.members import MemberInfo
-from twistedkv.state.cluster.register import CertificateRegistry, revocation
 
 
 def signer_of(authorities: Sequence[x509.Certificate], stage: Stage, *, for_client: bool) -> x509.Certificate:

@@ -14,16 +14,16 @@ from functools import partial
 from cryptography import x509
 from google.protobuf.message import Message
 
-from twistedkv.app.pki.cluster.following import ProgressReporter
 from twistedkv.app.pki.cluster.invitations import InvitationIssuer
-from twistedkv.app.pki.cluster.keeper import CertificateReconciler
-from twistedkv.app.pki.cluster.others import CertificatePeers
+from twistedkv.app.pki.cluster.owncertificates import ProgressReporter
+from twistedkv.app.pki.cluster.peers import CertificatePeers
+from twistedkv.app.pki.cluster.reconciler import CertificateReconciler
 from twistedkv.app.pki.cluster.records import RegistryWriter, id_of
-from twistedkv.app.pki.cluster.revoking import KeyRevoker, RevocationConfirmer
+from twistedkv.app.pki.cluster.revocation import KeyRevoker, RevocationConfirmer
 from twistedkv.app.pki.cluster.rotation import name_of, notes_on_old_programs, waiting_for, with_restarts
 from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.signing import is_due, is_signed_by
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb.methods import ADOPT, INVITE, LIST_CERTIFICATES, REDEEM, RENEW, REVOKE, ROTATE
@@ -31,8 +31,8 @@ from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, PEER_NAME, PEM, SERVER_NAME, key_id_in
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.state.auth.store import ROOT
+from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.members import Membership
-from twistedkv.state.cluster.register import CertificateRegistry
 
 
 class CertificateService:

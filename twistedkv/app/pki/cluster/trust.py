@@ -11,7 +11,7 @@ from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.certificates_pb2 import STEADY
 from twistedkv.protocols.tls.issued import PEM
-from twistedkv.state.cluster.register import CertificateRegistry
+from twistedkv.state.cluster.certificates import CertificateRegistry
 
 
 def refusal(text: str) -> RPCError:

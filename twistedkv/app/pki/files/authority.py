@@ -11,9 +11,9 @@ from pathlib import Path
 
 from cryptography import x509
 
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFileError, CertificateFiles, KeyPairFiles, read_keys
 from twistedkv.app.pki.files.signing import Issuer
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.issued import CA_NAME, PEM, Key, key_pem
 

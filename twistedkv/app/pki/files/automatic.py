@@ -12,10 +12,10 @@ from twisted.logger import Logger
 from twistedkv.app.hints import connection_lines
 from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere, trusted_authorities
 from twistedkv.app.pki.files.clock import remember_reading, span_at
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFileError, CertificateFiles, KeyPairFiles, make_home
 from twistedkv.app.pki.files.issuing import ensure_certificates, given_certificates
 from twistedkv.app.pki.files.options import own_files, validity_days, why_not_managed
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.app.platform import Platform
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.options import Config

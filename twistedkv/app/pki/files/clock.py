@@ -27,10 +27,10 @@ from cryptography import x509
 from twisted.logger import Logger
 
 from twistedkv.app.pki.files.authority import trusted_authorities
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.options import own_files, validity_days
 from twistedkv.app.pki.files.signing import BACKDATE, CA_DAYS, date_of
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.options import Config
 from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.issued import is_our_authority

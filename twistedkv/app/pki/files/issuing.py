@@ -28,6 +28,7 @@ from twistedkv.app.pki.files.authority import (
     find_authority,
     trusted_authorities,
 )
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.crosssigning import CrossCertificate, reach_of
 from twistedkv.app.pki.files.directory import (
     CertificateFileError,
@@ -50,7 +51,6 @@ from twistedkv.app.pki.files.signing import (
     subject_names,
     subject_of,
 )
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.certificates import common_name, is_good_for
 from twistedkv.protocols.tls.issued import (

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ed448, ed25519
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from twistedkv.app.pki.files.span import ClockRange
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.protocols.tls.issued import INVITATION_NAME, PEER_NAME, SERVER_NAME, Key, new_key
 
 CA_DAYS: Final = 3650

@@ -4,7 +4,7 @@
 ``access`` finds out what the user may write, ``watches`` notices what others change, and ``registrar`` joins them.
 """
 
-from twistedkv.client.discovery.registration.claim import RegistrationSpec
 from twistedkv.client.discovery.registration.registrar import Checks, Registration, RegistrationSet
+from twistedkv.client.discovery.registration.state import RegistrationSpec
 
 __all__ = ["Checks", "Registration", "RegistrationSet", "RegistrationSpec"]

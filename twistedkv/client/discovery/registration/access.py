@@ -10,7 +10,7 @@ from typing import Final
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from twistedkv.client.discovery.registration.claim import RegistrationSpec
+from twistedkv.client.discovery.registration.state import RegistrationSpec
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.methods import TXN

@@ -17,7 +17,7 @@ from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess
-from twistedkv.client.discovery.registration.claim import RegistrationPhase, RegistrationSpec, RegistrationState
+from twistedkv.client.discovery.registration.state import RegistrationPhase, RegistrationSpec, RegistrationState
 from twistedkv.client.discovery.registration.watches import RegistrationWatches
 from twistedkv.client.discovery.registration.writer import RegistrationWriter, by_service
 from twistedkv.client.transport.channel import Channel

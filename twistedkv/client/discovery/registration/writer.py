@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred, DeferredLock
 
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess
-from twistedkv.client.discovery.registration.claim import RegistrationPhase, RegistrationSpec, RegistrationState
+from twistedkv.client.discovery.registration.state import RegistrationPhase, RegistrationSpec, RegistrationState
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import (
     KVError,

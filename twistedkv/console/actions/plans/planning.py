@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from twistedkv.client.kv.history import oldest_revision
-from twistedkv.console.actions.plans.following import follow
+from twistedkv.console.actions.plans.jobs import follow
 from twistedkv.console.actions.plans.previews import describe_plan
 from twistedkv.console.encoding import parameter_of
 from twistedkv.console.jobs.job import JobSubject

@@ -11,7 +11,7 @@ from twistedkv.console.jobs.job import JobSubject
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.keyspace.linediff import line_diff
 from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, OmittedKeys, Plan, PlannedChange
-from twistedkv.keyspace.secrecy import looks_secret
+from twistedkv.keyspace.redaction import looks_secret
 
 _INLINE_BYTES: Final = 8000  # of the values that a preview compares in the reactor's thread, where others wait
 

@@ -14,7 +14,7 @@ from typing import Any
 from twistedkv.console.actions.folders import is_shown
 from twistedkv.console.actions.plans.importing import UploadedFile, plan_upload
 from twistedkv.console.actions.plans.planning import PlanRequest, SourceRevision
-from twistedkv.console.actions.words import words_of
+from twistedkv.console.actions.textmatch import words_of
 from twistedkv.console.encoding import bytes_list_of, bytes_of, number_of, objects_of, parameter_of
 from twistedkv.console.jobs.job import JobKind, JobSubject
 from twistedkv.console.sessions import ConsoleSession

@@ -1,4 +1,4 @@
-// The actions and streams of console/actions/table.py, whose functions describe the fields. Names, keys and values are
+// The actions and streams of console/actions/routes.py, whose functions describe the fields. Names, keys and values are
 // base64, revisions and IDs are strings, and times are seconds since 1970. Only the type checker reads this file.
 declare namespace server {
   /** The parameters and the answer of each action. */

@@ -13,7 +13,7 @@ from sqlalchemy import Connection, bindparam, func, select
 from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import Bucket, DamagedError
 from twistedkv.storage.checksums import record_checksum
-from twistedkv.storage.mvcc.moment import MixedStateError
+from twistedkv.storage.mvcc.consistency import MixedStateError
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.dialect import Dialect, Query
 from twistedkv.storage.sql.longkeys import restore

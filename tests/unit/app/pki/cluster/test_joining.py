@@ -6,7 +6,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.keepers import NEW_URL, KeeperCase, redemption
+from tests.support.reconcilers import NEW_URL, KeeperCase, redemption
 from tests.support.wires import removed
 from twistedkv.app.pki.cluster.joining import asks_for_vote, remember_replica
 from twistedkv.config.invitations import InvitationToken

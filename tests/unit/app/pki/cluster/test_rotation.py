@@ -8,9 +8,9 @@ from datetime import timedelta
 from cryptography import x509
 
 from tests.simulation.machines.tls import shake_hands, without_date_checks
-from tests.support.keepers import KeeperCase
 from tests.support.pki import limit_path_length
-from twistedkv.app.pki.cluster.following import ProgressReporter
+from tests.support.reconcilers import KeeperCase
+from twistedkv.app.pki.cluster.owncertificates import ProgressReporter
 from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files import crosssigning
 from twistedkv.app.pki.files.directory import CertificateFiles, read_chain

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from cryptography import x509
 from twisted.internet.defer import Deferred
 
-from tests.support.keepers import BEGIN, NEW_URL, KeeperCase, own_options, peer_with, redemption
+from tests.support.reconcilers import BEGIN, NEW_URL, KeeperCase, own_options, peer_with, redemption
 from tests.support.wires import removed
 from twistedkv.app.pki.cluster.records import RegistryWriter, id_of
 from twistedkv.app.pki.files.directory import read_certificate
@@ -26,7 +26,7 @@ from twistedkv.protocols.tls.issued import (
     names_its_user,
     new_key,
 )
-from twistedkv.state.cluster.register import RegistryChangedError, revocation
+from twistedkv.state.cluster.certificates import RegistryChangedError, revocation
 
 INVALID, DENIED = Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED
 

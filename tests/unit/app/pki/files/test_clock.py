@@ -9,14 +9,14 @@ from cryptography import x509
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.keepers import BEGIN, SetPlatform
 from tests.support.logs import logged_warnings
+from tests.support.reconcilers import BEGIN, SetPlatform
 from twistedkv.app.pki.files.automatic import with_own_certificates
 from twistedkv.app.pki.files.clock import span_at
+from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFileError, read_certificate
 from twistedkv.app.pki.files.issuing import issue_certificates
 from twistedkv.app.pki.files.options import own_files
-from twistedkv.app.pki.files.span import ClockRange
 from twistedkv.config.load import load_config
 
 YEAR = 365

@@ -1,1 +1,0 @@
-"""Tests of :mod:`twistedkv.app.healing`."""

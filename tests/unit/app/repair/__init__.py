@@ -1,0 +1,1 @@
+"""Tests of :mod:`twistedkv.app.repair`."""

@@ -1,0 +1,161 @@
+"""The Raft rules of a member that waits for its state."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.unit.raft.nodes import sent_in
+from twistedkv.errors import InvariantError
+from twistedkv.raft.config import RaftConfig
+from twistedkv.raft.log import RaftLog
+from twistedkv.raft.messages import ConfState, Entry, EntryType, HardState, Message, MessageType, Role
+from twistedkv.raft.node import RaftNode
+from twistedkv.raft.recovery import (
+    LEADERLESS_TIMEOUTS,
+    LENDING_TIMEOUTS,
+    NEW_TERM_AFTER_HEARTBEATS,
+    RecoveringNode,
+    RecoveryMode,
+)
+
+VOTERS = ConfState((1, 2, 3))
+LAST = Entry(2, 4, b"last")
+
+
+def refill_of(me: int = 1, last: Entry = LAST, voters: ConfState = VOTERS, is_connected: bool = True) -> RecoveringNode:
+    """A member in term 2 that has voted for member 2. Its log has only entry 4."""
+    config = RaftConfig(id=me, random=Random(me))
+    return RecoveringNode(config, RaftLog([last], 3, 1), HardState(2, 2, 3), voters, lambda _: is_connected)
+
+
+def sent_by(node: RaftNode) -> list[Message]:
+    readies = []
+    while node.has_ready():
+        readies.append(node.ready())
+        node.advance(readies[-1])
+    return sent_in(readies)
+
+
+class RefillCase(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.refill = refill_of()
+
+    def step(self, kind: MessageType, sender: int, **fields: Any) -> list[Message]:
+        self.refill.step(Message(kind, 1, sender=sender, **fields))
+        return sent_by(self.refill)
+
+    def wait(self, timeouts: int) -> list[Message]:
+        for _ in range(timeouts * self.refill.config.election_ticks):
+            self.refill.tick()
+        return sent_by(self.refill)
+
+
+class AskingTests(RefillCase):
+    def test_votes(self) -> None:
+        """§5.2, §5.4.1: it keeps its vote, and gives a new one only to a candidate with all entries of its real log."""
+        for sender, term, index, is_granted in ((3, 2, 4, False), (3, 3, 3, False), (3, 3, 4, True), (2, 3, 4, False)):
+            (answer,) = self.step(MessageType.VOTE, sender, term=term, log_term=2, index=index)
+            self.assertEqual(answer.reject, not is_granted)
+        self.assertEqual((self.refill.term, self.refill.vote), (3, 3))
+
+    def test_does_not_campaign(self) -> None:
+        """Neither silence nor an offer makes it campaign, and it forwards nothing."""
+        self.step(MessageType.HEARTBEAT, 2, term=2)
+        self.assertTrue(self.refill.has_leader)
+        self.assertEqual(self.step(MessageType.PROPOSE, 3, entries=[LAST]), [])
+        self.assertEqual(self.step(MessageType.TIMEOUT_NOW, 2, term=2), [])
+        self.assertEqual(self.step(MessageType.HEARTBEAT, 0, term=9), [])
+        self.assertEqual(self.wait(10), [])
+        self.assertFalse(self.refill.has_leader)
+
+    def test_entries(self) -> None:
+        """It asks for the log from its beginning, and acknowledges only entries before its own log."""
+        (answer,) = self.step(MessageType.APPEND, 2, term=2, log_term=2, index=4)
+        self.assertIs(answer.type, MessageType.HEARTBEAT_RESPONSE)
+        (answer,) = self.step(MessageType.APPEND, 2, term=2, log_term=2, index=4)
+        self.assertEqual((answer.reject, answer.reject_hint), (True, 0))
+        entries = [Entry(1, index, b"") for index in range(1, 6)]
+        for first, end, acknowledged in ((0, 2, 2), (0, 1, 2), (1, 5, 3)):
+            self.assertFalse(self.refill.is_complete)
+            some = entries[first:end]
+            (answer,) = self.step(MessageType.APPEND, 2, term=2, log_term=first, index=first, entries=some)
+            self.assertEqual((answer.reject, answer.index), (False, acknowledged))
+        self.assertEqual((self.refill.is_complete, self.refill.beginning), (True, entries[:3]))
+
+    def test_leader_that_counts_on_it(self) -> None:
+        """Such a leader is asked to hand over to a connected voter. If it does not, it gets a later term."""
+        for is_connected, successors in ((True, [3]), (False, [])):
+            self.refill = refill_of(is_connected=is_connected)
+            answers = []
+            for _ in range(NEW_TERM_AFTER_HEARTBEATS + 1):
+                self.refill.tick()
+                answers += self.step(MessageType.HEARTBEAT, 2, term=2, commit=4)
+            self.assertEqual([each.sender for each in answers if each.type is MessageType.TRANSFER_LEADER], successors)
+            self.assertEqual([each.term for each in answers[-2:]], [2, 3])
+
+    def test_heartbeats_for_reads(self) -> None:
+        """A leader that confirms many reads has as much time to hand over as an idle one."""
+        for _ in range(10 * NEW_TERM_AFTER_HEARTBEATS):
+            self.step(MessageType.HEARTBEAT, 2, term=2, commit=4)
+        self.assertEqual(self.refill.term, 2)
+
+    def test_snapshot_that_is_too_old(self) -> None:
+        """It stores entries until the leader has committed one of its term, and then asks again."""
+        self.assertTrue(self.refill.accepts_snapshot(3))
+        self.assertIs(self.refill.mode, RecoveryMode.ASKING)
+        for _ in range(2):
+            self.assertFalse(self.refill.accepts_snapshot(2))
+        (answer,) = self.step(MessageType.APPEND, 2, term=3, log_term=2, index=4, entries=[Entry(3, 5, b"")], commit=2)
+        self.assertEqual((answer.reject, answer.index, self.refill.log.stable), (False, 5, 5))
+        self.step(MessageType.HEARTBEAT, 2, term=3, commit=5)
+        (answer,) = self.step(MessageType.APPEND, 2, term=3, log_term=3, index=5)
+        self.assertEqual((answer.reject, answer.reject_hint), (True, 0))
+
+    def test_illegal_move(self) -> None:
+        self.assertRaises(InvariantError, self.refill._become, RecoveryMode.ASKING)
+
+
+class LendingTests(RefillCase):
+    def refuse(self, index: int = 3) -> RecoveryMode:
+        """Refuse a candidate whose log ends at this index."""
+        (answer,) = self.step(MessageType.PRE_VOTE, 3, term=3, log_term=1, index=index)
+        self.assertTrue(answer.reject)
+        return self.refill.mode
+
+    def test_majority(self) -> None:
+        """Two members wait, and the third lacks their last entry. It gets that entry, and becomes the leader."""
+        log = RaftLog([Entry(1, index, b"") for index in (1, 2, 3)])
+        sound = RaftNode(RaftConfig(id=3, random=Random(3)), log, HardState(2, 0, 3), VOTERS, 3)
+        nodes = {1: self.refill, 2: refill_of(2), 3: sound}
+        for _ in range(200):
+            for node in nodes.values():
+                node.tick()
+                for message in sent_by(node):
+                    nodes[message.to].step(message)
+        self.assertEqual((sound.role, log.slice(4, 4)), (Role.LEADER, [LAST]))
+        self.assertEqual([nodes[1].mode, nodes[2].mode], [RecoveryMode.ASKING, RecoveryMode.ASKING])
+
+    def test_only_if_it_helps(self) -> None:
+        """It gives the others time to elect a leader, and cannot help a candidate whose log ends before its own."""
+        self.assertIs(self.refuse(), RecoveryMode.ASKING)
+        self.wait(LEADERLESS_TIMEOUTS)
+        self.assertIs(self.refuse(index=2), RecoveryMode.ASKING)
+        self.assertIs(self.refuse(), RecoveryMode.LENDING)
+
+    def test_unknown_configuration(self) -> None:
+        """It does not campaign if the voters may have changed."""
+        changed = refill_of(last=LAST._replace(type=EntryType.CONF_CHANGE))
+        joint = refill_of(voters=VOTERS._replace(voters_outgoing=(1, 2)))
+        for self.refill in (changed, joint):
+            self.wait(LEADERLESS_TIMEOUTS)
+            self.assertIs(self.refuse(), RecoveryMode.ASKING)
+
+    def test_attempt_ends(self) -> None:
+        """If nobody answers, it stops campaigning."""
+        self.wait(LEADERLESS_TIMEOUTS)
+        self.refuse()
+        self.assertNotEqual(self.wait(LENDING_TIMEOUTS), [])
+        self.assertEqual(self.wait(LENDING_TIMEOUTS), [])

@@ -1,0 +1,101 @@
+"""What boto3 makes of AWS's variables, and of answers that the real server in the system tests does not give."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from threading import Thread
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.pki import ensure_certificates
+from twistedkv.server.backup.s3 import S3Store
+from twistedkv.server.backup.store import BackupError
+
+
+class BucketTests(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.answer, self.signature = (200, b"<ListBucketResult/>"), ""
+        case = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                case.signature, (status, body) = self.headers["Authorization"], case.answer
+                self.wfile.write(b"HTTP/1.1 %d Answer\r\nConnection: close\r\n\r\n%b" % (status, body))
+
+            do_DELETE = do_PUT = do_GET
+
+        directory = Path(self.mktemp())
+        files, context = ensure_certificates(directory), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(files.peer.certificate, files.peer.key)
+        server = HTTPServer(("127.0.0.1", 0), Handler)
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        Thread(target=server.serve_forever, args=(0.01,)).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        self.keys = directory / "credentials"
+        self.write_key("first")
+        variables = {
+            "AWS_SHARED_CREDENTIALS_FILE": str(self.keys),
+            "AWS_CONFIG_FILE": os.devnull,
+            "AWS_ENDPOINT_URL": f"https://127.0.0.1:{server.server_port}",
+            "AWS_CA_BUNDLE": str(files.ca.certificate),
+            "AWS_EC2_METADATA_DISABLED": "true",
+        }
+        self.patch(os, "environ", variables)
+        self.bucket = S3Store("s3://backups/kv")
+
+    def write_key(self, name: str) -> None:
+        self.keys.write_text(f"[default]\naws_access_key_id={name}\naws_secret_access_key=secret\n")
+
+    def refuse(self, status: int, code: bytes) -> None:
+        self.answer = status, b"<Error><Code>%b</Code><Message/></Error>" % code
+
+    def test_region(self) -> None:
+        """AWS_REGION comes first, as for AWS's own command."""
+        os.environ.update(AWS_REGION="near", AWS_DEFAULT_REGION="far")
+        self.bucket.names()
+        self.assertIn("/near/s3/", self.signature)
+
+    def test_an_empty_variable_for_the_ca(self) -> None:
+        """The server's certificate is verified all the same."""
+        os.environ["AWS_CA_BUNDLE"] = ""
+        self.assertIn("CERTIFICATE_VERIFY_FAILED", str(self.assertRaises(BackupError, self.bucket.names)))
+
+    def test_keys_that_were_replaced(self) -> None:
+        """They are read again after the server has refused the former ones."""
+        self.refuse(400, b"ExpiredToken")
+        self.assertRaises(BackupError, self.bucket.names)
+        self.write_key("second")
+        self.assertRaises(BackupError, self.bucket.names)
+        self.assertIn("=second/", self.signature)
+
+    def test_keys_that_have_expired(self) -> None:
+        """That is an error of the backup, although boto3 has no class for it."""
+        os.environ.update(AWS_ACCESS_KEY_ID="a", AWS_SECRET_ACCESS_KEY="b", AWS_CREDENTIAL_EXPIRATION="2020-01-01T00Z")
+        self.assertIn("expired", str(self.assertRaises(BackupError, self.bucket.names)))
+
+    def test_a_wrong_clock(self) -> None:
+        """The error says so, even if the server gives only a code."""
+        self.refuse(403, b"RequestTimeTooSkewed")
+        self.assertIn("clock", str(self.assertRaises(BackupError, self.bucket.names)))
+
+    def test_an_object_that_is_gone(self) -> None:
+        """Deleting it is no error, unlike deleting one without the right to."""
+        self.refuse(404, b"NoSuchKey")
+        self.bucket.delete("old")
+        self.refuse(403, b"AccessDenied")
+        self.assertRaises(BackupError, self.bucket.delete, "old")
+
+    def test_a_large_object_that_is_refused(self) -> None:
+        """The error has the server's reason, although the server does not read the object."""
+        self.refuse(403, b"AccessDenied")
+        self.assertIn("AccessDenied", str(self.assertRaises(BackupError, self.bucket.write, "new", [bytes(7 << 20)])))
+
+    def test_prefixes(self) -> None:
+        """Those that a server may take for another one are refused."""
+        for prefix in ("/kv", "a//b", "./kv", "a/../b"):
+            self.assertRaises(BackupError, S3Store, f"s3://backups/{prefix}")
+        self.assertEqual(str(S3Store("s3://backups/a.b/..c/")), "s3://backups/a.b/..c")

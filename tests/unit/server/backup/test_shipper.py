@@ -1,0 +1,426 @@
+"""Members with a simulated clock ship their changes, and ``snapshot restore`` returns to any moment."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import re
+from contextlib import closing
+from datetime import UTC, datetime
+from pathlib import Path
+
+from twisted.logger import LogLevel, capturedLogs
+
+from tests.support.replay import restore_moment
+from tests.support.storage.databases import sqlite_at
+from tests.support.wires import WiredCase, founder
+from tests.unit.server.backup.shippingcase import OPTIONS, ShippingCase, state_in
+from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from twistedkv.cli.admin import restorepoints
+from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
+from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
+from twistedkv.server.backup import backlog, shipper
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.names import LogSegment, PendingSnapshot, folder_of
+from twistedkv.server.backup.restoreplan import choose
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.windows import RestoreTarget, recovery_windows
+from twistedkv.server.ids import META_CLUSTER
+from twistedkv.state.apply import META_PARENT
+from twistedkv.state.cluster.levels import level_entry
+from twistedkv.storage.backend import Bucket
+from twistedkv.storage.memory import MemoryBackend
+
+
+class ShippingTests(ShippingCase):
+    def test_any_moment(self) -> None:
+        """Every kind of state is as it was, across changes of leader, new snapshots and an outage of the place."""
+        self.started(backup_every="1m", enable_v2="true", value_cache_bytes="0")
+        states = {}
+        for number in range(10):
+            self.change_all(number)
+            states[self.now()] = self.state()
+            if number in (2, 7):
+                self.crash(leader := self.leader())
+                self.leader()
+                self.restart(leader)
+            if number == 3:
+                away = self.place.rename(self.place.with_name("away"))
+            if number == 6:
+                away.rename(self.place)
+            self.run_for(7.0)
+        self.run_for(4.0)
+        self.assertEqual(len(self.spans()), 1, self.spans())
+        for time, state in states.items():
+            self.assertEqual(self.restored("--at", time), state, time)
+        self.assertEqual(self.restored(), self.state())
+        state = list(states.values())[4]
+        self.assertEqual(self.restored("--rev", str(state["revisions"][0]))["keys"], state["keys"])
+
+    def test_who_ships(self) -> None:
+        """Only the leader writes pieces, and none without changes. If it dies, its changes arrive within 15 s."""
+        leader = self.started()
+        self.put(3, 30.0)
+        before = self.pieces()
+        self.assertEqual({each.stem.rpartition("-")[2] for each in before}, {f"{leader.member_id:x}"})
+        self.run_for(30.0)
+        self.assertEqual(self.pieces(), before)
+        self.put(1, 1.0)
+        state = self.state()
+        for station in (leader, self.followers()[0]):  # the last member has no leader
+            self.crash(station)
+        self.run_for(13.0)
+        self.assertEqual(self.restored(), state)
+
+    def test_membership_changes(self) -> None:
+        """A change of members counts in the index of later v2 keys, and the restored cluster has only new members."""
+        leader = self.started(enable_v2="true")
+        self.stop(removed := self.followers()[0])
+        change = ConfChange(type=ConfChangeRemoveNode, node_id=removed.member_id)
+        leader.member.wal.node.propose_conf_change(change)
+        leader.member.life.wake()
+        self.until(lambda: len(leader.member.cluster.membership.members) == 2)
+        self.done(leader.put_v2(b"/1/k"))
+        self.run_for(11.0)
+        self.assertEqual(self.restored(), self.state())
+
+    def test_missing_and_damaged_objects(self) -> None:
+        """Each is named, and the moments before it can still be restored."""
+        self.started(1)
+        self.put(1, 11.0)
+        self.put(1)
+        time, state = self.now(), self.state()
+        self.put(1, 11.0)
+        self.put(1, 11.0)
+        self.put(1, 11.0)
+        *_, other, piece, _ = self.pieces()
+        content = piece.read_bytes()
+        flipped = content[:-12] + bytes([content[-12] ^ 1]) + content[-11:]
+        for damaged in (flipped, content[:-1], content[: content.rindex(b"\x1f\x8b\x08")], other.read_bytes(), b""):
+            piece.write_bytes(damaged)
+            self.assertIn(f"{piece.name} is damaged", self.refused())
+        piece.unlink()
+        self.assertIn("gap", self.refused())
+        self.assertEqual([len(each["snapshots"]) for each in self.spans()], [1, 0])
+        self.assertEqual(self.restored("--at", time), state)
+        self.assertIn("begin later", self.refused("--at", "2001-01-01"))
+        (snapshot,) = self.place.glob("*.db")
+        snapshot.write_bytes(snapshot.read_bytes()[:-1] + b"?")
+        self.assertIn(f"{snapshot.name} is damaged", self.refused("--at", time))
+
+    def test_restarts(self) -> None:
+        """The last changes are shipped at a stop, or else after the next start."""
+        alone = self.started(1)
+        self.put(1)
+        state = self.state()
+        self.stop(alone)
+        self.assertEqual(self.restored(), state)
+        self.restart(alone)
+        self.put(1, 1.0)
+        time = self.now()
+        self.put(1, 1.0)
+        self.crash(alone)
+        self.restart(alone)
+        self.put(1, 11.0)
+        self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
+        self.assertIn("exact times", self.restore("--at", time).output)
+
+    def test_a_restart_keeps_exact_times(self) -> None:
+        """A log that begins before the oldest piece is not shipped again, which would hide the times of changes."""
+        alone = self.started(1, backup_every="20s", backup_keep="1")
+        for _ in range(4):
+            self.put(1, 11.0)
+        self.run_for(21 - self.clock.seconds() % 20)
+        self.put(1)
+        time, state = self.now(), self.state()
+        self.put(1)
+        self.stop(alone)
+        self.restart(alone)
+        self.put(1, 12.0)
+        self.assertEqual(self.restored("--at", time), state)
+
+    def test_separate_directories(self) -> None:
+        """Members that do not share a directory each ship all changes."""
+        founders = [founder(each) for each in (1, 2, 3)]
+        places = [self.place / str(each.id) for each in founders]
+        for each, place in zip(founders, places, strict=True):
+            place.mkdir()
+            self.start(self.station(each.id, founders, backup_dir=str(place), **OPTIONS))
+        self.done(self.leader().propose(level_entry(2, "f" * 16)))
+        for station in self.running():
+            self.ship(station)
+        self.put(1, 15.0)
+        self.put(1, 14.0)
+        for place in places:
+            self.place = place
+            self.assertEqual(self.restored(), self.state())
+
+    def test_the_cluster_version(self) -> None:
+        """It decides on transactions that read a future revision, although snapshots hide it from etcd."""
+        for version, revision in (("3.6.0", 2), ("3.7.0", 1)):
+            self.directory = Path(self.mktemp()) / version
+            (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+            self.done(self.leader().propose(InternalRaftRequest(cluster_version_set={"ver": version})))
+            self.ship(alone)
+            self.run_for(1.0)
+            operations = [{"request_put": {"key": b"k"}}, {"request_range": {"key": b"k", "revision": 99}}]
+            self.done(alone.propose(InternalRaftRequest(txn={"success": operations})))
+            self.run_for(11.0)
+            series = alone.member.state.applier.series
+            self.assertEqual(self.restored("--series", series)["revisions"][0], revision)
+            self.stop(alone)
+            self.run_for(1.0)
+
+    def test_another_history(self) -> None:
+        """A member that has gone back in time begins a new series, and both histories can be restored."""
+        self.started(1)
+        self.put(3, 11.0)
+        time, state = self.now(), self.state()
+        (old,) = self.spans()
+        self.stop(self.leader())
+        self.run_for(5.0)
+        for name, count in (("behind", 0), ("ahead", 4)):
+            self.directory = Path(self.mktemp()) / name
+            (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+            applier = self.leader().member.state.applier
+            self.done(alone.propose(level_entry(1, old["series"])))
+            self.put(count)
+            self.ship(alone)
+            self.put(1, 12.0)
+            self.assertNotEqual(applier.series, old["series"])
+            self.put(1, 12.0)
+            # The first one has taken the place of the original, but the second one has only that as its parent, too.
+            self.assertEqual(self.restored(*(("--series", applier.series) if count else ())), self.state())
+            self.stop(alone)
+            self.run_for(5.0)
+        self.assertEqual(self.restored("--at", time), state)
+        self.assertIn("--series", self.refused("--rev", "2"))
+        self.assertEqual(self.refused().count("--series"), 2)
+        self.assertEqual(self.restored("--series", old["series"]), state)
+
+    def test_a_change_of_the_series(self) -> None:
+        """If the log goes on under another series, the newest moment is in that one."""
+        leader = self.started(1)
+        self.put(1, 11.0)
+        self.done(leader.propose(level_entry(2, "f" * 16)))
+        self.put(1, 12.0)
+        self.assertEqual((self.restored(), len(self.spans())), (self.state(), 2))
+
+    def test_a_series_that_is_replaced_during_a_backup(self) -> None:
+        """That is usual at the first start. The snapshot of the new series does not appear without its link."""
+        leader = self.started(1, backup_every="1m")
+        _, backup = self.tasks[leader.member_id]
+        backup.worker.held = True
+        self.run_for(61.0)
+        self.done(leader.propose(level_entry(2, "f" * 16)), leader.put(b"k"))
+        backup.worker.release()
+        self.until(lambda: list(self.place.glob(f"*{'f' * 16}.db")))
+        self.assertEqual(self.restored(), self.state())
+
+    def test_an_empty_member_in_the_same_place(self) -> None:
+        """Each command lists both series. On a terminal, it asks."""
+        self.started(1)
+        self.put(3, 11.0)
+        state, (old,) = self.state(), self.spans()
+        self.stop(self.leader())
+        self.directory = Path(self.mktemp())
+        self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+        self.done(self.leader().propose(level_entry(2, "f" * 16)))
+        self.ship(self.leader())
+        self.run_for(2.0)
+        for text in (self.refused(), str(self.tkv("status").exception)):
+            self.assertEqual(re.findall(r"--series (\w+)", text), [old["series"], "f" * 16])
+        self.assertEqual(self.tkv("status", "--series", old["series"]).exit_code, 0)
+        self.patch(restorepoints, "_can_ask", lambda: True)
+        self.answers = "3\n1\n"
+        self.assertEqual(self.restored(), state)
+
+    def test_a_restored_member_knows_its_parent(self) -> None:
+        """It records that in the place, so that the next restore need not ask."""
+        self.started(1)
+        self.put(3, 11.0)
+        (old,) = self.spans()
+        self.stop(self.leader())
+        self.restored()
+        with closing(sqlite_at(self.data / "twistedkv.db")) as backend:
+            backend.open()
+            key = META_PARENT + old["series"].encode()
+            last = backend.records(Bucket.META)[key]
+        self.directory = Path(self.mktemp())
+        (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+        alone.member.state.applier.store.record(Bucket.META, key, last)
+        self.done(self.leader().propose(level_entry(2, "f" * 16)))
+        state = self.state()
+        self.ship(alone)
+        self.run_for(2.0)
+        self.assertEqual((int(last), self.restored()), (old["to"]["index"], state))
+
+    def test_the_distance_is_shown(self) -> None:
+        """The command says how long before the requested time the backups end."""
+        self.started(1)
+        self.put(1, 11.0)
+        later = datetime.fromtimestamp(self.clock.seconds() + 3 * 3600, UTC)
+        self.assertIn("3h before", self.restore("--at", later.isoformat()).output)
+
+    def test_an_entry_that_is_committed_after_a_restart(self) -> None:
+        """It is not restored for the time at which it was only in one member's log."""
+        leader = self.started()
+        self.put(1, 14.0)
+        state, followers = self.state(), self.followers()
+        for station in followers:
+            self.crash(station)
+        leader.put(b"late")
+        self.run_for(0.2)
+        self.crash(leader)
+        for path in self.directory.rglob("*.wal"):
+            os.utime(path, (self.clock.seconds(),) * 2)
+        self.run_for(5.0)
+        time = self.now()
+        self.restart(leader)
+        self.start(followers[0])
+        self.run_for(25.0)
+        self.assertNotEqual(self.restored(), state)
+        self.assertEqual(self.restored("--at", time), state)
+
+    def test_no_snapshot_in_another_history(self) -> None:
+        """A member that has gone back in time writes no snapshot before it has a series of its own."""
+        self.started(1)
+        self.put(5, 11.0)
+        state, (old,) = self.state(), self.spans()
+        self.stop(self.leader())
+        self.run_for(25.0)
+        self.directory = Path(self.mktemp())
+        (alone,) = self.cluster(1, backup_dir=str(self.place), backup_every="20s", **OPTIONS)
+        self.done(self.leader().propose(level_entry(2, old["series"])))
+        self.put(2)
+        backup = tasks_of(alone).backup  # it is quicker than the shipper
+        backup.startService()
+        self.run_for(2.0)
+        backup.stopService()
+        self.assertEqual((self.spans(), self.restored()), ([old], state))
+
+    def test_different_moments_are_different_clusters(self) -> None:
+        """Members that were restored to different moments by mistake cannot form a cluster."""
+        self.started(1)
+        self.put(2, 11.0)
+        ids = []
+        for revision in "233":
+            self.restored("--rev", revision)
+            with closing(sqlite_at(self.data / "twistedkv.db")) as backend:
+                backend.open()
+                ids.append(backend.records(Bucket.META)[META_CLUSTER])
+        self.assertEqual((ids[0] == ids[1], ids[1] == ids[2]), (False, True))
+
+    def test_tokens_are_left_out(self) -> None:
+        """The token of a login is in no piece."""
+        leader = self.started(1)
+        self.done(leader.propose(InternalRaftRequest(authenticate={"name": "root", "simple_token": "the-token"})))
+        self.done(leader.put(b"k", b"\xa2\x3f looks like a login"))
+        self.run_for(11.0)
+        content = b"".join(gzip.decompress(each.read_bytes()) for each in self.pieces())
+        self.assertEqual((b"the-token" in content, b"like a login" in content), (False, True))
+
+    def test_snapshots_of_an_earlier_release(self) -> None:
+        """They have no base, so they do not take the place of those from which changes can be restored."""
+        self.started(1, backup_every="2m")
+        self.put(1, 11.0)
+        for base in self.place.glob("changes/*/base-*"):
+            base.unlink()
+        self.run_for(7.0)
+        self.put(1, 11.0)
+        self.assertEqual(self.restored(), self.state())
+
+    def test_old_changes_are_deleted(self) -> None:
+        """The changes before the oldest snapshot go with the older snapshots, and the rest is one span."""
+        self.started(1, backup_every="20s", backup_keep="2")
+        for _ in range(12):
+            self.put(1, 11.0)
+        self.assertLessEqual(len(list(self.place.glob("changes/*/*"))), 2 + 5)
+        self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
+
+
+class MemoryPlaceTests(WiredCase):
+    """A single member whose place is in memory, with small limits. Moments are restored without the command."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.patch(backlog, "MAX_BYTES", 20_000)
+        self.patch(shipper, "PIECE_BYTES", 4_000)
+        self.place = MemoryPlace()
+        self.archive = BackupArchive(self.place, None)
+        self.cluster(1, backup_dir="unused", **OPTIONS)
+        self.alone = self.leader()
+        tasks = tasks_of(self.alone, self.place)
+        self.shipper, self.backup = tasks.shipping, tasks.backup
+        self.shipper.startService()
+        self.backup.startService()
+        self.until(self.archive.backups)
+        self.states: dict[int, dict[str, object]] = {}  # by index
+
+    def tearDown(self) -> None:
+        self.shipper.stopService()
+        self.backup.stopService()
+        super().tearDown()
+
+    def put(self, count: int) -> None:
+        """Write about 1,000 bytes of backlog each time, in much less than the interval of the checks."""
+        state = self.alone.member.state
+        for number in range(count):
+            self.done(self.alone.put(b"k", b"%600d" % number))
+            self.states[state.applier.applied_index] = self.successResultOf(state.database.run_after_flush(state_in))
+            self.assertLessEqual(self.shipper.backlog.size_bytes, self.shipper.backlog.limit_bytes)
+
+    def assert_restores(self, index: int) -> None:
+        backend = MemoryBackend()
+        restored = restore_moment(self.archive, RestoreTarget(last=index), backend, self.alone.member.config)
+        self.assertEqual((restored.moment.last, state_in(backend)), (index, self.states[index]))
+
+    def test_a_series_that_ends_before_it_began(self) -> None:
+        """After the clock was set back, the newest moment is still that of the last snapshot."""
+        archive, series = BackupArchive(MemoryPlace(), None), "a" * 16
+        for time_s, last in ((2000, 5), (1000, 6)):
+            archive.add(
+                PendingSnapshot(time_s, time_s, revision=last, last=last, member_id=1, cluster_id=1, series=series), []
+            )
+        piece = LogSegment(last=6, first=6, revision=6, time_ms=1000_000, checksum=0, member=1)
+        archive.write(folder_of(series) + piece.name, [])
+        self.assertEqual(choose(archive, RestoreTarget()).snapshot.moment.last, 6)
+
+    def test_a_burst(self) -> None:
+        """More than the limit between two checks leaves no gap, as long as the place keeps up."""
+        began_s = self.clock.seconds()
+        self.put(40)
+        self.assertLess(self.clock.seconds() - began_s, shipper.CHECK_S)
+        self.run_for(11.0)
+        self.assertEqual(len(recovery_windows(self.archive)), 1)
+        for index in list(self.states)[::13]:
+            self.assert_restores(index)
+
+    def test_a_write_that_hangs(self) -> None:
+        """Its entries count towards the limit. When it ends, they can be restored, and a snapshot ends the gap."""
+        thread = self.shipper.worker
+        thread.held = True
+        self.put(5)
+        written = max(self.states)
+        thread.step()  # lists the pieces, and begins to write
+        self.put(40)
+        self.assertGreater(self.shipper.backlog.size_bytes, 0.9 * backlog.MAX_BYTES)
+        thread.release()
+        self.run_for(11.0)
+        self.assertEqual(self.shipper.backlog.size_bytes, 0)
+        self.assert_restores(written - 2)
+        self.assert_restores(max(self.states))
+        self.assertIn("gap", str(self.assertRaises(BackupError, self.assert_restores, written + 2)))
+
+    def test_a_place_that_fails(self) -> None:
+        """A large backlog causes no attempt after each batch, and the outage is logged once."""
+        self.place.is_down = True
+        with capturedLogs() as events:
+            self.put(10)
+            self.run_for(2 * shipper.RETRY_S + 1.5)
+        _, failures = (each.samples[0].value for each in self.shipper.collect())
+        errors = [each for each in events if each["log_level"] is LogLevel.error]
+        self.assertEqual((failures, len(errors)), (3, 1))
+        self.place.is_down = False
+        self.run_for(11.0)
+        self.assert_restores(max(self.states))

@@ -1,0 +1,288 @@
+"""The storage of a member: its database and its WAL, which is on disk or in the same database."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall
+from twisted.logger import Logger
+
+from twistedkv.app.data import checks
+from twistedkv.app.data.bootstrap import check_can_be_alone, founding_from_database
+from twistedkv.app.data.urls import former_storage, recorded_storage
+from twistedkv.app.data.wal import choose_location, delete_moved_wal, find_wal
+from twistedkv.app.platform import Platform
+from twistedkv.app.repair.fetcher import StateFetcher
+from twistedkv.app.repair.integrity import IntegrityChecker
+from twistedkv.app.repair.repairer import DatabaseRepairer
+from twistedkv.app.repair.state import RepairTracker
+from twistedkv.config.options import Config
+from twistedkv.pb.etcdserver_pb2 import Metadata
+from twistedkv.protocols.tls.layer import ClientContext, ServerContext
+from twistedkv.server.bootstrap.firststart import continue_from_database, create_wal, force_alone
+from twistedkv.server.builder import MemberStorage
+from twistedkv.server.core.installer import finish_installation
+from twistedkv.server.ids import new_history
+from twistedkv.server.snapshot.load import load_state
+from twistedkv.state.apply import LoadedState
+from twistedkv.storage.backend import Backend, TimedBackend
+from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.encryption.database import encrypted
+from twistedkv.storage.encryption.sources import keyring_of
+from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.mvcc.consistency import times_repair
+from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALLocation
+from twistedkv.storage.wal.directory import WALDirectory
+from twistedkv.storage.wal.files import RecoveredLog
+
+if TYPE_CHECKING:
+    from twistedkv.app.data.preloader import KeyPreloader
+
+_STOP_WAIT_S: Final = 5.0  # how long a stop waits for a database server
+
+_log = Logger()
+
+
+class _OpenWAL(NamedTuple):
+    place: WALLocation  # where it is now
+    wal: DurableWAL
+    recovered: RecoveredLog
+
+
+class StorageService(Service):
+    """Opens the database and the WAL, each on its own thread, and checks that they belong together.
+
+    Args:
+        server_tls, client_tls: for connections from and to other members.
+        preloader: has the keys, if this process has waited as a standby.
+        while_loading: returns a context manager that is active while all keys are loaded.
+    """
+
+    # Set by the start:
+    contents: MemberStorage
+    remotes: Mapping[int, tuple[str, ...]]  # the URLs of members that are not in the WAL yet
+
+    def __init__(
+        self,
+        config: Config,
+        platform: Platform,
+        healing: RepairTracker,
+        server_tls: ServerContext | None,
+        client_tls: ClientContext | None,
+        preloader: KeyPreloader | None,
+        while_loading: Callable[[], AbstractContextManager[None]],
+    ) -> None:
+        self.worker, self.wal_worker = platform.new_worker("database"), platform.new_worker("wal")
+        self.remotes = {}
+        self._config = config
+        self._platform = platform
+        self._healing = healing
+        self._reactor = platform.reactor
+        self._server_tls, self._client_tls = server_tls, client_tls
+        self._preloader = preloader
+        self._while_loading = while_loading
+        self._backend = platform.database(config)
+        self._capabilities = Capabilities.of(self._backend)
+        self._wal: DurableWAL | None = None
+        self._give_up: IDelayedCall | None = None  # while the member stops
+
+    def startService(self) -> Deferred[None]:
+        """Open both. If there is no WAL, first create a cluster or join one.
+
+        A damaged database is healed first. Apart from that, nothing is written to the WAL until all checks have passed.
+        """
+        super().startService()
+        self.worker.start()
+        self.wal_worker.start()
+        return Deferred.fromCoroutine(self._open())
+
+    def limit_waiting(self) -> None:
+        """End the connections to a database server unless this service stops soon. A commit may wait for ever."""
+        if self._capabilities.is_remote:
+            self._give_up = self._reactor.callLater(_STOP_WAIT_S, self._capabilities.interrupt)
+
+    def stopService(self) -> Deferred[None]:
+        """Close the WAL and the database, and end their threads."""
+        super().stopService()
+        return Deferred.fromCoroutine(self._close())
+
+    async def _close(self) -> None:
+        try:
+            if self._wal is not None:
+                with suppress(DiskFullError):  # it is closed all the same, and lacks only a commit index
+                    await self.wal_worker.run(self._wal.close)
+        finally:
+            try:
+                self._capabilities.interrupt()
+                await self.worker.run(self._backend.close)
+            finally:
+                await self.wal_worker.stop()
+                await self.worker.stop()
+                if self._give_up is not None and self._give_up.active():
+                    self._give_up.cancel()
+
+    async def _open(self) -> None:
+        config = self._config
+        keyring = await self.worker.run(keyring_of, config)
+        backend = encrypted(self._backend, keyring)
+        _warn_if_unsafe(config)
+        directory = self._platform.wal_directory(config, keyring)
+        location = await self.wal_worker.run(choose_location, config, backend, directory)
+        place = await self.wal_worker.run(find_wal, location, directory)
+        if place is None:
+            loaded = await self._load(backend)
+            log = await self._found(loaded, location)
+        else:
+            # Before the database, because this ends the session of a suspended process, which still locks it.
+            log = await self._open_wal(place)
+            if self._is_own_database(log, location):
+                healer = self._healer(backend, keyring, log)
+                loaded = await healer.load(self._preloader)
+                log = log._replace(recovered=healer.recovered)
+            else:
+                loaded = await self._load(backend)
+        self._check(loaded, log)
+        if loaded.last_second:
+            loaded = await self.worker.run(_with_fitting_times, backend, loaded)
+        log = await self._move_wal(log, directory, location)
+        recovered = await self._adapt_wal(loaded, log)
+        identity = Metadata.FromString(recovered.metadata)
+        self.contents = MemberStorage(
+            identity.NodeID, identity.ClusterID, backend, loaded, log.wal, recovered, keyring, identity.History
+        )
+
+    async def _open_wal(self, place: WALLocation) -> _OpenWAL:
+        with self._while_loading():
+            wal, recovered = await self.wal_worker.run(place.open)
+        self._wal = wal
+        return _OpenWAL(place, wal, recovered)
+
+    async def _load(self, backend: Backend) -> LoadedState:
+        """Load a database that the member must not heal."""
+        await self.worker.run(backend.open)
+        keys = await self._preloader.finish() if self._preloader else None
+        with self._while_loading():
+            return await self.worker.run(load_state, backend, self._config, keys)
+
+    # --- founding --------------------------------------------------------------------------------------
+
+    async def _found(self, loaded: LoadedState, location: WALLocation) -> _OpenWAL:
+        """Create the WAL of a member that has none."""
+        founding = founding_from_database(self._config, loaded, location)
+        self._check_ports()  # before founding, because the next start would ignore new options for the cluster
+        if founding is None:
+            founding = await self._platform.found_or_join(self._config, self._client_tls)
+            founding = founding._replace(history=new_history())
+        self.remotes = founding.remotes
+        await self.wal_worker.run(create_wal, location, founding, loaded.applied_meta)
+        return await self._open_wal(location)
+
+    # --- healing ---------------------------------------------------------------------------------------
+
+    def _is_own_database(self, log: _OpenWAL, location: WALLocation) -> bool:
+        """Whether the member has run with this ``--storage`` before. Otherwise the data may be somebody else's."""
+        config = self._config
+        if self._healing.was_running:
+            return True
+        has_the_wal = config.log_in_storage and log.place is location
+        is_known = has_the_wal or recorded_storage(config.data_dir) is not None
+        return is_known and former_storage(config.data_dir, config.storage) is None
+
+    def _healer(self, backend: Backend, keyring: Keyring | None, log: _OpenWAL) -> DatabaseRepairer:
+        def new_fetcher(recovered: RecoveredLog) -> StateFetcher:
+            return StateFetcher(
+                config=self._config,
+                platform=self._platform,
+                server_tls=self._server_tls,
+                client_tls=self._client_tls,
+                worker=self.worker,
+                wal_worker=self.wal_worker,
+                wal=log.wal,
+                recovered=recovered,
+                is_encrypted=keyring is not None,
+            )
+
+        examiner = IntegrityChecker(
+            config=self._config, worker=self.worker, wal_location=log.place, while_loading=self._while_loading
+        )
+        return DatabaseRepairer(
+            config=self._config,
+            platform=self._platform,
+            healing=self._healing,
+            examiner=examiner,
+            worker=self.worker,
+            wal_worker=self.wal_worker,
+            keyring=keyring,
+            backend=backend,
+            plain=self._backend,
+            wal=log.wal,
+            recovered=log.recovered,
+            new_fetcher=new_fetcher,
+        )
+
+    # --- checking, and what follows when all checks have passed ----------------------------------------
+
+    def _check(self, loaded: LoadedState, log: _OpenWAL) -> None:
+        config, recovered = self._config, log.recovered
+        checks.check_not_forgotten(config, loaded.meta, recovered)
+        checks.check_owner(config, loaded.meta, recovered, log.place)
+        checks.check_continues(config, loaded.meta, recovered)
+        if config.force_new_cluster:
+            check_can_be_alone(config, loaded, recovered, Metadata.FromString(recovered.metadata).NodeID)
+        self._check_ports()
+
+    def _check_ports(self) -> None:
+        if self._preloader is None:  # a standby listens already
+            self._platform.check_ports(self._config)
+
+    async def _move_wal(self, log: _OpenWAL, directory: WALDirectory, location: WALLocation) -> _OpenWAL:
+        """Move a WAL that is still on disk into the database, if ``--log-in-storage`` is new."""
+        if log.place is not location:
+            await self.wal_worker.run(location.create, log.recovered)
+            await self.wal_worker.run(log.wal.close)
+            log = await self._open_wal(location)
+        await self.wal_worker.run(delete_moved_wal, directory, location, log.recovered.metadata)
+        return log
+
+    async def _adapt_wal(self, loaded: LoadedState, log: _OpenWAL) -> RecoveredLog:
+        """Make the WAL continue the database, and carry out ``--force-new-cluster``. Returns the WAL's contents."""
+        config, run = self._config, self.wal_worker.run
+        recovered, applied = log.recovered, loaded.applied_meta
+        if config.force_new_cluster and checks.is_ahead(loaded.meta, recovered):
+            recovered = await run(continue_from_database, log.wal, recovered, applied)
+        recovered = await run(finish_installation, log.wal, recovered, loaded.installed, applied)
+        if config.force_new_cluster:
+            me = Metadata.FromString(recovered.metadata).NodeID
+            urls = tuple(map(str, config.initial_advertise_peer_urls))
+            recovered = await run(force_alone, log.wal, recovered, loaded.membership, applied.index, me, urls)
+        return recovered
+
+
+def _with_fitting_times(backend: Backend, loaded: LoadedState) -> LoadedState:
+    """Repair the times of revisions if they are from another moment than the rest of the database. Blocks."""
+    replace_times = Capabilities.of(backend).replace_times
+    if replace_times is None or not isinstance(backend, TimedBackend):
+        return loaded
+    repair = times_repair(loaded.meta, backend.last_time())
+    if repair is None:
+        return loaded
+    replace_times(repair.first, repair.times)
+    _log.warn(
+        "revision_times is from another moment than the other tables: {reason}. The keys are not affected, but the "
+        "revisions from {first} on may be dated too late",
+        reason=repair.reason,
+        first=repair.first,
+    )
+    last = backend.last_time()
+    return loaded._replace(last_second=last.second if last else 0)
+
+
+def _warn_if_unsafe(config: Config) -> None:
+    if config.unsafe_no_fsync and config.log_in_storage:
+        _log.warn("--unsafe-no-fsync has no effect, because the log is in the database")
+    elif config.unsafe_no_fsync:
+        _log.warn("--unsafe-no-fsync: a power cut will lose acknowledged writes and may damage the log")

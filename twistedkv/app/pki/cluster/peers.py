@@ -1,0 +1,155 @@
+"""What members ask each other on the peer port: whether they can follow the register, and for the keys of the CAs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass
+from typing import Final
+
+from cryptography import x509
+from twisted.internet.defer import CancelledError
+
+from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.records import id_of
+from twistedkv.app.pki.cluster.rotation import name_of
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, refusal
+from twistedkv.pb.certificates_pb2 import Issued
+from twistedkv.protocols.http import ERROR_TEXT, JSON, PAGE_NOT_FOUND, CompleteResponse
+from twistedkv.protocols.peer.interfaces import PeerTransport
+from twistedkv.protocols.tls.issued import key_pem
+from twistedkv.server.peersite import PeerRequest, PeerSite
+from twistedkv.state.cluster.certificates import CertificateRegistry
+from twistedkv.state.cluster.members import MemberInfo, Membership
+
+STATUS_PATH: Final = "/twistedkv/certificates"  # on the peer port
+KEYS_PATH: Final = "/twistedkv/certificates/keys"
+
+_KEYS_TIMEOUT_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class _Status:
+    """The answer at :data:`STATUS_PATH`, as JSON. Other releases read it by these names."""
+
+    obstacle: str  # why the member cannot follow the register; empty if it can
+    authorities: list[str]  # the IDs of the keys of the CAs that it trusts
+    has_key: bool  # of each of them
+
+
+class CertificatePeers:
+    """Asks the other members, answers them, and knows what they have reported to the register."""
+
+    def __init__(
+        self,
+        *,
+        member_id: int,
+        membership: Membership,
+        peers: PeerTransport,
+        register: CertificateRegistry,
+        files: OwnFiles,
+        trust: TrustedAuthorities,
+    ) -> None:
+        self._member_id = member_id
+        self._membership = membership
+        self._peers = peers
+        self._register = register
+        self._files = files
+        self._trust = trust
+
+    def serve(self, site: PeerSite) -> None:
+        """Answer the other members."""
+        site.add("GET", STATUS_PATH, self._answer_status)
+        site.add("GET", KEYS_PATH, self._answer_keys)
+
+    def connected(self) -> set[int]:
+        """The IDs of this member and those that it is connected to."""
+        return {
+            each
+            for each in self._membership.members
+            if each == self._member_id or self._peers.active_since(each) is not None
+        }
+
+    def outsiders(self) -> list[MemberInfo]:
+        """The members that have been started, but have never reported to the register."""
+        started = [each for each in self._membership.listed() if each.name]
+        return [each for each in started if not self._register.has_reported(each.id)]
+
+    def use_key_of(self, issued: Issued) -> bool:
+        """Whether this record is of another member that still uses the key. Members may have copies of one key."""
+        is_of_another = issued.member != self._member_id and issued.member in self._membership.members
+        return is_of_another and issued.key in self._register.progress(issued.member).keys
+
+    async def check(self, members: Iterable[MemberInfo]) -> bool:
+        """Check that these members can follow a register with this member's CA.
+
+        Returns:
+            Whether all of them have the CA's key.
+
+        Raises:
+            RPCError: a member cannot, or does not answer.
+        """
+        authority_id = id_of(self._files.authorities()[0])
+        all_have_key = True
+        for member in members:
+            if member.id == self._member_id:
+                continue
+            status = await self._ask_status(member)
+            reason = status.obstacle
+            if not reason and authority_id not in status.authorities:
+                reason = "it has another CA"
+            if reason:
+                raise refusal(
+                    f"{name_of(member)} cannot manage certificates, because {reason}; see tkv help certificates"
+                )
+            if not status.has_key:
+                all_have_key = False
+        return all_have_key
+
+    async def fetch_keys(self, authorities: Sequence[x509.Certificate]) -> bool:
+        """Ask the other members, in the order of their IDs, until this member has the keys of these CAs.
+
+        Returns:
+            Whether all other members have sent the keys that they have, so that a key that is still missing is lost.
+        """
+        unanswered = self._membership.members.keys() - {self._member_id}
+        for member_id in sorted(self.connected() & unanswered):
+            if self._files.has_keys_of(authorities):
+                break
+            try:
+                reply = await self._peers.ask(member_id, "GET", KEYS_PATH, timeout_s=_KEYS_TIMEOUT_S)
+                keys = self._files.keys_in(reply.body, authorities)
+            except CancelledError:
+                raise
+            except Exception:  # any network error, or that member has no keys either
+                continue
+            self._files.add_keys(keys)
+            unanswered.remove(member_id)
+        return not unanswered
+
+    async def _ask_status(self, member: MemberInfo) -> _Status:
+        try:
+            reply = await self._peers.ask(member.id, "GET", STATUS_PATH)
+        except CancelledError:
+            raise
+        except Exception as error:  # any network error
+            raise refusal(f"{name_of(member)} does not answer; start it or remove it") from error
+        if reply.status != 200:
+            return _Status(obstacle="it runs etcd or an earlier release", authorities=[], has_key=False)
+        fields = json.loads(reply.body)  # a later release may have more
+        return _Status(obstacle=fields["obstacle"], authorities=fields["authorities"], has_key=fields["has_key"])
+
+    async def _answer_status(self, _: PeerRequest) -> CompleteResponse:
+        authorities = [] if self._trust.excluded_because else self._files.authorities()
+        status = _Status(
+            obstacle=self._trust.why_not_manageable(),
+            authorities=[id_of(each) for each in authorities],
+            has_key=self._files.has_keys_of(authorities),
+        )
+        return CompleteResponse(200, JSON, json.dumps(asdict(status)).encode())
+
+    async def _answer_keys(self, _: PeerRequest) -> CompleteResponse:
+        """Only a member that follows the register answers, because then nobody but members can use its peer port."""
+        if not self._trust.is_managed:
+            return PAGE_NOT_FOUND
+        return CompleteResponse(200, ERROR_TEXT, b"".join(map(key_pem, self._files.keys())))

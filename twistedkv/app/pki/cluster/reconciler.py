@@ -1,0 +1,216 @@
+"""The task that keeps a member's certificates in step with the cluster's register, and the register with the member.
+
+It decides *when* things are done, and in which order. ``owncertificates.py`` and ``rotator.py`` do them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from prometheus_client.metrics_core import Metric
+from prometheus_client.registry import Collector
+from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from twistedkv.app.pki.cluster.owncertificates import CAKeyStatus, OwnCertificates, ProgressReporter
+from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.peers import CertificatePeers
+from twistedkv.app.pki.cluster.rotator import CARotator
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, refusal
+from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.errors import KVError, StoppedError
+from twistedkv.pb.certificates_pb2 import STEADY
+from twistedkv.scheduling.deferreds import DeferredGroup, first_of
+from twistedkv.scheduling.periodic import PeriodicTask
+from twistedkv.server.metrics.metrics import single
+from twistedkv.state.cluster.certificates import CertificateRegistry, RegistryChangedError
+from twistedkv.storage.backend import BackendError
+
+INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
+
+_DATES_S: Final = 3600  # how often dates are checked, by the wall clock, which may jump
+_STAGE_S: Final = 2  # the same while the CA is replaced, which also depends on who is connected
+_REPORT_INTERVALS: Final = 6  # how long the command that begins the register waits for the members' reports
+
+_log = Logger()
+
+
+class ReconcilerState(Enum):
+    """Whether a member's certificates agree with the registry. A *step* is one attempt to reconcile them."""
+
+    EXCLUDED = auto()  # the member's options do not let it follow a register
+    OUTDATED = auto()  # a step is due or running; one that fails or is cancelled is repeated from its beginning
+    UNMANAGED = auto()  # there is no register for this member's CA
+    CURRENT = auto()  # the files, the register and the member's report agree
+
+
+@dataclass(frozen=True, slots=True)
+class _Situation:
+    """What the result of a step depends on, apart from new clients. While it stays the same, no step is needed."""
+
+    register_changes: int
+    period: int  # number of the wall clock's period of _DATES_S or _STAGE_S
+    is_leader: bool
+
+
+class CertificateReconciler(PeriodicTask, Collector):
+    """Start it when the member has caught up with the log; an older register could name a CA that was dropped.
+
+    Args:
+        until_readable: waits until this member has applied all changes that were acknowledged before.
+
+    Attributes:
+        state: only the keeper changes it.
+    """
+
+    # Of the other members, the standby's database, the disk, and damaged files.
+    expected_errors = (KVError, BackendError, OSError, ValueError)
+
+    def __init__(
+        self,
+        *,
+        clock: IReactorTime,
+        wall_s: Callable[[], float],
+        is_leader: Callable[[], bool],
+        until_readable: Callable[[], Awaitable[object]],
+        register: CertificateRegistry,
+        files: OwnFiles,
+        trust: TrustedAuthorities,
+        others: CertificatePeers,
+        own: OwnCertificates,
+        reporter: ProgressReporter,
+        duties: CARotator,
+    ) -> None:
+        super().__init__(clock, INTERVAL_S)
+        self.state = ReconcilerState.EXCLUDED if trust.excluded_because else ReconcilerState.OUTDATED
+        self._wall_s = wall_s
+        self._is_leader = is_leader
+        self._until_readable = until_readable
+        self._register = register
+        self._files = files
+        self._trust = trust
+        self._others = others
+        self._own = own
+        self._reporter = reporter
+        self._duties = duties
+        self._stepped_in: _Situation | None = None  # when the last step began
+        # Held by steps and by commands. A step would delete the key of a new CA that is not in the register yet.
+        self._lock = DeferredLock()
+        self._until_stopped = DeferredGroup[None]()  # commands that wait
+
+    def startService(self) -> Deferred[None]:  # type: ignore[override]
+        """Refuse the revoked keys, and make a first step. The Deferred fires when that has ended, even in an error."""
+        if self.state is ReconcilerState.EXCLUDED and self._register.authority.certificates:
+            reason = self._trust.excluded_because
+            _log.warn("this member does not follow the cluster's CA, because {reason}", reason=reason)
+        super().startService()
+        self.tick()
+        stepped: Deferred[None] = Deferred()  # cancelling it ends the member's start; stopService() ends the step
+        self.check_now().chainDeferred(stepped)
+        return stepped
+
+    def stopService(self) -> None:
+        """Stop the task, and end the commands that wait for other members."""
+        super().stopService()
+        self._until_stopped.fire(None)
+
+    def tick(self) -> None:
+        """Refuse the revoked keys. That must not wait for a step, which may wait for other members."""
+        self._own.refuse_revoked()
+
+    async def check(self) -> None:
+        """Make a step if one is due. The leader also promotes the learners whose invitations say so."""
+        with suppress(RegistryChangedError):  # another member was faster, which is not worth a warning
+            await self._lock.run(self._step_if_due)
+        if self.state is ReconcilerState.CURRENT and self._is_leader():
+            await self._duties.promote_learners()
+
+    def report(self, error: BaseException) -> None:
+        """Log why a step has failed."""
+        _log.warn("cannot update the certificates, will retry: {error}", error=error)
+
+    def collect(self) -> Iterator[Metric]:
+        """A metric that only a member with certificates from twistedkv has."""
+        with suppress(CertificateFileError, OSError):  # the next renewal logs it
+            if not self._trust.why_not_manageable():
+                text = "Whether this member has the CA's key, with which it renews its certificates."
+                yield single("twistedkv_certificate_renewal_enabled", "gauge", text, self._files.can_renew)
+
+    # --- commands ------------------------------------------------------------------------------------
+
+    async def begin(self, private_key: bytes = b"") -> None:
+        """Begin the register unless that was done, and record what this member knows.
+
+        Args:
+            private_key: see :meth:`CARotator.begin`, also for the errors.
+        """
+        was_managed = self._trust.is_managed
+        await self._until_readable()
+        self._trust.check_manageable()
+        await self._lock.run(self._duties.begin, private_key)
+        with suppress(*self.expected_errors):  # the next interval repeats the step, and logs its error
+            await self._lock.run(self._step)
+        if not was_managed:
+            await self._wait_for_reports()
+
+    async def rotate(self) -> None:
+        """Create the next CA, unless the CA is already being replaced."""
+        await self._lock.run(self._duties.begin_replacement)
+
+    async def _wait_for_reports(self) -> None:
+        """Give the members that run a moment to record the certificates that they have seen."""
+        for _ in range(_REPORT_INTERVALS):
+            unreported = {each.id for each in self._others.outsiders()}
+            if unreported.isdisjoint(self._others.connected()):
+                return
+            if not self.running:
+                raise StoppedError
+            await first_of(deferLater(self._clock, INTERVAL_S), self._until_stopped.add())
+
+    # --- steps ---------------------------------------------------------------------------------------
+
+    async def _step_if_due(self) -> None:
+        if self.state is ReconcilerState.EXCLUDED:
+            return
+        has_new_clients = self.state is ReconcilerState.CURRENT and self._reporter.has_new_clients
+        if self.state is ReconcilerState.OUTDATED or has_new_clients or self._situation() != self._stepped_in:
+            await self._step()
+
+    async def _step(self) -> None:
+        self.state = ReconcilerState.OUTDATED
+        self._stepped_in = self._situation()  # before the step, so that a change during it causes another one
+        if not self._trust.is_managed:
+            if self._is_leader():
+                await self._duties.begin_if_due()
+            self.state = ReconcilerState.UNMANAGED
+            return
+
+        authority = self._register.authority  # the register may get another one while this step waits
+        keys = await self._own.update(authority)
+        if keys is CAKeyStatus.NEW_ONE_LOST and self._is_leader():
+            await self._duties.create_authority()
+            return
+        if keys is not CAKeyStatus.COMPLETE:
+            raise refusal(
+                "no other member has sent the CA's key yet; if none has it, run `tkv certs adopt DIRECTORY`, or, if it "
+                "is lost, `tkv certs rotate-ca --force`"
+            )
+        await self._own.share(authority)  # with a standby; before the report, which lets a rotation go on
+        await self._reporter.report(authority)
+        if self._is_leader():
+            await self._duties.lead()
+        self.state = ReconcilerState.CURRENT
+
+    def _situation(self) -> _Situation:
+        period_s = _DATES_S if self._register.authority.stage == STEADY else _STAGE_S
+        return _Situation(
+            register_changes=self._register.changes,
+            period=int(self._wall_s() // period_s),
+            is_leader=self._is_leader(),
+        )

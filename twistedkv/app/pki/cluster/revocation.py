@@ -1,0 +1,309 @@
+"""Revokes keys for ``tkv certs revoke`` and for the deletion of a user, and finds out which members refuse them.
+
+Nothing here waits for the keeper once the register is begun, because a step of the keeper may hang.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from typing import Final
+
+from cryptography import x509
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.error import ConnectionRefusedError
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+
+from twistedkv.app.pki.cluster.owncertificates import OwnCertificates, ProgressReporter
+from twistedkv.app.pki.cluster.records import RegistryWriter, described, for_one_entry, id_of, in_fixed_order
+from twistedkv.app.pki.cluster.rotation import name_of
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, invalid, refusal
+from twistedkv.app.pki.files.signing import is_signed_by
+from twistedkv.errors import KVError, StoppedError
+from twistedkv.pb.certificates_pb2 import Confirmation, Issued, RevokeRequest
+from twistedkv.protocols.http import ERROR_TEXT, CompleteResponse, error_text
+from twistedkv.protocols.peer.interfaces import PeerTransport
+from twistedkv.protocols.rpc import CallPeer
+from twistedkv.protocols.tls.issued import CA_NAME, CLIENT_NAME, key_id_in
+from twistedkv.protocols.tls.refusals import ConnectionOrigin, RevocationEnforcer
+from twistedkv.scheduling.deferreds import all_of
+from twistedkv.server.auth.earlycalls import WhenApplied
+from twistedkv.server.peersite import PeerRequest, PeerSite
+from twistedkv.state.apply import Applier
+from twistedkv.state.cluster.certificates import CertificateRegistry, RegistryChangedError, revocation
+from twistedkv.state.cluster.members import MemberInfo, Membership
+
+CONFIRM_PATH: Final = "/twistedkv/certificates/revoked"  # on the peer port; the body is a log index, in decimal
+CONFIRM_S: Final = 10.0  # how long a member has to confirm
+
+_RETRY_S: Final = 0.5
+_MIN_ID: Final = 8  # characters of a key's ID that select it
+_MAX_INDEX_DIGITS: Final = 20
+_USES_OF_USERS: Final = (Issued.CLIENT, Issued.USER_INVITATION)
+
+# By the status of a member's answer. After any other status, the member is asked again.
+_OUTCOMES: Final = {
+    200: Confirmation.CONFIRMED,
+    404: Confirmation.EARLIER_RELEASE,
+    409: Confirmation.NOT_FOLLOWING,
+}
+
+
+class KeyRevoker:
+    """Decides which keys a request means, and revokes them in the register.
+
+    Args:
+        enforcements: of the member's ports.
+        until_readable: waits until this member has applied all changes that were acknowledged before.
+    """
+
+    def __init__(
+        self,
+        *,
+        membership: Membership,
+        register: CertificateRegistry,
+        writer: RegistryWriter,
+        trust: TrustedAuthorities,
+        reporter: ProgressReporter,
+        enforcements: Sequence[RevocationEnforcer],
+        until_readable: Callable[[], Awaitable[object]],
+    ) -> None:
+        self._membership = membership
+        self._register = register
+        self._writer = writer
+        self._trust = trust
+        self._reporter = reporter
+        self._enforcements = enforcements
+        self._until_readable = until_readable
+
+    async def revoke(self, request: RevokeRequest) -> list[Issued]:
+        """Revoke what :meth:`selected` returns. Returns those records, also the ones that were revoked before."""
+        return await self._revoke_all(partial(self.selected, request))
+
+    async def delete_user(
+        self, name: str, caller: CallPeer, check: Callable[[], None], delete: Callable[[], Awaitable[bytes]]
+    ) -> bytes:
+        """See :class:`~twistedkv.api.services.auth.DeleteUser`.
+
+        The revocation comes first in the log, so no member ever has the valid certificate of a deleted user. It is an
+        entry of its own, because members of earlier releases must apply the deletion in the same way.
+        """
+        await self._until_readable()  # another member may just have invited the user
+        of_user = partial(self._of_user, name)
+        with self.sparing(caller, of_user()):
+            if of_user():
+                check()  # a deletion that is refused must not revoke anything
+                await self._revoke_all(of_user)
+            response = await delete()
+            await self._revoke_all(of_user)  # an invitation may have been recorded between the two entries
+        return response
+
+    @contextmanager
+    def sparing(self, caller: CallPeer, issued: Sequence[Issued]) -> Iterator[None]:
+        """Keep the caller's connection open for the response if its own key is about to be revoked.
+
+        That happens only once for a key. Otherwise its holder could stay connected by repeating the call.
+        """
+        own_key = key_id_in(caller.certificate)
+        with ExitStack() as stack:
+            if any(each.key == own_key and not each.is_revoked for each in issued):
+                for enforcement in self._enforcements:
+                    stack.enter_context(
+                        enforcement.sparing(ConnectionOrigin(caller.host, caller.port, caller.certificate))
+                    )
+            yield
+
+    async def _revoke_all(self, select: Callable[[], list[Issued]]) -> list[Issued]:
+        while True:  # more records may match after each entry, for example if an invitation was redeemed meanwhile
+            selected = select()
+            left = in_fixed_order(each for each in selected if not each.is_revoked)
+            if not left:
+                return selected
+            with suppress(RegistryChangedError):  # a renewal has changed a record, which must not save its key
+                await self._writer.propose([revocation(each) for each in for_one_entry(left)])
+
+    # --- what a revocation names ---------------------------------------------------------------------
+
+    def selected(self, request: RevokeRequest) -> list[Issued]:
+        """The records that the request names, whether they are revoked or not.
+
+        Raises:
+            RPCError: there are none, or they must not be revoked.
+        """
+        known = self._known()
+        if request.certificate:
+            found = [self._by_certificate(request.certificate, known)]
+        else:
+            with_name = [each for each in known.values() if each.name == request.name]
+            if with_name:
+                return self._without_members(with_name)
+            found = _by_id(request.name, known)
+        for each in found:
+            self._check_dispensable(each)
+        return found
+
+    def _known(self) -> dict[str, Issued]:
+        """The records by key, with those that this member has not yet written."""
+        unrecorded = self._reporter.unrecorded() if self._trust.is_managed else []
+        return {each.key: each for each in (*unrecorded, *self._register.all_issued())}
+
+    def _of_user(self, name: str) -> list[Issued]:
+        if name == CLIENT_NAME:  # the administrators' certificates have this name, and do not depend on such a user
+            return []
+        with_name = [each for each in self._known().values() if each.name == name]
+        return [each for each in with_name if each.use in _USES_OF_USERS and not each.member]
+
+    def _without_members(self, with_name: list[Issued]) -> list[Issued]:
+        """A name never stands for the keys of a current member, because a user may have the same name."""
+        members = self._membership.members
+        others = [each for each in with_name if each.member not in members and not self._member_using(each)]
+        # If only the member's used invitation is left, the member was meant.
+        if len(others) < len(with_name) and all(each.redeemed_by for each in others):
+            raise refusal(
+                f"{with_name[0].name} is a member, and `tkv member remove` revokes its certificates; to revoke only "
+                "its client.crt, give that file or its ID from `tkv certs list`"
+            )
+        return others
+
+    def _by_certificate(self, content: bytes, known: dict[str, Issued]) -> Issued:
+        try:
+            certificate = x509.load_der_x509_certificate(content)
+            given = described(certificate)
+        except ValueError as error:
+            raise invalid("this is not a certificate") from error
+        authorities = self._trust.authorities()
+        if any(given.key == id_of(each) for each in authorities):
+            raise refusal("this is the certificate of the CA; `tkv certs rotate-ca` replaces it")
+        if given.key in known:
+            return known[given.key]
+        if given.issuer.startswith(CA_NAME) and not any(is_signed_by(certificate, each) for each in authorities):
+            raise refusal("this certificate is from another cluster, or from a CA that was replaced")
+        return given
+
+    def _check_dispensable(self, issued: Issued) -> None:
+        """Refuse the server or peer key that a member uses.
+
+        Without its peer key, the member would be cut off before it could report a new one. And clients do not check
+        whether a server's key is revoked, so they would go on accepting it.
+        """
+        member = self._member_using(issued)
+        if member is not None and issued.use in (Issued.SERVER, Issued.PEER):
+            file = "server.key" if issued.use == Issued.SERVER else "peer.key"
+            raise refusal(
+                f"{name_of(member)} uses this key; stop it, delete its pki/{file}, start it, and try again, or run "
+                "`tkv member remove`; if others may have read its disk, also run `tkv certs rotate-ca`"
+            )
+
+    def _member_using(self, issued: Issued) -> MemberInfo | None:
+        """A current member that uses this key, or that has got it and has not reported yet."""
+        for member in self._membership.listed():
+            is_joining = issued.member == member.id and not self._register.has_reported(member.id)
+            if is_joining or issued.key in self._register.progress(member.id).keys:
+                return member
+        return None
+
+
+def _by_id(beginning: str, known: dict[str, Issued]) -> list[Issued]:
+    is_id = len(beginning) >= _MIN_ID
+    found = [each for key, each in known.items() if is_id and key.startswith(beginning.lower())]
+    if not found:
+        raise refusal(f"no member has seen a certificate of {beginning!r}; see `tkv certs list`, or name its file")
+    return found
+
+
+class RevocationConfirmer:
+    """Asks all members to enforce the revocations at once, and does so when another member asks.
+
+    Args:
+        enforcements: of the member's ports.
+        is_stopped: whether the member has stopped.
+    """
+
+    def __init__(
+        self,
+        *,
+        clock: IReactorTime,
+        member_id: int,
+        applier: Applier,
+        when_applied: WhenApplied,
+        peers: PeerTransport,
+        trust: TrustedAuthorities,
+        own: OwnCertificates,
+        enforcements: Sequence[RevocationEnforcer],
+        is_stopped: Callable[[], bool],
+    ) -> None:
+        self._clock = clock
+        self._member_id = member_id
+        self._applier = applier
+        self._when_applied = when_applied
+        self._peers = peers
+        self._trust = trust
+        self._own = own
+        self._enforcements = enforcements
+        self._is_stopped = is_stopped
+
+    def serve(self, site: PeerSite) -> None:
+        """Answer the other members."""
+        site.add("POST", CONFIRM_PATH, self._answer)
+
+    async def collect(self) -> list[Confirmation]:
+        """Whether each member enforces the revocations that this one has applied. Takes up to :data:`CONFIRM_S`.
+
+        A member that has never started is left out, because it catches up with the log before it serves clients.
+        """
+        members = [each for each in self._applier.membership.listed() if each.name or each.id == self._member_id]
+        index = self._applier.applied_index
+        outcomes = await all_of([Deferred.fromCoroutine(self._outcome(each.id, index)) for each in members])
+        return [
+            Confirmation(member=name_of(member), outcome=outcome, client_urls=member.client_urls)
+            for member, outcome in zip(members, outcomes, strict=True)
+        ]
+
+    async def _outcome(self, member_id: int, index: int) -> Confirmation.Outcome:
+        if member_id == self._member_id:
+            await self._enforce()
+            return Confirmation.CONFIRMED
+        end_s = self._clock.seconds() + CONFIRM_S
+        while True:
+            outcome = await self._ask(member_id, index, end_s - self._clock.seconds())
+            if outcome != Confirmation.NO_ANSWER or self._clock.seconds() + 2 * _RETRY_S >= end_s:
+                return outcome
+            if self._is_stopped():
+                raise StoppedError
+            await deferLater(self._clock, _RETRY_S)
+
+    async def _ask(self, member_id: int, index: int, timeout_s: float) -> Confirmation.Outcome:
+        try:
+            reply = await self._peers.ask(
+                member_id, "POST", CONFIRM_PATH, b"%d" % index, timeout_s=max(timeout_s, _RETRY_S)
+            )
+        except CancelledError:
+            raise
+        except ConnectionRefusedError:
+            return Confirmation.PORT_CLOSED
+        except Exception:  # any other network error
+            return Confirmation.NO_ANSWER
+        return _OUTCOMES.get(reply.status, Confirmation.NO_ANSWER)
+
+    async def _answer(self, request: PeerRequest) -> CompleteResponse:
+        if not request.body.isdigit() or len(request.body) > _MAX_INDEX_DIGITS:
+            return error_text(400, "invalid index")
+        applied: Deferred[None] = Deferred()
+        self._when_applied(int(request.body), partial(applied.callback, None), applied.errback)
+        try:
+            await applied
+            await self._enforce()
+        except KVError as error:
+            return error_text(503, error.text)
+        if self._trust.excluded_because:  # its ports may not close connections
+            return error_text(409, self._trust.excluded_because)
+        return CompleteResponse(200, ERROR_TEXT, b"")
+
+    async def _enforce(self) -> None:
+        self._own.refuse_revoked()
+        for enforcement in self._enforcements:
+            await enforcement.run()
+        if self._is_stopped():  # that has interrupted the check, and open calls may still be answered
+            raise StoppedError

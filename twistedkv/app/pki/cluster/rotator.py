@@ -1,0 +1,201 @@
+"""What one member decides for the whole cluster: to begin the register, and to replace the CA.
+
+The leader does it when it is due, and any member when an administrator asks for it. If two members do it at the same
+time, the register takes only the first change.
+
+The register is begun by the first command that needs it, or when the CA is due. Until then earlier releases can join.
+
+The clock may be wrong, so nothing that shuts a client out or deletes a record goes by the clock alone; see
+:mod:`twistedkv.app.pki.files.clock`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+from random import Random
+from typing import Final
+
+from cryptography import x509
+from twisted.logger import Logger
+
+from twistedkv.app.pki.cluster.ownfiles import OwnFiles
+from twistedkv.app.pki.cluster.peers import CertificatePeers
+from twistedkv.app.pki.cluster.records import RegistryWriter, authorities_of
+from twistedkv.app.pki.cluster.rotation import cross_signing, next_stage
+from twistedkv.app.pki.cluster.trust import TrustedAuthorities, refusal
+from twistedkv.app.pki.files.clockrange import ClockRange
+from twistedkv.app.pki.files.signing import BACKDATE, Issuer, is_due
+from twistedkv.config.joining import is_to_vote
+from twistedkv.errors import KVError
+from twistedkv.pb.certificates_pb2 import STEADY, TRUSTING, Authority, Record, Stage
+from twistedkv.protocols.tls.certificates import common_name
+from twistedkv.protocols.tls.issued import CA_NAME, DER
+from twistedkv.state.cluster.certificates import CertificateRegistry
+from twistedkv.state.cluster.members import Membership
+
+_FORGET_AFTER: Final = timedelta(days=30)  # from the expiry of a certificate
+_MAX_EARLY: Final = timedelta(days=365)  # how long before its time a wrong clock can begin the replacement of a CA
+
+_log = Logger()
+
+
+class CARotator:
+    """The methods change this member's keys and the register, so only one of them may run at a time.
+
+    Args:
+        random: for the names of CAs; keys do not come from it.
+        span: returns what the time may be.
+        promote: makes the learner with this ID a voter.
+    """
+
+    def __init__(
+        self,
+        *,
+        membership: Membership,
+        register: CertificateRegistry,
+        writer: RegistryWriter,
+        files: OwnFiles,
+        trust: TrustedAuthorities,
+        others: CertificatePeers,
+        random: Random,
+        span: Callable[[], ClockRange],
+        promote: Callable[[int], Awaitable[object]],
+    ) -> None:
+        self._promote = promote
+        self._membership = membership
+        self._register = register
+        self._writer = writer
+        self._files = files
+        self._trust = trust
+        self._others = others
+        self._random = random
+        self._span = span
+
+    # --- before there is a register ------------------------------------------------------------------
+
+    async def begin_if_due(self) -> None:
+        """Begin the register to replace a CA that is due, unless its key was kept away from a member."""
+        if self._trust.why_not_manageable():
+            return
+        authority = self._files.authorities()[0]
+        span = self._span()
+        has_expired = authority.not_valid_after_utc <= span.now  # then nobody could get the new CA
+        if has_expired or not _needs_replacement(authority, span) or self._files.issuer(authority) is None:
+            return
+        try:
+            all_have_key = await self._others.check(self._membership.listed())
+            if all_have_key:
+                await self.begin(b"")
+        except KVError as error:  # it is tried again in the next hour
+            _log.warn("cannot renew the CA: {error}", error=error)
+
+    async def begin(self, private_key: bytes) -> None:
+        """Begin the register with this member's CA, unless that was done.
+
+        Args:
+            private_key: the CA's key in PEM, which this member saves; empty if it already has that key.
+
+        Raises:
+            RPCError: a member cannot follow the register, or the CA's key is wrong or missing.
+            ValueError: ``private_key`` is not a key.
+        """
+        authorities = self._files.authorities()
+        given_keys = self._files.keys_in(private_key, authorities) if private_key else []
+        if private_key and not given_keys:
+            raise refusal("this is not the key of the cluster's CA")
+        if not self._trust.is_managed:
+            await self._others.check(self._membership.listed())
+        if given_keys:
+            self._files.add_keys(given_keys)
+        if self._trust.is_managed:  # also if another member has begun it meanwhile
+            return
+        self._check_can_begin(authorities)
+        await self._writer.raise_feature_level()
+        if self._trust.is_managed:
+            return
+        # A restored register may have records of another CA. They stay valid only if ours has replaced that CA.
+        is_first_authority = common_name(authorities[0]) == CA_NAME
+        if is_first_authority:
+            await self._writer.forget([each for each in self._register.all_issued() if not each.is_revoked])
+        await self._set_authorities(authorities)
+        _log.info("the cluster manages its certificates from now on")
+
+    def _check_can_begin(self, authorities: Sequence[x509.Certificate]) -> None:
+        # The register and invitations name their CA only by its subject.
+        have_same_name = len({each.subject for each in authorities}) < len(authorities)
+        if len(authorities) > 1 and (have_same_name or not self._files.has_keys_of(authorities)):
+            raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
+        self._trust.issuer(for_client=True)  # raises an error without the CA's key
+
+    # --- with a register -----------------------------------------------------------------------------
+
+    async def lead(self) -> None:
+        """Begin the replacement of the CA if it is due, advance it, and forget what has expired."""
+        span = self._span()
+        if _needs_replacement(authorities_of(self._register.authority)[0], span):
+            await self.begin_replacement()
+        *old_ones, newest = authorities_of(self._register.authority)
+        if self._register.authority.stage == TRUSTING and span.latest < newest.not_valid_before_utc:
+            await self._set_authorities(old_ones)  # the clock of its creator was wrong
+            return
+        await self._advance(span)
+        await self._forget_expired(span.reached)
+
+    async def promote_learners(self) -> None:
+        """Promote the learners that were added in place of voters, also if they have not used their invitation."""
+        for member in self._membership.listed():
+            if member.is_learner and member.name and is_to_vote(member.name, self._register.all_issued()):
+                with suppress(KVError):  # it has not caught up yet
+                    await self._promote(member.id)
+
+    async def begin_replacement(self) -> None:
+        """Create the next CA, unless the CA is already being replaced."""
+        if self._register.authority.stage == STEADY:
+            await self.create_authority()
+
+    async def create_authority(self) -> None:
+        """Create the next CA, and enter the first stage. A replacement that is in progress begins again."""
+        old = authorities_of(self._register.authority)[0]
+        span = self._span()
+        # A standby tells from the dates which CA is the later one, so they must rise even if the clock was set back.
+        last_created = self._files.authorities()[-1].not_valid_before_utc + BACKDATE
+        name = f"{CA_NAME} {span.now:%Y-%m-%d} {self._random.getrandbits(24):06x}"
+        new = Issuer.create(name, span.not_before(last_created + timedelta(seconds=1)))
+        self._files.add_keys([new.key])  # first, so that a crash does not leave a CA whose key nobody has
+        await self._set_authorities([old, new.certificate])
+        _log.info("replacing the CA by {name}", name=common_name(new.certificate))
+
+    async def _advance(self, span: ClockRange) -> None:
+        records = cross_signing(self._register.authority, self._files.keys())
+        if not records:
+            records = next_stage(self._register, self._membership.listed(), self._others.connected(), span.reached)
+        for record in records:
+            begins_stage = record.HasField("authority") and record.authority.stage != self._register.authority.stage
+            if begins_stage:  # with a date that is too early, the stage would not last as long as it has to
+                record.authority.since = int(span.latest.timestamp())
+        if records:
+            await self._writer.propose(records)
+            stage = Stage.Name(self._register.authority.stage)
+            _log.info("the replacement of the CA is in stage {stage}", stage=stage)
+
+    async def _forget_expired(self, now: datetime) -> None:
+        """Revoked keys stay, because they could get a new certificate."""
+        limit_s = (now - _FORGET_AFTER).timestamp()
+        expired = [each for each in self._register.all_issued() if each.expires < limit_s and not each.is_revoked]
+        await self._writer.forget([each for each in expired if not self._others.use_key_of(each)])
+
+    async def _set_authorities(self, authorities: Sequence[x509.Certificate]) -> None:
+        authority = Authority(
+            certificates=[each.public_bytes(DER) for each in authorities],
+            stage=TRUSTING if len(authorities) > 1 else STEADY,
+            since=int(self._span().latest.timestamp()),
+            predecessors=self._register.authority.predecessors,
+        )
+        await self._writer.propose([Record(authority=authority)])
+
+
+def _needs_replacement(authority: x509.Certificate, span: ClockRange) -> bool:
+    """Whether a CA is due. Beginning somewhat early harms nobody, so the clock is believed further than elsewhere."""
+    return is_due(authority, min(span.now, span.reached + _MAX_EARLY))

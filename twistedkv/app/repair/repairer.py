@@ -1,0 +1,428 @@
+"""Loads a member's own database, and heals it first if it is damaged or lost.
+
+1. One failed read proves nothing. The whole database is examined, several times, before the damage is believed.
+2. The data comes from the member's own log, from the leader, from a learner if there is no leader, or from a file that
+   an earlier healing has set aside. While the member waits for it, the database stays in place and is examined again
+   and again.
+3. When all the data is here, and a last examination agrees, the database is replaced. The new one is examined, too.
+
+As soon as an examination finds the database sound, the member runs with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from twistedkv.app.data import checks
+from twistedkv.app.platform import Platform
+from twistedkv.app.repair import state
+from twistedkv.app.repair.advice import has_other_voters, how_to_restore, other_learners
+from twistedkv.app.repair.fetcher import StateFetcher
+from twistedkv.app.repair.integrity import REFUSALS, IntegrityChecker, IntegrityResult, IntegrityStatus
+from twistedkv.app.repair.marker import delete_note, read_note, write_note
+from twistedkv.app.repair.replacement import OwnLog, ReplacementData, fill
+from twistedkv.app.repair.state import RepairState, RepairTracker
+from twistedkv.config.options import Config
+from twistedkv.errors import MustStopError
+from twistedkv.pb.etcdserver_pb2 import Metadata
+from twistedkv.scheduling.backoff import Backoff
+from twistedkv.scheduling.periodic import PeriodicCall
+from twistedkv.scheduling.repeatederror import RepeatedError
+from twistedkv.server.etcdfiles.database import SnapshotDamagedError
+from twistedkv.server.ids import owner_records
+from twistedkv.server.persistence.walownership import CONFIRM_S
+from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.state.apply import LoadedState
+from twistedkv.storage.backend import (
+    Backend,
+    BackendError,
+    DamagedError,
+    DatabaseFiles,
+    DatabaseUnavailableError,
+    without_advice,
+)
+from twistedkv.storage.capabilities import Capabilities
+from twistedkv.storage.encryption.database import encrypted
+from twistedkv.storage.keyring import Keyring
+from twistedkv.storage.mvcc.consistency import MixedStateError
+from twistedkv.storage.wal.base import DurableWAL
+from twistedkv.storage.wal.format import RecoveredLog, WALError
+
+if TYPE_CHECKING:
+    from twistedkv.app.data.preloader import KeyPreloader
+
+CONFIRMING_CHECKS = 3  # in a row must find damage
+PAUSE_S = 0.5  # before each of them
+WAITING_PAUSE_S = 2.0  # between later examinations, unless one takes longer
+MAX_RETRY_S = 60.0  # after a replacement has failed; the pause doubles up to this
+# For how long an error may last and still pass. After that, an unreadable database is replaced, and a member that was
+# running stops if nobody has its data.
+TIMEOUT_S = 600.0
+START_TIMEOUT_S = 3.0  # a member that has just been started stops sooner, because somebody waits for the outcome
+LEARNER_TIMEOUT_S = 10.0  # but a learner gets this long to connect, and to repeat its promise of the data
+DISTRUST_S = 30.0  # for how long a member with a recurring error looks for a leader, before it serves again
+ADVICE_AFTER_S = 10.0  # without a leader
+ADVICE_EVERY_S = 60.0
+
+_log = Logger()
+
+
+@dataclass(kw_only=True, eq=False)
+class DatabaseRepairer:
+    """Serves one start of the member.
+
+    Args:
+        backend: not open.
+        plain: the same database without encryption.
+        recovered: the contents of ``wal``; kept up to date, because the member votes while it waits.
+        new_fetcher: creates a fetcher for a WAL with these contents.
+    """
+
+    config: Config
+    platform: Platform
+    healing: RepairTracker
+    examiner: IntegrityChecker
+    worker: StorageWorker
+    wal_worker: StorageWorker
+    keyring: Keyring | None
+    backend: Backend
+    plain: Backend
+    wal: DurableWAL
+    recovered: RecoveredLog
+    new_fetcher: Callable[[RecoveredLog], StateFetcher]
+
+    def __post_init__(self) -> None:
+        self._files = Capabilities.of(self.plain).files
+        self._now_s = self.platform.monotonic_s
+        self._finding = IntegrityResult(IntegrityStatus.SOUND)  # of the last examination
+        self._examination_s = 0.0  # how long it took
+        self._unreadable_since_s: float | None = None
+        self._distrusts_until_s: float | None = None  # only if the error is recurring
+        self._advice_due_s = 0.0
+        self._obstacle = RepeatedError()
+
+    async def load(self, preloader: KeyPreloader | None) -> LoadedState:
+        """Open the database and load its state, which the log continues. Waits for as long as healing takes.
+
+        Raises:
+            BackendError: the database is not this member's, cannot be opened, or is damaged and cannot be healed.
+            RemovedError: this member is no longer in the cluster.
+        """
+        noted = await self.worker.run(read_note, self.config.data_dir)
+        if self.healing.state in (RepairState.SOUND, RepairState.CATCHING_UP) and noted is None:
+            finding = await self.examiner.load(self.backend, self.recovered, preloader)
+            if finding.loaded is not None:
+                return finding.loaded
+            self._raise_if_start_fails(finding)
+            self.healing.suspect(finding.reason)
+        else:
+            self.healing.suspect(self.healing.reason or noted or "")
+        if preloader is not None:
+            await preloader.finish()  # its keys may be from damaged rows
+        _log.warn("healing: {reason}; examining the whole database", reason=without_advice(self.healing.reason))
+        await self.worker.run(write_note, self.config.data_dir, self._stamp(), self.healing.reason)
+        try:
+            with self._keeping_the_log():
+                loaded = await self._heal()
+        except checks.MismatchError:
+            await self.worker.run(delete_note, self.config.data_dir)
+            raise
+        await self.worker.run(delete_note, self.config.data_dir)
+        return loaded
+
+    def _keeping_the_log(self) -> AbstractContextManager[None]:
+        """A server gives the log of a silent member to a standby, and one examination can take longer than it waits."""
+        if not self.wal.is_remote:
+            return nullcontext()
+        return PeriodicCall(self.platform.reactor, CONFIRM_S, self._try_to_confirm_owner)
+
+    async def _try_to_confirm_owner(self) -> None:
+        with suppress(WALError, MustStopError):  # if the error lasts, the next step of the healing raises it
+            await self.wal_worker.run(self.wal.confirm_owner)
+
+    async def _heal(self) -> LoadedState:
+        if self.healing.is_recurring:
+            await self._begin_distrust()
+        backoff = Backoff(WAITING_PAUSE_S, MAX_RETRY_S)
+        while True:
+            await self._examine_until_sure()
+            if self._finding.loaded is None:
+                self._check_allowance()
+                self.healing.move_to(RepairState.WAITING)
+                await self._wait_and_replace()
+            if self._finding.loaded is not None:
+                return self._conclude(self._finding.loaded)
+            self.healing.move_to(RepairState.SUSPECTED)
+            await self._pause(backoff.failed())
+
+    def _conclude(self, loaded: LoadedState) -> LoadedState:
+        if self.healing.state is RepairState.CATCHING_UP:
+            return loaded
+        if loaded.applied_meta.index:
+            _log.warn("healing: the whole database is sound, and stays in use; check the disk and the memory")
+            self.healing.false_alarm()
+        else:
+            _log.warn("healing: the database is empty; filling it from this member's log")
+            self.healing.move_to(RepairState.CATCHING_UP)
+        return loaded
+
+    # --- examining -------------------------------------------------------------------------------------
+
+    async def _examine_until_sure(self) -> None:
+        """Return when the database is sound, or several examinations in a row have found that it is not."""
+        count = 0
+        while count < CONFIRMING_CHECKS:
+            await self._pause(PAUSE_S if self._obstacle.text is None else self._waiting_pause_s)
+            await self._examine()
+            if self._finding.loaded is not None:
+                return
+            count = count + 1 if self._is_beyond_use else 0
+
+    async def _examine(self) -> None:
+        await self.wal_worker.run(self.wal.confirm_owner)  # the database belongs to the process that has the log
+        began_s = self._now_s()
+        if self._distrusts_until_s is not None and began_s < self._distrusts_until_s:
+            self._finding = IntegrityResult(IntegrityStatus.DAMAGED, error=DamagedError(self.healing.reason))
+            return
+        finding = self._finding = await self.examiner.examine(self.backend, self.recovered)
+        self._examination_s = self._now_s() - began_s
+        self._raise_if_start_fails(finding)
+        if finding.verdict is not IntegrityStatus.UNREADABLE:
+            self._unreadable_since_s = None
+        elif self._unreadable_since_s is None:
+            self._unreadable_since_s = began_s
+        if finding.error is None or finding.verdict in (IntegrityStatus.DAMAGED, IntegrityStatus.LOST):
+            self._obstacle.clear()
+        elif self._obstacle.is_new(finding.error):
+            _log.error("healing: cannot examine the database, will retry: {error}", error=finding.error)
+
+    @property
+    def _is_beyond_use(self) -> bool:
+        """Whether the last examination speaks for a replacement."""
+        if self._unreadable_since_s is not None:
+            return self._now_s() - self._unreadable_since_s >= TIMEOUT_S
+        return self._finding.verdict in (IntegrityStatus.DAMAGED, IntegrityStatus.LOST)
+
+    @property
+    def _is_proven(self) -> bool:
+        """Whether the last examination has read data that is wrong or too old."""
+        return self._distrusts_until_s is None and self._finding.verdict in (
+            IntegrityStatus.DAMAGED,
+            IntegrityStatus.LOST,
+        )
+
+    @property
+    def _waiting_pause_s(self) -> float:
+        return max(WAITING_PAUSE_S, self._examination_s)  # so that the disk is idle half of the time
+
+    def _raise_if_start_fails(self, finding: IntegrityResult) -> None:
+        """An error that has nothing to do with damage, such as a wrong password, ends a start as it always does."""
+        if finding.verdict is not IntegrityStatus.UNAVAILABLE or finding.error is None or self.healing.was_running:
+            return
+        is_outage = isinstance(finding.error, DatabaseUnavailableError)
+        if not is_outage or self.healing.state is RepairState.SOUND:
+            raise finding.error
+
+    def _check_allowance(self) -> None:
+        if self._is_proven and not self.healing.is_allowed:
+            raise BackendError(
+                f"{self._finding.reason}; it was healed {state.MAX_REPAIRS} times within {state.WINDOW_S / 60:g} "
+                "minutes, so check the disk and the memory of this machine before you start the member again"
+            )
+
+    async def _begin_distrust(self) -> None:
+        """Believe the error and not the examinations, but only for as long as the data can be had elsewhere."""
+        if self._has_whole_log or self._can_fetch:
+            _log.warn("healing: this error keeps coming back, although the database seems sound; replacing it")
+            self._distrusts_until_s = self._now_s() + DISTRUST_S
+        else:
+            _log.error("healing: this error keeps coming back; if it goes on, {advice}", advice=await self._advice())
+
+    # --- waiting for the data --------------------------------------------------------------------------
+
+    @property
+    def _has_whole_log(self) -> bool:
+        return not self.recovered.snapshot.index
+
+    @property
+    def _can_fetch(self) -> bool:
+        return not self.config.force_new_cluster and has_other_voters(self.recovered)
+
+    async def _wait_and_replace(self) -> None:
+        """Make one attempt to get a sound database. The last finding tells whether it has succeeded."""
+        if self._has_whole_log:
+            await self._replace(OwnLog())
+        elif self._can_fetch:
+            await self._fetch_and_replace("the leader", self._wait_for_leader)
+        elif other_learners(self.recovered) and not self.config.force_new_cluster:
+            await self._fetch_and_replace("a learner", self._wait_as_only_voter)
+        else:
+            await self._wait_as_only_voter(None)
+
+    async def _fetch_and_replace(
+        self, source: str, wait: Callable[[StateFetcher], Awaitable[ReplacementData | None]]
+    ) -> None:
+        _log.warn("healing: the log does not reach back far enough; waiting for the data from {source}", source=source)
+        fetcher = self.new_fetcher(self.recovered)
+        try:
+            try:
+                fetcher.start()
+                replacement = await wait(fetcher)
+            finally:
+                await fetcher.stop()
+                self.recovered = fetcher.recovered
+            if replacement is not None:
+                _log.info("healing: received {what}", what=str(replacement))
+                await self._examine()
+                if self._finding.loaded is None and self._is_beyond_use:
+                    await self._replace(replacement)
+        finally:
+            fetcher.delete_snapshot()
+
+    async def _wait_for_leader(self, fetcher: StateFetcher) -> ReplacementData | None:
+        """The leader's data; None if the member has a sound database again without it."""
+        self._advice_due_s = self._now_s() + ADVICE_AFTER_S
+        while True:
+            replacement = await fetcher.wait(self._waiting_pause_s)
+            if fetcher.has_leader and self._distrusts_until_s is not None:
+                self._distrusts_until_s = self._now_s() + DISTRUST_S
+            if replacement is not None:
+                return replacement
+            await self._examine()
+            if self._finding.loaded is None and not fetcher.has_leader:
+                await self._put_back_sound_copy()
+            if self._finding.loaded is not None:
+                return None
+            if not fetcher.has_leader and self._is_advice_due():
+                _log.error(
+                    "healing: {reason}; there is no leader that could send the data. Nothing was deleted. Start the "
+                    "other members; if the databases of all members are damaged, {advice}",
+                    reason=self._finding.reason,
+                    advice=await self._advice(),
+                )
+
+    async def _wait_as_only_voter(self, fetcher: StateFetcher | None) -> ReplacementData | None:
+        """A learner's data; None after an end of the error, or with a file that was set aside.
+
+        Args:
+            fetcher: None if there is no learner to ask.
+        """
+        was_running = self.healing.was_running
+        end_s = self._now_s() + (TIMEOUT_S if was_running else START_TIMEOUT_S)
+        promises = None
+        while True:
+            await self._put_back_sound_copy()
+            if self._finding.loaded is not None:
+                return None
+            if fetcher is not None and fetcher.promises != promises:
+                promises = fetcher.promises
+                end_s = max(end_s, self._now_s() + LEARNER_TIMEOUT_S)
+                self._advice_due_s = max(self._advice_due_s, self._now_s() + ADVICE_AFTER_S)
+            problem = f"{self._finding.reason}; neither its log nor another member has all the data"
+            if self._is_proven and self._now_s() >= end_s:
+                advice = await self._advice()
+                await self.worker.run(delete_note, self.config.data_dir)  # the operator may put a good copy in place
+                if isinstance(self._finding.error, MixedStateError):
+                    advice = f"restore all tables from one consistent dump, or {advice}"
+                raise BackendError(f"{problem}, so {advice}")
+            if (was_running or not self._is_proven) and self._is_advice_due():
+                message = "healing: {problem}. Nothing was deleted. Unless the error passes, {advice}"
+                _log.error(message, problem=problem, advice=await self._advice())
+            if fetcher is None:
+                await self._pause(self._waiting_pause_s)
+            elif (replacement := await fetcher.wait(self._waiting_pause_s)) is not None:
+                return replacement
+            await self._examine()
+            if self._finding.loaded is not None:
+                return None
+
+    def _is_advice_due(self) -> bool:
+        if self._now_s() < self._advice_due_s:
+            return False
+        self._advice_due_s = self._now_s() + ADVICE_EVERY_S
+        return True
+
+    async def _advice(self) -> str:
+        return await how_to_restore(self.config, self.platform, self.keyring, self.recovered)
+
+    # --- replacing -------------------------------------------------------------------------------------
+
+    async def _replace(self, replacement: ReplacementData) -> None:
+        """Fill the database and examine it. If either fails, put the former file back."""
+        await self.wal_worker.run(self.wal.confirm_owner)  # a standby may have taken over during the last examination
+        former, was_damaged = self._finding, self._is_proven
+        identity = Metadata.FromString(self.recovered.metadata)
+        marks = owner_records(identity.NodeID, identity.ClusterID, identity.History)
+        self.healing.move_to(RepairState.REPLACING)
+        _log.info("healing: filling the database from {what}", what=str(replacement))
+        kept = None
+        try:
+            if self._files is not None:
+                kept = await self._set_aside(self._files)
+            await self.worker.run(fill, self.backend, self.plain, replacement, self.config, marks)
+            finding = await self.examiner.examine(self.backend, self.recovered)
+            if finding.error is not None:
+                raise finding.error
+        except (BackendError, OSError, SnapshotDamagedError) as error:
+            if self._files is not None and kept is not None:
+                await self.worker.run(self._files.put_back, kept)
+            if isinstance(error, REFUSALS) and not isinstance(error, DamagedError):
+                raise
+            _log.error("healing: cannot replace the database, will retry: {error}", error=error)
+            return
+        self._finding = finding
+        self.healing.replaced(was_damaged=was_damaged)
+        if kept is not None:
+            _log.warn("healing: {reason}; it is kept as {kept}", reason=former.reason, kept=kept)
+        else:
+            _log.warn("healing: {reason}; it was replaced, and no copy is kept", reason=former.reason)
+
+    async def _set_aside(self, files: DatabaseFiles) -> str | None:
+        """Rename the database, unless it is empty. Returns its new name."""
+        error = self._finding.error
+        if isinstance(error, checks.TooOldError) and error.is_empty:
+            return None
+        return await self.worker.run(files.set_aside, self._stamp())
+
+    async def _put_back_sound_copy(self) -> None:
+        """Use the newest file that was set aside, is sound, and is continued by the log, if there is one.
+
+        A crash may have interrupted a replacement, and earlier releases set the file aside after a single failed read.
+        """
+        files = self._files
+        if files is None or self._distrusts_until_s is not None or not self._is_beyond_use:
+            return
+        for name in await self.worker.run(files.kept):
+            if await self._is_sound_copy(files.url_of(name)):
+                _log.warn("healing: {name} is sound; putting it back in place of the database", name=name)
+                await self._set_aside(files)
+                await self.worker.run(files.put_back, name)
+                await self._examine()
+                if self._finding.loaded is not None:
+                    self.healing.move_to(RepairState.CATCHING_UP)
+                return
+
+    async def _is_sound_copy(self, url: str) -> bool:
+        copy = encrypted(self.platform.database(replace(self.config, storage=url)), self.keyring)
+        began_s = self._now_s()
+        try:
+            finding = await self.examiner.examine(copy, self.recovered)
+        except REFUSALS:  # it is from another history, or its encryption key is gone
+            return False
+        finally:
+            await self.worker.run(copy.close)
+            self._examination_s += self._now_s() - began_s
+        return finding.verdict is IntegrityStatus.SOUND
+
+    def _stamp(self) -> str:
+        return f"{datetime.fromtimestamp(self.platform.wall_s(), UTC):%Y%m%dT%H%M%S.%fZ}"
+
+    async def _pause(self, seconds: float) -> None:
+        await deferLater(self.platform.reactor, seconds)

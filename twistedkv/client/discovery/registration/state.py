@@ -1,0 +1,214 @@
+"""What to write for one key, given its checks and what the cluster is known to hold.
+
+Each write is a transaction that compares the key, its report and its maintenance with what is known, and reads them if
+they differ. So a write that is late or repeated does no harm, and none is based on an outdated state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from enum import Enum, auto
+
+from twisted.logger import Logger
+
+from twistedkv.client.discovery.checks import Check
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.registration.health import HealthAggregator
+from twistedkv.client.discovery.statuses import HealthReport, maintenance_key, report_key
+from twistedkv.client.kv.txn import Key
+from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.pb.rpc_pb2 import PutRequest, RequestOp, TxnRequest, TxnResponse
+from twistedkv.scheduling.reactor import Reactor
+
+_log = Logger()
+
+
+@dataclass(frozen=True, slots=True)
+class RegistrationSpec:
+    """A key that is to exist while all its checks pass.
+
+    Attributes:
+        instance: None for a plain key, which has neither a report nor a maintenance.
+    """
+
+    key: bytes
+    value: bytes
+    checks: tuple[Check, ...] = ()
+    instance: Instance | None = None
+
+    @classmethod
+    def of(cls, instance: Instance, checks: Sequence[Check] = ()) -> RegistrationSpec:
+        """The offer of an instance. Raises ValueError if DNS cannot have the name of its service."""
+        instance = replace(instance, since=instance.since or datetime.now(UTC))
+        return cls(instance.key, instance.encoded(), tuple(checks), instance)
+
+    @property
+    def service(self) -> str:
+        """Empty for a plain key."""
+        return self.instance.service if self.instance else ""
+
+    @property
+    def status_keys(self) -> tuple[bytes, ...]:
+        """Those of its report and its maintenance."""
+        return (report_key(self.instance), maintenance_key(self.instance)) if self.instance else ()
+
+
+class RegistrationPhase(Enum):
+    """A claim goes through these in order, and back to the first if it is offered again."""
+
+    OFFERED = auto()
+    LEAVING = auto()  # only the report is left
+    GONE = auto()
+
+
+class RegistrationState:
+    """One offer, and the state of its keys.
+
+    Args:
+        changed: called when there may be something to write.
+
+    Attributes:
+        is_pressing: the key is to be put once, even over that of another program. Afterwards the other program's key
+            is left alone, so that two programs do not take it from each other for ever.
+        revision: as of which the keys are known; 0 if they have to be compared again.
+    """
+
+    def __init__(
+        self, offer: RegistrationSpec, reactor: Reactor, in_task: bool, changed: Callable[[RegistrationState], None]
+    ) -> None:
+        self.offer = offer
+        self.phase = RegistrationPhase.OFFERED
+        self.is_pressing = True
+        self.revision = 0
+        self._what = repr(offer.key.decode(errors="replace"))
+        self.verdict = HealthAggregator(reactor, self._what, in_task, lambda: changed(self))
+        self._known: dict[bytes, KeyValue] = {}  # the keys that exist
+        self._was_taken = False
+        self._put: KeyValue | None = None  # our last put of the key; None if its outcome is not known
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether the key should exist."""
+        return self.phase is RegistrationPhase.OFFERED and self.verdict.is_passing and not self._is_disabled
+
+    @property
+    def lease_of_key(self) -> int | None:
+        """None if the key does not exist."""
+        found = self._known.get(self.offer.key)
+        return None if found is None else found.lease
+
+    @property
+    def leases(self) -> set[int]:
+        """Those of the key and its report."""
+        return {each.lease for each in self._known.values()}
+
+    @property
+    def _is_disabled(self) -> bool:
+        return self.offer.instance is not None and maintenance_key(self.offer.instance) in self._known
+
+    def start(self) -> None:
+        """Start the checks."""
+        self.verdict.run(self.offer.checks, is_trusted=False)
+
+    def change(self, offer: RegistrationSpec) -> None:
+        """Go on with another offer for the same key. An instance keeps its age."""
+        before = self.offer
+        if offer.instance == before.instance:
+            offer = replace(before, checks=offer.checks)
+        elif offer.instance and before.instance:
+            offer = RegistrationSpec.of(replace(offer.instance, since=before.instance.since), offer.checks)
+        is_offered = self.phase is RegistrationPhase.OFFERED
+        if offer != before or not is_offered:
+            self.offer, self.phase = offer, RegistrationPhase.OFFERED
+            self.verdict.run(offer.checks, is_trusted=is_offered and self.verdict.is_passing)
+
+    def leave(self) -> None:
+        """Stop the checks, and give up the key."""
+        self.phase = RegistrationPhase.LEAVING
+        self.verdict.stop()
+
+    def forget_status(self) -> None:
+        """The report and the maintenance can no longer be read."""
+        for key in self.offer.status_keys:
+            self._known.pop(key, None)
+
+    def log_if_taken(self, own_leases: Container[int]) -> None:
+        """Say once that another program has the key."""
+        is_taken = self.lease_of_key is not None and self.lease_of_key not in own_leases
+        if is_taken and not self._was_taken and self.phase is RegistrationPhase.OFFERED:
+            _log.info("another program has registered {what}; its key is left as it is", what=self._what)
+        self._was_taken = is_taken
+
+    def operations(self, lease_id: int, own_leases: Container[int], has_status: bool) -> list[RequestOp]:
+        """What has to be written, if the keys are as they are known."""
+        key, instance = self.offer.key, self.offer.instance
+        found = self._known.get(key)
+        is_taken = found is not None and found.lease not in own_leases and not (self.is_pressing and self.is_wanted)
+        operations = []
+        if found is not None and not is_taken and not self.is_wanted:
+            operations.append(Key(key).delete())
+        elif self.is_wanted and not is_taken and not self._has_put(lease_id):
+            operations.append(_put(key, self.offer.value, lease_id))
+        if instance is None or not has_status:
+            return operations
+
+        report = self._known.get(report_key(instance))
+        is_own = report is not None and report.lease in own_leases
+        if is_taken or self.phase is RegistrationPhase.GONE:
+            if is_own:
+                operations.append(Key(report_key(instance)).delete())
+        elif report is None or is_own or self.is_wanted:  # a report goes with the key
+            value = HealthReport(instance, self.verdict.results, self.phase is RegistrationPhase.LEAVING).encoded()
+            if report is None or report.value != value or report.lease != lease_id:
+                operations.append(_put(report_key(instance), value, lease_id))
+        return operations
+
+    def request(self, operations: Sequence[RequestOp], has_status: bool) -> TxnRequest:
+        """The transaction for these operations. Pass its response to :meth:`answered`."""
+        if any(each.request_put.key == self.offer.key for each in operations):
+            self._put = None
+        self.revision = 0  # the response may get lost
+        keys = [Key(each) for each in (self.offer.key, *(self.offer.status_keys if has_status else ()))]
+        return TxnRequest(
+            compare=[each.mod_revision == self._known.get(each.name, KeyValue()).mod_revision for each in keys],
+            success=operations,
+            failure=[each.get() for each in keys],
+        )
+
+    def answered(self, request: TxnRequest, response: TxnResponse, revision: int) -> None:
+        """Learn the state of the keys from a response."""
+        self.revision = revision
+        if response.succeeded:
+            for operation in request.success:
+                self._carried_out(operation, revision)
+            return
+        was_disabled = self._is_disabled
+        # Copies, because a part of a message keeps the whole message in memory.
+        found = (pair for each in response.responses for pair in each.response_range.kvs)
+        self._known = {pair.key: KeyValue.FromString(pair.SerializeToString()) for pair in found}
+        if self._is_disabled and not was_disabled:
+            _log.info("{what} is in maintenance; `tkv service enable` ends that", what=self._what)
+        elif was_disabled and not self._is_disabled:
+            _log.info("the maintenance of {what} has ended", what=self._what)
+
+    def _carried_out(self, operation: RequestOp, revision: int) -> None:
+        if not operation.HasField("request_put"):
+            self._known.pop(operation.request_delete_range.key, None)
+            return
+        put = operation.request_put
+        self._known[put.key] = KeyValue(key=put.key, value=put.value, lease=put.lease, mod_revision=revision)
+        if put.key == self.offer.key:
+            self._put, self.is_pressing = self._known[put.key], False
+
+    def _has_put(self, lease_id: int) -> bool:
+        """Whether the key has our value, or one that somebody has put later without changing the lease."""
+        found, put = self._known.get(self.offer.key), self._put
+        if found is None or put is None or self.is_pressing:
+            return False
+        return found.lease == lease_id and put.value == self.offer.value and found.mod_revision >= put.mod_revision
+
+
+def _put(key: bytes, value: bytes, lease_id: int) -> RequestOp:
+    return RequestOp(request_put=PutRequest(key=key, value=value, lease=lease_id))

@@ -1,0 +1,95 @@
+"""Decides what a pod without data may do, from the answers of the other pods.
+
+A pod that does not answer may have data. So a cluster is founded only if all pods answer, and silence means to wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from twistedkv.config.urls import InitialCluster
+from twistedkv.server.bootstrap.plan import RunningCluster, new_cluster
+from twistedkv.state.cluster.members import MemberInfo
+
+
+@dataclass(frozen=True, slots=True)
+class EmptyPod:
+    """The answer of a pod that has no data, and has the same values as this one."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnknownPod:
+    """Stands for the answer of a pod that may have data."""
+
+    reason: str  # continues a sentence that begins with the pod's name
+
+
+Answer = EmptyPod | UnknownPod | RunningCluster
+
+
+@dataclass(frozen=True, slots=True)
+class Bootstrap:
+    """Start as one of the first members of a new cluster."""
+
+
+@dataclass(frozen=True, slots=True)
+class JoinCluster:
+    """Start as a member that ``tkv member add`` has added to a running cluster."""
+
+    members: str  # for --initial-cluster
+
+
+@dataclass(frozen=True, slots=True)
+class KeepWaiting:
+    """Do not start yet."""
+
+    reason: str
+
+
+def decide(
+    name: str, cluster: InitialCluster, token: str, answers: Mapping[str, Answer]
+) -> Bootstrap | JoinCluster | KeepWaiting:
+    """What the pod ``name`` may do.
+
+    Args:
+        cluster, token: describe the cluster that the pods would found.
+        answers: of all other pods, by their names.
+    """
+    own_urls = set(map(str, cluster[name]))
+    running = {pod: answer for pod, answer in answers.items() if isinstance(answer, RunningCluster)}
+    for pod, seen in running.items():
+        me = _member_at(own_urls, seen)
+        if me is None:
+            return KeepWaiting(
+                f"{pod} runs a cluster that does not have this member; add it: see tkv help helm lost volume"
+            )
+        if me.client_urls:  # it could vote twice, and forget changes that it has acknowledged
+            return KeepWaiting(f"{pod} knows that this member had data; see tkv help helm lost volume")
+
+    founding = new_cluster(cluster, name, token)
+    for seen in running.values():
+        me = _member_at(own_urls, seen)
+        assert me is not None
+        if me.id != founding.member_id:
+            return JoinCluster(_listing(seen, me, name))
+
+    unknown = [f"{pod} {answer.reason}" for pod, answer in answers.items() if isinstance(answer, UnknownPod)]
+    if unknown:
+        return KeepWaiting(f"another pod may have data: {'; '.join(unknown)}")
+
+    # A majority must have had a log when the first member started. The running ones may not have heard of all of them.
+    has_started = any(each.client_urls for seen in running.values() for each in seen.members)
+    if has_started and len(running) <= len(cluster) // 2:
+        return KeepWaiting(f"most pods have lost their data, but not {', '.join(running)}; see tkv help helm")
+    return Bootstrap()
+
+
+def _member_at(urls: set[str], seen: RunningCluster) -> MemberInfo | None:
+    return next((each for each in seen.members if set(each.peer_urls) == urls), None)
+
+
+def _listing(seen: RunningCluster, me: MemberInfo, name: str) -> str:
+    """The cluster's members, which are fewer than the pods while the cluster grows."""
+    names = {each.id: each.name or f"{each.id:x}" for each in seen.members} | {me.id: name}
+    return ",".join(f"{names[each.id]}={url}" for each in seen.members for url in each.peer_urls)

@@ -1,0 +1,151 @@
+"""How a pod without data tells the others so, and how it asks them.
+
+It answers on the metrics port, because the pods may have no CA in common. A running member is asked on its peer port.
+"""
+
+from __future__ import annotations
+
+import socketserver
+import ssl
+import sys
+from contextlib import closing
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.server import BaseHTTPRequestHandler
+from threading import Event, Thread
+from typing import Any, Final
+
+from twistedkv.config.options import Config
+from twistedkv.config.urls import MemberURL
+from twistedkv.pod.decision import Answer, EmptyPod, UnknownPod
+from twistedkv.protocols.peer.identity import MEMBERS_PATH
+from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.server.bootstrap.plan import RunningCluster, parse_members
+
+_PATH: Final = "/without-data"
+_TIMEOUT_S: Final = 5.0
+_PAUSE_S: Final = 0.5  # before a pod asks again
+_MAX_ANSWER_BYTES: Final = 1 << 20
+
+
+def log(text: str) -> None:
+    """Write a line to the pod's log."""
+    print(f"twistedkv: {text}", file=sys.stderr, flush=True)
+
+
+class PeerPods:
+    """The other pods, as one pod sees them before its member starts.
+
+    Args:
+        values: describes the cluster to begin. During an upgrade, pods with other values do not count as empty.
+    """
+
+    def __init__(self, config: Config, values: str) -> None:
+        self._config = config
+        self._values = values
+        self._metrics_url = config.listen_metrics_urls[0]
+        self._activity = ""
+        self._is_empty = False
+        self._is_listening = False
+
+    def declare_empty(self) -> None:
+        """Tell the other pods from now on that this one has no data from an earlier cluster.
+
+        Raises:
+            OSError: the metrics port cannot be opened.
+        """
+        self._is_empty = True
+        self._listen()
+
+    def report(self, activity: str) -> None:
+        """Log what this pod does, if that has changed. Probes get it as the reason for not being ready."""
+        self._listen()
+        if activity != self._activity:
+            self._activity = activity
+            log(activity)
+
+    def pause(self, reason: str) -> None:
+        """Report why this pod waits, and wait a moment."""
+        self.report(f"waiting: {reason}")
+        Event().wait(_PAUSE_S)
+
+    def ask(self, tls: TLSConfig) -> dict[str, Answer]:
+        """The answers of all other pods, by their names."""
+        others = {name: urls[0] for name, urls in self._config.initial_cluster.items() if name != self._config.name}
+        return {name: self._ask(name, url, tls) for name, url in others.items()}
+
+    def _ask(self, name: str, peer_url: MemberURL, tls: TLSConfig) -> Answer:
+        try:
+            with closing(HTTPConnection(peer_url.host, self._metrics_url.port, timeout=_TIMEOUT_S)) as connection:
+                connection.request("GET", _PATH)
+                response = connection.getresponse()
+                if response.status == HTTPStatus.OK:
+                    # The answer has the pod's name, because an outdated address may belong to another pod by now.
+                    is_same = response.read(_MAX_ANSWER_BYTES) == self._declaration(name).encode()
+                    return (
+                        EmptyPod() if is_same else UnknownPod("runs with other values; delete it if they are outdated")
+                    )
+        except (OSError, HTTPException):
+            pass  # a member opens that port only when it has a quorum
+        try:
+            return _running_cluster(peer_url, tls)
+        except ssl.SSLCertVerificationError:
+            return UnknownPod("has a certificate that this pod does not trust; see tkv help helm lost volume")
+        except (OSError, HTTPException, ValueError) as error:
+            return UnknownPod(f"does not answer ({error})")
+
+    def _declaration(self, name: str) -> str:
+        return f"{name} {self._values}"
+
+    def _respond(self, path: str) -> tuple[HTTPStatus, str]:
+        if path == "/livez":  # Kubernetes must not interrupt a long restore
+            return HTTPStatus.OK, "ok"
+        if path == _PATH and self._is_empty:
+            return HTTPStatus.OK, self._declaration(self._config.name)
+        return HTTPStatus.SERVICE_UNAVAILABLE, self._activity
+
+    def _listen(self) -> None:
+        """Open the metrics port, unless it is open. It closes when the process becomes the member."""
+        if self._is_listening:
+            return
+        respond = self._respond
+
+        class Request(BaseHTTPRequestHandler):
+            timeout = _TIMEOUT_S
+
+            def do_GET(self) -> None:
+                status, text = respond(self.path)
+                self.send_response(status)
+                self.end_headers()
+                self.wfile.write(text.encode())
+
+            def log_message(self, format: str, *args: Any) -> None:
+                """Probes are not worth a line."""
+
+        server = _Server((self._metrics_url.host, self._metrics_url.port), Request)
+        Thread(target=server.serve_forever, daemon=True).start()
+        self._is_listening = True
+
+
+class _Server(socketserver.ThreadingTCPServer):
+    """Unlike ``http.server.HTTPServer``, it does not wait for DNS to find its own name."""
+
+    allow_reuse_address = True
+    daemon_threads = True
+    request_queue_size = 64
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """Ignore a client that has closed its connection early."""
+
+
+def _running_cluster(url: MemberURL, tls: TLSConfig) -> RunningCluster:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(tls.trusted_ca_file)
+    context.load_cert_chain(tls.cert_file, tls.key_file)
+    with closing(HTTPSConnection(url.host, url.port, timeout=_TIMEOUT_S, context=context)) as connection:
+        connection.request("GET", MEMBERS_PATH)
+        response = connection.getresponse()
+        if response.status != HTTPStatus.OK:
+            raise ValueError(f"status {response.status}")
+        cluster_id = int(response.getheader("X-Etcd-Cluster-ID", ""), 16)
+        return RunningCluster(cluster_id, parse_members(response.read(_MAX_ANSWER_BYTES)))

@@ -1,0 +1,173 @@
+"""The format of a piece: committed entries of the Raft log, each with its time.
+
+A piece is a line of JSON, then a record of fixed size for each entry, and then the data of all entries. A record has,
+big-endian::
+
+     0  8  time in ms since 1970; negated if it is not exact
+     8  8  term
+    16  1  type
+    17  4  bytes of data
+
+Entries are stored instead of their effects, because the one :class:`~twistedkv.state.apply.Applier` turns them into
+every kind of state, and because a member has them encoded already.
+"""
+
+from __future__ import annotations
+
+import json
+import struct
+import zlib
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from twistedkv.config.options import Config
+from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
+from twistedkv.raft.messages import Entry, EntryType
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.names import BEFORE_BASES, LogSegment, SeriesLink, folder_of
+from twistedkv.server.backup.store import PART_BYTES, BackupError
+from twistedkv.state.v2.requests import decode_entry
+
+_FORMAT: Final = 1
+_RECORD: Final = struct.Struct(">qQBI")
+_LOGIN_TAG: Final = InternalRaftRequest(authenticate={}).SerializeToString()[:-1]  # without the length
+_OPTIONS: Final = ("election_timeout_ms", "heartbeat_interval_ms", "max_learners")
+
+
+@dataclass(slots=True)  # not frozen, which would be slower to create after each batch
+class AppliedBatch:
+    """Consecutive entries that a member has applied together."""
+
+    entries: Sequence[Entry]  # at least one
+    time_ms: int  # since 1970
+    is_exact: bool  # otherwise the entries were applied at that time or at any time before
+    revision: int  # after the entries
+
+    @property
+    def first(self) -> int:
+        """The index of the first entry."""
+        return self.entries[0].index
+
+    @property
+    def last(self) -> int:
+        """The index of the last entry."""
+        return self.entries[-1].index
+
+
+class LoggedEntry(NamedTuple):
+    """An entry that was read from a piece, and its time as in :class:`AppliedBatch`."""
+
+    entry: Entry
+    time_ms: int
+    is_exact: bool
+
+
+class SegmentContent(NamedTuple):
+    """What was read from a piece."""
+
+    options: dict[str, int]  # see options_of()
+    changes: Iterator[LoggedEntry]
+
+
+def options_of(config: Config) -> dict[str, int]:
+    """The fields of ``config`` on which the results of entries depend, by their names."""
+    return {name: getattr(config, name) for name in _OPTIONS}
+
+
+def checksum_of(entry: Entry) -> int:
+    """Tells an entry from the one that another history has at the same index."""
+    return zlib.crc32(_without_token(entry), entry.term & 0xFFFFFFFF)
+
+
+def write_piece(
+    archive: BackupArchive, batches: Sequence[AppliedBatch], *, series: str, member_id: int, options: Mapping[str, int]
+) -> LogSegment:
+    """Store consecutive batches as one piece.
+
+    Args:
+        options: see :func:`options_of`.
+    """
+    newest = batches[-1]
+    piece = LogSegment(
+        last=newest.last,
+        first=batches[0].first,
+        revision=newest.revision,
+        time_ms=newest.time_ms,
+        checksum=checksum_of(newest.entries[-1]),
+        member=member_id,
+    )
+    name = folder_of(series) + piece.name
+    head = json.dumps({"format": _FORMAT, "name": name, "options": options})
+    # Reading each change back would cost as much CPU time as writing it.
+    archive.write(name, _encoded(head, batches), reread=False)
+    return piece
+
+
+def read_piece(archive: BackupArchive, series: str, piece: LogSegment) -> SegmentContent:
+    """Read a piece.
+
+    Raises:
+        BackupError: it cannot be read, or is damaged.
+    """
+    name = folder_of(series) + piece.name
+    line, _, body = b"".join(archive.read(name)).partition(b"\n")
+    records_bytes = _RECORD.size * (piece.last - piece.first + 1)
+    records = body[:records_bytes]
+    try:
+        head = json.loads(line)
+        if head["format"] != _FORMAT:
+            raise BackupError(f"{archive.place}/{name} was written by a later release of twistedkv; use that one")
+        data_bytes = sum(size for _time, _term, _kind, size in _RECORD.iter_unpack(records))
+        if head["name"] != name or records_bytes + data_bytes != len(body):
+            raise ValueError("its content does not fit its name")
+        options = {each: int(head["options"][each]) for each in _OPTIONS}
+    except (ValueError, KeyError, TypeError, struct.error) as error:
+        raise BackupError(f"{archive.place}/{name} is damaged: {error}") from error
+    return SegmentContent(options, _decoded(piece.first, records, body))
+
+
+def read_links(archive: BackupArchive, series: str) -> list[SeriesLink]:
+    """The links of a series, oldest first."""
+    found = map(SeriesLink.named, archive.place.names(folder_of(series), after=BEFORE_BASES))
+    return sorted((each for each in found if each is not None), key=lambda each: each.time_ms)
+
+
+def write_link(archive: BackupArchive, series: str, link: SeriesLink) -> None:
+    """Store a link, unless the series has one that says as much."""
+    if not any(each.parent == link.parent and each.last >= link.last for each in read_links(archive, series)):
+        archive.place.write(folder_of(series) + link.name, (), reread=False)
+
+
+def _encoded(head: str, batches: Sequence[AppliedBatch]) -> Iterator[bytes]:
+    records = [head.encode() + b"\n"]
+    contents = []
+    for batch in batches:
+        stored_time = batch.time_ms if batch.is_exact else -batch.time_ms
+        for entry in batch.entries:
+            data = entry.data
+            if _LOGIN_TAG in data:  # saves decoding nearly all entries
+                data = _without_token(entry)
+            records.append(_RECORD.pack(stored_time, entry.term, entry.type, len(data)))
+            contents.append(data)
+    yield b"".join(records)
+    joined = b"".join(contents)
+    for start in range(0, len(joined), PART_BYTES):
+        yield joined[start : start + PART_BYTES]
+
+
+def _decoded(first: int, records: bytes, body: bytes) -> Iterator[LoggedEntry]:
+    start = len(records)
+    for index, (stored_time, term, kind, size) in enumerate(_RECORD.iter_unpack(records), first):
+        entry = Entry(term, index, body[start : start + size], EntryType(kind))
+        yield LoggedEntry(entry, time_ms=abs(stored_time), is_exact=stored_time >= 0)
+        start += size
+
+
+def _without_token(entry: Entry) -> bytes:
+    """The data of an entry; none for a login. It changes nothing that is restored, and its token may still be valid."""
+    if entry.type is not EntryType.NORMAL or not entry.data:
+        return entry.data
+    request = decode_entry(entry.data)
+    is_login = isinstance(request, InternalRaftRequest) and request.HasField("authenticate")
+    return b"" if is_login else entry.data

@@ -1,0 +1,239 @@
+"""Ships the changes between two snapshots to ``--backup-dir``, so that any moment can be restored.
+
+Every member keeps the entries that it has applied, until it sees them in the place. The leader ships what has waited
+for :data:`EVERY_S`, and the others what has waited a little longer. So they need no agreement: usually only the leader
+writes, another member steps in if the leader is down or cannot reach the place, and members with directories of their
+own fill one each. Pieces that overlap do no harm. Only applied entries are shipped, and no crash takes those back.
+
+The entries wait in a :class:`ShippingBacklog`, apart from the Raft log, which is truncated as usual. If the place is
+down for long, the oldest ones are dropped. That leaves a gap, after which a new snapshot is taken.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from prometheus_client.metrics_core import Metric
+from prometheus_client.registry import Collector
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+
+from twistedkv.errors import KVError
+from twistedkv.raft.node import RaftNode
+from twistedkv.scheduling.periodic import PeriodicTask
+from twistedkv.server.backup.archive import BackupArchive
+from twistedkv.server.backup.backlog import ShippingBacklog
+from twistedkv.server.backup.names import LogSegment
+from twistedkv.server.backup.segments import checksum_of, write_piece
+from twistedkv.server.backup.store import BackupError
+from twistedkv.server.backup.windows import covering
+from twistedkv.server.core.reads import ReadIndexQueue
+from twistedkv.server.metrics.metrics import single
+from twistedkv.server.parts import ClusterParts
+from twistedkv.server.persistence.timerecorder import TimeRecorder
+from twistedkv.server.persistence.worker import StorageWorker
+from twistedkv.state.apply import Applier
+
+EVERY_S: Final = 10.0
+STEP_IN_S: Final = 3.0  # the last member in line waits this much longer
+PIECE_BYTES: Final = 8 << 20  # of memory; the leader ships this much without waiting
+STEP_IN_PIECES: Final = 3  # the last member in line waits for this many more
+CHECK_S: Final = 0.5
+RETRY_S: Final = 2.0
+STOP_S: Final = 2.0  # for the last piece; what it lacks is shipped after the next start, or by another member
+
+_log = Logger()
+
+
+@dataclass(kw_only=True, eq=False)
+class LogShipper(PeriodicTask, Collector):
+    """Writes a member's changes to the place of the backups, and reports on that in metrics.
+
+    Args:
+        worker: a thread for this task only, which the task starts and stops. It may hang.
+        options: see :func:`twistedkv.server.backup.segments.options_of`.
+        observe_batches: see :meth:`twistedkv.server.core.events.MemberEvents.observe_batches`.
+        begin_series: gives the cluster a new series.
+        check_snapshot: called if the changes that were shipped may have no snapshot to start from.
+
+    Attributes:
+        backlog: the entries that wait.
+    """
+
+    archive: BackupArchive
+    worker: StorageWorker
+    options: Mapping[str, int]
+    applier: Applier
+    cluster: ClusterParts
+    node: RaftNode
+    reads: ReadIndexQueue
+    times: TimeRecorder
+    clock: IReactorTime
+    observe_batches: Callable[[Callable[[], None]], Callable[[], None]]
+    begin_series: Callable[[], Awaitable[None]]
+    check_snapshot: Callable[[], None]
+
+    expected_errors = (BackupError, KVError)
+
+    def __post_init__(self) -> None:
+        super().__init__(self.clock, CHECK_S)
+        self.backlog = ShippingBacklog()
+        self._noted = 0  # index of the last entry that was added to the backlog
+        self._due_bytes = 0.0  # a larger backlog is shipped without waiting
+        self._compared_series = ""  # the last series whose pieces were compared with the log
+        self._shipped_series = ""  # of the last piece that this member wrote
+        self._failures = 0
+
+    def startService(self) -> None:
+        """Start with the entries that are still in the log, because the last process may not have shipped them."""
+        self.worker.start()
+        self.tick()
+        self._note(is_late=True)
+        self._stop_observing = self.observe_batches(self._note)
+        super().startService()
+        self.check_now()
+
+    def stopService(self) -> Deferred[None] | None:
+        """Ship the last changes, unless the place is slow. Does not wait for the thread, which may hang."""
+        if not self.running:
+            return None
+        self._stop_observing()
+        return self.stop_with_last_check(STOP_S).addCallback(self._stop_worker)
+
+    def _stop_worker(self, _: None) -> None:
+        self.worker.stop()
+
+    def tick(self) -> None:
+        """Update what :meth:`_note` has no time to find out."""
+        self.backlog.set_time(self.clock.seconds())
+        self._due_bytes = PIECE_BYTES * (1 + STEP_IN_PIECES * self._position_in_line())
+
+    async def check(self) -> None:
+        """Ship what is due. The pieces of a series that is new to this process are compared with the log at once."""
+        if self._is_due() or self.is_failing or self._compared_series != self.applier.series:
+            await self._ship()
+        if self.is_failing:
+            _log.info("the changes reach {place} again", place=str(self.archive.place))
+
+    def failed(self, error: BaseException) -> None:
+        self._failures += 1
+        self.delay_checks(RETRY_S)
+
+    def report(self, error: BaseException) -> None:
+        _log.error("cannot ship changes to the backups, will retry: {error}", error=error)
+
+    def collect(self) -> Iterator[Metric]:
+        """The metrics."""
+        waiting_s = self.backlog.waiting_s(self.clock.seconds())
+        text = "Age of the oldest change that this member has not seen in the backups; 0 if there is none."
+        yield single("twistedkv_backup_changes_waiting_seconds", "gauge", text, waiting_s)
+        text = "Failed attempts to ship changes to the backups."
+        yield single("twistedkv_backup_changes_failures_total", "counter", text, self._failures)
+
+    # --- when to ship ------------------------------------------------------------------------------------
+
+    def _note(self, is_late: bool = False) -> None:
+        """Keep the entries that were just applied. Called after each batch, so this has to be quick.
+
+        Args:
+            is_late: the entries were applied at some earlier time.
+        """
+        log = self.node.log
+        first = self._noted + 1
+        if first <= log.compacted:  # the log was truncated before the start, or a snapshot was installed
+            first = log.compacted + 1
+        last = self.applier.applied_index
+        if first <= last <= log.last_index:
+            self._noted = last
+            time_s, is_replayed = self.times.time_of(last)
+            if is_replayed and not self._was_committed(last):
+                time_s = self.times.wall_s()
+            is_exact = not (is_late or is_replayed)
+            self.backlog.add(log.slice(first, last), int(time_s * 1000), is_exact, self.applier.store.revision)
+            if self.backlog.size_bytes > self._due_bytes:  # by the next check, a burst could have filled the backlog
+                self.check_now()
+
+    def _was_committed(self, index: int) -> bool:
+        """Whether an entry is known to have been committed when the last process wrote the WAL for the last time.
+
+        Otherwise it may have been committed much later, or have replaced another entry. With the time of the WAL, it
+        would then be restored for moments at which it had not happened yet.
+        """
+        voters = [each for each in self.cluster.membership.members.values() if not each.is_learner]
+        return index <= self.times.wal_commit or [each.id for each in voters] == [self.cluster.member_id]
+
+    def _is_due(self) -> bool:
+        """Whether this member should write a piece now."""
+        if not self.backlog:
+            return False
+        if not self.running:  # this is the last check
+            return True
+        due_s = EVERY_S + STEP_IN_S * self._position_in_line()
+        return self.backlog.size_bytes > self._due_bytes or self.backlog.waiting_s(self.clock.seconds()) >= due_s
+
+    def _position_in_line(self) -> float:
+        """From 0 for the first member to 1 for the last. The leader is first, and the others follow by their IDs."""
+        me = self.cluster.member_id
+        line = sorted({me, *self.cluster.membership.members}, key=lambda each: (each != self.node.leader, each))
+        return line.index(me) / max(len(line) - 1, 1)
+
+    # --- shipping ----------------------------------------------------------------------------------------
+
+    async def _ship(self) -> None:
+        """Forget the entries that the place has, and write those that are still due then."""
+        while self.backlog and self.applier.series:
+            series = self.applier.series
+            stored = await self.worker.run(self.archive.pieces, series, reaching=self.backlog.oldest.first - 1)
+            if await self._has_other_history(stored):
+                place = str(self.archive.place)
+                _log.warn("{place} has changes that this cluster lacks; starting a new series", place=place)
+                await self.begin_series()
+                continue
+            self._compared_series = series
+            self._forget(stored)
+            if self._is_due():
+                await self._write_piece(series, stored)
+            if not self._is_due():
+                return
+
+    async def _has_other_history(self, stored: list[LogSegment]) -> bool:
+        """Whether the cluster went back in time: by ``--force-new-cluster``, or from a copy of a member's files."""
+        if stored and stored[-1].last > self.applier.applied_index:
+            await self.reads.until_readable()  # this member may just be behind
+            if stored[-1].last > self.applier.applied_index:
+                return True
+        for piece in stored:
+            entry = self.backlog.entry_at(piece.last)
+            if entry is not None and checksum_of(entry) != piece.checksum:
+                return True
+        return False
+
+    def _forget(self, stored: list[LogSegment]) -> None:
+        """Remove from the backlog the oldest entries, as far as these pieces have them."""
+        backlog = self.backlog
+        if stored and not backlog.oldest.is_exact:
+            # This batch may be the whole log, of which retention has deleted the beginning from the place. If it were
+            # shipped again, its piece would be restored instead of those that have exact times.
+            backlog.forget(min(stored[-1].last, backlog.oldest.last))
+        while backlog:  # the pieces may continue after a hole in the backlog
+            chain = covering(stored, backlog.oldest.first - 1)
+            if not chain:
+                return
+            backlog.forget(chain[-1].last)
+
+    async def _write_piece(self, series: str, stored: list[LogSegment]) -> None:
+        """Write the oldest entries, up to where the place has a piece already."""
+        first = self.backlog.oldest.first
+        next_stored = min((each.first for each in stored if each.first > first), default=None)
+        with self.backlog.writing(PIECE_BYTES, before=next_stored) as batches:
+            member_id = self.cluster.member_id
+            await self.worker.run(
+                write_piece, self.archive, batches, series=series, member_id=member_id, options=self.options
+            )
+        follows_a_piece = any(each.first < first <= each.last + 1 for each in stored)
+        if series != self._shipped_series or not follows_a_piece:
+            self.check_snapshot()
+        self._shipped_series = series
