@@ -36,6 +36,15 @@ _FORMER = {
     "tap": ("app.tap", "Options", "makeService"),
 }
 
+# The exports of the packages that have moved since release 0.15.
+_FORMER_EXPORTS = {
+    "cli.programs": "KILL_AFTER_S STOP_SIGNALS Program SignalInbox find_program reaping_orphans run_program run_until "
+    "signal_group_option",
+    "cli.services.templates": "Find Functions Read Template",
+    "client.concurrency.checks": "Check Health in_thread",
+    "client.concurrency.registration": "Checks Offer Registration Registrations",
+}
+
 
 class ImportTests(SynchronousTestCase):
     def test_start_imports_no_more_than_it_needs(self) -> None:
@@ -58,3 +67,8 @@ class ImportTests(SynchronousTestCase):
             old, new = (import_module(f"twistedkv.{name}") for name in (former, today))
             for name in names:
                 self.assertIs(getattr(old, name), getattr(new, name))
+
+    def test_former_packages(self) -> None:
+        """A package that has moved still has all its exports under its former name."""
+        for former, names in _FORMER_EXPORTS.items():
+            self.assertLessEqual(set(names.split()), set(vars(import_module(f"twistedkv.{former}"))))

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 
-# The rooms of a package, from the lowest to the highest. A module imports from its own room and from those before it.
+# The layers of a package, from the lowest to the highest. A module imports from its own layer and from those before it.
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
 ORDER = {
     "twistedkv": "errors files scheduling gocompat pb config raft storage "
@@ -25,9 +25,9 @@ ORDER = {
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot core parts backup peersite member builder membership lease diagnosis tasks",
     "twistedkv.app.pki": "files cluster",
-    "twistedkv.app.pki.files": "span signing crosssigning directory authority issuing options clock",
-    "twistedkv.app.pki.cluster": "records rotation ownfiles trust others clients following leading keeper invitations "
-    "revoking service joining builder",
+    "twistedkv.app.pki.files": "clockrange signing crosssigning directory authority issuing options clock",
+    "twistedkv.app.pki.cluster": "records rotation ownfiles trust peers clients owncertificates rotator reconciler "
+    "invitations revocation service joining builder",
 }
 PURE = (
     "errors scheduling.fairness scheduling.slices gocompat pb raft state storage.mvcc protocols.http protocols.http1 "
@@ -66,9 +66,15 @@ def graph(package):
     }
 
 
-def reached(package, rooms):
-    """The modules in ``rooms``, and all modules of the package that they import, directly or not."""
-    found = [name for name in graph(package) if within(name, *rooms)]
+def is_former_name(module):
+    """Whether a module only keeps an import path of an earlier release working."""
+    path = (ROOT / module.replace(".", "/")).with_suffix(".py")
+    return path.exists() and path.read_text().startswith('"""The former name of')
+
+
+def reached(package, layers):
+    """The modules in ``layers``, and all modules of the package that they import, directly or not."""
+    found = [name for name in graph(package) if within(name, *layers)]
     for name in found:
         found += graph(package)[name].difference(found)
     return found
@@ -79,20 +85,20 @@ def within(name, *packages):
 
 
 def rank(name, package):
-    rooms, room = ORDER[package].split(), name.removeprefix(f"{package}.").partition(".")[0]
-    return rooms.index(room) if room in rooms else len(rooms)
+    layers, layer = ORDER[package].split(), name.removeprefix(f"{package}.").partition(".")[0]
+    return layers.index(layer) if layer in layers else len(layers)
 
 
 class ProductTests(SynchronousTestCase):
     def test_imports_go_down(self):
-        """No room imports from a higher one."""
+        """No layer imports from a higher one."""
         up = [
             f"{name} imports {other}"
             for name, others in graph("twistedkv").items()
             for other in others
             for package in ORDER
             if name.startswith(f"{package}.") and other.startswith(f"{package}.")
-            if rank(other, package) > rank(name, package)
+            if rank(other, package) > rank(name, package) and not is_former_name(name)
         ]
         self.assertEqual(up, [])
 
@@ -100,7 +106,7 @@ class ProductTests(SynchronousTestCase):
         """Pure packages reach no module for clock, disk, network, threads or chance, except the type ``Random``."""
         impure = [
             f"{name} imports {other}"
-            for name in reached("twistedkv", [f"twistedkv.{room}" for room in PURE.split()])
+            for name in reached("twistedkv", [f"twistedkv.{layer}" for layer in PURE.split()])
             for other in imports("twistedkv")[name]
             if other.partition(".")[0] in _IMPURE and other != "random.Random"
         ]
@@ -123,6 +129,20 @@ class ProductTests(SynchronousTestCase):
         except CycleError as error:
             self.fail(" is imported by ".join(error.args[1]))
 
+    def test_class_names_are_unique(self):
+        """A search for the name of a class finds one definition."""
+        sources = [path.read_text() for path in (ROOT / "twistedkv").rglob("*.py")]
+        counts = Counter(name for source in sources for name in re.findall(r"^class ([A-Z]\w*)", source, re.MULTILINE))
+        self.assertEqual([name for name, count in counts.items() if count > 1], [])
+
+    def test_unit_tests_mirror_the_packages(self):
+        """Each folder of the unit tests is named after a package, except those that test the whole project."""
+        unit = ROOT / "tests" / "unit"
+        folders = {path.parent.relative_to(unit) for path in unit.rglob("test_*.py")}
+        self.assertEqual(
+            {str(path) for path in folders if not (ROOT / "twistedkv" / path).is_dir()}, {"checks", "fuzz"}
+        )
+
     def test_folders_are_small(self):
         """A folder has at most fifteen modules, not counting generated ones."""
         written = [path for path in (ROOT / "twistedkv").rglob("[!_]*.py") if not path.stem.endswith("_pb2")]
@@ -144,7 +164,7 @@ class TierTests(SynchronousTestCase):
 
     def test_unit_tests_start_no_servers(self):
         """The unit tests and the simulation do not import the support for servers and other programs."""
-        forbidden = ["tests.support.programs", *(f"tests.support.{room}" for room in _WITH_PROCESSES)]
+        forbidden = ["tests.support.programs", *(f"tests.support.{layer}" for layer in _WITH_PROCESSES)]
         reaching = [
             f"{name} imports {other}"
             for name, others in graph("tests").items()
