@@ -10,4 +10,6 @@ The member that receives a request checks it before proposing it, so applying a 
 
 The limits themselves are part of the state machine: :mod:`twistedkv.state.cluster.quotas`. Fair scheduling needs no
 quota, and is in :mod:`twistedkv.scheduling.fairness`.
+
+The use of a prefix equals a recount, and a member's writes stop at the quota: ``tests/simulation/checks/quotas.py``.
 """

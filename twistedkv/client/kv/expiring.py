@@ -1,8 +1,8 @@
 """Keys with a TTL. Each write grants a lease for its key alone, and revokes the one that the key had before.
 
-A lease is never renewed, and never attached again after its key has left it. Only the write that has replaced or
-deleted the key learns which lease that was. So writers in any number of processes need no other coordination, and none
-can revoke the lease of a later write. The HTTP API follows the same rules, with the same IDs.
+A lease is never attached again after its key has left it. Only the write that has replaced or deleted the key learns
+which lease that was. So writers in any number of processes need no other coordination, and none can revoke the lease
+of a later write (``tests/unit/client/kv/test_expiring.py``). The HTTP API uses the same IDs, and also renews leases.
 """
 
 from __future__ import annotations

@@ -12,4 +12,8 @@ From the bottom up:
 
 The tasks and the backlog run on the reactor's thread. Whatever uses a place blocks, so the tasks call it on threads of
 their own.
+
+Invariants:
+- Any point in time in the backups is restored exactly, or the gap is named: ``tests/simulation/checks/restores.py``.
+- A wrong clock deletes no backup: ``tests/unit/server/backup/test_retention.py``.
 """
