@@ -30,7 +30,7 @@ async def known_authors(
     wanted = sorted(revisions)[-MAX_REVISIONS:]
 
     async def ask(server: Channel) -> AuthorsResponse:
-        missing = [each for each in wanted if each not in found]
+        missing = [revision for revision in wanted if revision not in found]
         return await server.unary(AUTHORS, AuthorsRequest(key=key, revisions=missing))
 
     if not wanted:
@@ -41,10 +41,10 @@ async def known_authors(
         if not ask_others or len(found) == len(wanted):
             return found
         members = (await channel.unary(MEMBER_LIST, MemberListRequest())).members
-        urls = [url for each in members if first.header.member_id != each.ID for url in each.clientURLs]
+        urls = [url for member in members if first.header.member_id != member.ID for url in member.clientURLs]
         # The user may reach the members at other addresses than those that they advertise.
         given = channel.endpoints if urls and len(channel.endpoints) > 1 else ()
-        endpoints = {each.text: each for each in (*given, *map(Endpoint.parse, urls))}
+        endpoints = {endpoint.text: endpoint for endpoint in (*given, *map(Endpoint.parse, urls))}
         answers, _ = await ask_all(channel, endpoints.values(), ask, patient=False, timeout_s=_TIMEOUT_S)
         for _, answer in answers:
             if answer.header.cluster_id == first.header.cluster_id:  # an address may lead to another cluster from here

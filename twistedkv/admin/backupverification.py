@@ -35,28 +35,28 @@ async def rehearse_restores(channel: Channel, members: Sequence[MemberFacts], pa
     Args:
         patience_s: see ``RehearseRequest`` in ``diagnosis.proto``; 0 waits for a new result.
     """
-    with_backups = [each for each in members if each.metrics.get("twistedkv_backup_interval_seconds", 0)]
-    chosen = {each.endpoints[0]: each for each in choose_members(with_backups)}
+    with_backups = [member for member in members if member.metrics.get("twistedkv_backup_interval_seconds", 0)]
+    chosen = {member.endpoints[0]: member for member in choose_members(with_backups)}
     if with_backups and not chosen:
         text = f"no restore was tested, because there is no backup on {names_of(with_backups)} yet"
         return [Finding(Severity.WARNING, text, "Run this again in a minute. If the warning remains, the logs say why")]
     request = RehearseRequest(patience_seconds=patience_s)
     timeout_s = patience_s + _REPLY_S if patience_s else _LONGEST_S
     answers, errors = await ask_all(channel, chosen, lambda server: server.unary(methods.REHEARSE, request, timeout_s))
-    findings = [each for endpoint, response in answers for each in examine_rehearsal(chosen[endpoint], response)]
+    findings = [finding for endpoint, response in answers for finding in examine_rehearsal(chosen[endpoint], response)]
     return findings + [_refused(chosen[endpoint], error) for endpoint, error in errors]
 
 
 def choose_members(members: Sequence[MemberFacts]) -> list[MemberFacts]:
     """One member for each place that has a backup. It is the same one each time, because it remembers its result."""
     by_place: dict[_NewestBackup, list[MemberFacts]] = defaultdict(list)
-    for each in members:
+    for member in members:
         newest = _NewestBackup(
-            time_s=each.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0),
-            size_bytes=each.metrics.get("twistedkv_backup_last_size_bytes", 0),
+            time_s=member.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0),
+            size_bytes=member.metrics.get("twistedkv_backup_last_size_bytes", 0),
         )
         if newest.time_s:
-            by_place[newest].append(each)
+            by_place[newest].append(member)
     return [min(sharing, key=_unsuitability) for sharing in by_place.values()]
 
 

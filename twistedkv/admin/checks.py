@@ -53,24 +53,24 @@ def replacement_command(name: str, urls: Sequence[str]) -> str:
 
 def waits_for_v2(member_id: int, statuses: Iterable[pb.StatusResponse]) -> bool:
     """Whether others report that this new member is running, but gets no data until the v2 keys are deleted."""
-    return any(error.startswith(f"{MEMBER_WAITS}: {member_id:x} ") for each in statuses for error in each.errors)
+    return any(error.startswith(f"{MEMBER_WAITS}: {member_id:x} ") for status in statuses for error in status.errors)
 
 
 def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
     voters, up, quorum = count_votes(facts.members)
     statuses = [status for _, status in _with_status(facts)]
-    for each in facts.members:
-        if each.is_replica and not each.is_up:
+    for member in facts.members:
+        if member.is_replica and not member.is_up:
             continue  # the cluster does not depend on it; see _check_learners
-        if each.is_up and each.status is None:
+        if member.is_up and member.status is None:
             advice = "Check the permissions of the user, and the member's log"
-            yield Finding(Severity.PROBLEM, f"{each.name} does not return its status: {each.error}", advice)
-        elif not each.is_up and not facts.standbys.keys().isdisjoint(each.endpoints):
+            yield Finding(Severity.PROBLEM, f"{member.name} does not return its status: {member.error}", advice)
+        elif not member.is_up and not facts.standbys.keys().isdisjoint(member.endpoints):
             advice = "Add the URL of the process that serves to --endpoints, and to --advertise-client-urls"
-            yield Finding(Severity.PROBLEM, f"only a standby of {each.name} responds", advice)
-        elif not each.is_up and not waits_for_v2(each.member_id, statuses):
-            advice = as_peers_see(each, facts) + _advice_to_start(each, can_change_members=up >= quorum)
-            yield Finding(Severity.PROBLEM, f"{each.name} does not respond: {each.error}", advice)
+            yield Finding(Severity.PROBLEM, f"only a standby of {member.name} responds", advice)
+        elif not member.is_up and not waits_for_v2(member.member_id, statuses):
+            advice = as_peers_see(member, facts) + _advice_to_start(member, can_change_members=up >= quorum)
+            yield Finding(Severity.PROBLEM, f"{member.name} does not respond: {member.error}", advice)
     if up < quorum:
         text = f"no quorum: only {up} of {voters} voting members respond, so writes are impossible"
         advice = (
@@ -98,30 +98,30 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
     has_leader = any(status.leader for _, status in _with_status(facts))
-    for each in facts.members:
-        name, remove = each.name.removesuffix(REPLICA_SUFFIX), f"`tkv member remove {each.member_id:x}`"
-        if each.is_plain_learner and each.is_up:
+    for member in facts.members:
+        name, remove = member.name.removesuffix(REPLICA_SUFFIX), f"`tkv member remove {member.member_id:x}`"
+        if member.is_plain_learner and member.is_up:
             yield Finding(Severity.OK, f"{name} is a learner, which serves no writes or watches until it is promoted")
-        elif not each.is_learner and name != each.name:
+        elif not member.is_learner and name != member.name:
             advice = f"Run {remove} and add it again with --replica, or restart it without --replica"
             yield Finding(
                 Severity.WARNING, f"the replica {name} has been promoted, so the quorum depends on it", advice
             )
-        elif not each.is_replica:
+        elif not member.is_replica:
             continue
-        elif any(other is not each and set(other.endpoints) & set(each.endpoints) for other in facts.members):
+        elif any(other is not member and set(other.endpoints) & set(member.endpoints) for other in facts.members):
             advice = "Let it also listen on a port of its own, and put only that into --advertise-client-urls"
             yield Finding(
                 Severity.WARNING, f"the replica {name} shares its client URL, so it cannot be examined", advice
             )
-        elif not each.is_up:
+        elif not member.is_up:
             advice = f"The other members do not need it. Start it, or run {remove}"
-            yield Finding(Severity.WARNING, f"the replica {name} does not respond: {each.error}", advice)
-        elif each.is_stuck or each.write_error:
+            yield Finding(Severity.WARNING, f"the replica {name} does not respond: {member.error}", advice)
+        elif member.is_stuck or member.write_error:
             continue  # see check_stuck
-        elif each.status is not None and each.status.leader:
+        elif member.status is not None and member.status.leader:
             yield Finding(Severity.OK, f"{name} is a replica, which serves all requests and does not vote")
-        elif each.status is not None and has_leader:
+        elif member.status is not None and has_leader:
             advice = "Check that it and the leader can reach each other at their peer URLs"
             yield Finding(Severity.WARNING, f"the replica {name} is cut off from the leader", advice)
 
@@ -133,7 +133,7 @@ def _check_standbys(facts: ClusterFacts) -> Iterator[Finding]:
         else:
             advice = "Run this again. If the warning remains, the standby's log says why it cannot take over"
             yield Finding(Severity.WARNING, f"{endpoint} is a standby that is not ready: {state}", advice)
-    if all(each.is_up for each in facts.members):  # otherwise, these may be other names of the missing members
+    if all(member.is_up for member in facts.members):  # otherwise, these may be other names of the missing members
         for endpoint, reason in facts.unreachable.items():
             advice = "If it is a standby, start it. Otherwise, remove it from --endpoints"
             yield Finding(Severity.WARNING, f"all members respond, but {endpoint} does not: {reason}", advice)
@@ -160,10 +160,10 @@ def _failure_count(count: int) -> str:
 
 
 def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
-    views = [(each, status.leader) for each, status in _with_status(facts) if not each.is_replica]
+    views = [(member, status.leader) for member, status in _with_status(facts) if not member.is_replica]
     # A member that is stuck may not have heard of its successor.
-    leaders = {leader for each, leader in views if not each.is_stuck} or {leader for _, leader in views}
-    names = {each.member_id: each.name for each in facts.members}
+    leaders = {leader for member, leader in views if not member.is_stuck} or {leader for _, leader in views}
+    names = {member.member_id: member.name for member in facts.members}
     _, up, quorum = count_votes(facts.members)
     if up < quorum:
         return  # reported already, and the reason why there is no leader
@@ -171,24 +171,24 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
         advice = "Check that the members can reach each other at their peer URLs, and check their logs"
         yield Finding(Severity.PROBLEM, "there is no leader", advice)
     elif len(leaders) > 1:
-        text = f"the members disagree about the leader: {', '.join(names.get(each, 'none') for each in leaders)}"
+        text = f"the members disagree about the leader: {', '.join(names.get(leader, 'none') for leader in leaders)}"
         yield Finding(Severity.WARNING, text, "Run this again. If the warning remains, check the network between them")
     else:
         leader = leaders.pop()
-        is_stuck = any(each.member_id == leader and each.is_stuck for each in facts.members)
+        is_stuck = any(member.member_id == leader and member.is_stuck for member in facts.members)
         if not is_stuck:
-            has_confirmed = any(each.member_id == leader for each, _ in views)
+            has_confirmed = any(member.member_id == leader for member, _ in views)
             source = "" if has_confirmed else ", according to the other members"
             yield Finding(Severity.OK, f"{names.get(leader, 'an unknown member')} is the leader{source}")
         elif quorum > 1:
             advice = "It hands over automatically as soon as another member can take over"
             yield Finding(Severity.WARNING, f"{names[leader]} is the leader, although it is stuck", advice)
-    for each, _ in _with_status(facts):
-        changes = each.metrics.get("etcd_server_leader_changes_seen_total", 0)
-        started_s = each.metrics.get("process_start_time_seconds", 0)
+    for member, _ in _with_status(facts):
+        changes = member.metrics.get("etcd_server_leader_changes_seen_total", 0)
+        started_s = member.metrics.get("process_start_time_seconds", 0)
         hours = max(1.0, (facts.now.timestamp() - started_s) / _HOUR_S)
         if changes >= _MIN_LEADER_CHANGES and changes / hours >= 1:
-            text = f"{each.name} has seen {changes:.0f} leader changes in {hours:.0f} h"
+            text = f"{member.name} has seen {changes:.0f} leader changes in {hours:.0f} h"
             advice = (
                 "Unless members were restarted or the leadership was moved, check for slow disks or networks, or "
                 "increase --heartbeat-interval and --election-timeout"
@@ -197,24 +197,25 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
-    releases = {each.name: each.release for each, _ in _with_status(facts)}
+    releases = {member.name: member.release for member, _ in _with_status(facts)}
     listed = ", ".join(f"{name} {release}" for name, release in releases.items())
     targets = {status.downgradeInfo.targetVersion for _, status in _with_status(facts) if status.downgradeInfo.enabled}
     if targets:
         target = min(targets)
         advice = "Install that version on one member at a time, or run `tkv downgrade cancel`"
-        newer = [each.name for each, status in _with_status(facts) if status.storageVersion not in ("", target)]
+        newer = [member.name for member, status in _with_status(facts) if status.storageVersion not in ("", target)]
         if newer:  # the older etcd would refuse to start
             advice = f"Do not install it yet. Start all members, and wait for the storage version of {', '.join(newer)}"
         yield Finding(Severity.WARNING, f"the cluster is being downgraded to {target}: {listed}", advice)
     elif len(set(releases.values())) > 1:
         advice = "Install the same release on all of them: see tkv help upgrading"
-        if {"etcd", "twistedkv"} <= {each.partition(" ")[0] for each in releases.values()}:
+        if {"etcd", "twistedkv"} <= {release.partition(" ")[0] for release in releases.values()}:
             advice = "Finish replacing the members: see tkv help from-etcd"
         yield Finding(Severity.WARNING, f"the members run different releases: {listed}", advice)
     elif releases:
         release = next(iter(releases.values()))
-        known = [each for each, _ in _with_status(facts) if each.probe is not None]  # a status has only etcd's version
+        # A status has only etcd's version.
+        known = [member for member, _ in _with_status(facts) if member.probe is not None]
         if len(known) == len(facts.members):
             yield Finding(Severity.OK, f"all members run {release}")
         elif known:
@@ -223,7 +224,7 @@ def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
     errors = (error for _, status in _with_status(facts) for error in status.errors)
-    waiting = next((each for each in errors if each.startswith(MEMBER_WAITS)), "")
+    waiting = next((error for error in errors if error.startswith(MEMBER_WAITS)), "")
     if waiting:
         advice = "Copy the keys to the v3 API with `tkv v2 export`, and then run `tkv v2 delete`"
         yield Finding(Severity.PROBLEM, waiting.removeprefix("twistedkv: "), advice)
@@ -234,7 +235,7 @@ def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
-    names = {each.member_id: each.name for each in facts.members}
+    names = {member.member_id: member.name for member in facts.members}
     for alarm in facts.alarms or ():
         name = names.get(alarm.memberID, f"{alarm.memberID:x}")
         if alarm.alarm == pb.NOSPACE:
@@ -259,21 +260,21 @@ def _revision(facts: ClusterFacts) -> int:
 def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
     highest = 0.0
     measured = []
-    for each, status in _with_status(facts):
-        quota = status.dbSizeQuota or each.metrics.get("etcd_server_quota_backend_bytes", 0)
+    for member, status in _with_status(facts):
+        quota = status.dbSizeQuota or member.metrics.get("etcd_server_quota_backend_bytes", 0)
         share = status.dbSize / quota if quota > 0 else 0.0
         highest = max(highest, share)
         if quota > 0:
-            measured.append(each)
+            measured.append(member)
         if share >= _FULL:
-            text = f"{each.name} uses {share:.0%} of its quota of {size_text(int(quota))}"
+            text = f"{member.name} uses {share:.0%} of its quota of {size_text(int(quota))}"
             advice = (
                 f"Run `tkv compaction {_revision(facts)}` and `tkv defrag --cluster`, or increase --quota-backend-bytes"
             )
             yield Finding(Severity.WARNING, text, advice)
         wasted = status.dbSize - status.dbSizeInUse
         if wasted > _WASTED_BYTES and wasted > _WASTED * status.dbSize:
-            text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {each.name} are unused"
+            text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {member.name} are unused"
             yield Finding(Severity.WARNING, text, "Run `tkv defrag --cluster`")
     if measured and highest < _FULL:
         yield Finding(Severity.OK, f"at most {highest:.0%} of the database's quota is used{_only_on(measured, facts)}")
@@ -291,7 +292,10 @@ def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
         text = f"the use of quotas at {name} is unknown: {why}"
         yield Finding(Severity.WARNING, text, "Run this again, or check that member's log")
     meters = [
-        (each, meter) for each in report.subjects if each.kind is not QuotaKind.EVERY_USER for meter in each.limited
+        (subject, meter)
+        for subject in report.subjects
+        if subject.kind is not QuotaKind.EVERY_USER
+        for meter in subject.limited
     ]
     high = sorted((pair for pair in meters if pair[1].is_high), key=lambda pair: -pair[1].share)
     for subject, meter in high[:_MAX_QUOTA_WARNINGS]:
@@ -308,22 +312,22 @@ def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
         # Without the role root, the members show only some quotas.
         text = f"all prefixes and users that you may see are below {HIGH:.0%} of their limits"
         yield Finding(
-            Severity.OK, text + _only_on([each for each in facts.members if each.name in report.members], facts)
+            Severity.OK, text + _only_on([member for member in facts.members if member.name in report.members], facts)
         )
 
 
 def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
     measured = []
     is_skewed = False
-    for each in facts.members:
-        skew_s = each.probe.skew_s if each.probe is not None else None
+    for member in facts.members:
+        skew_s = member.probe.skew_s if member.probe is not None else None
         if skew_s is None:
             continue
-        measured.append(each)
+        measured.append(member)
         if abs(skew_s) >= _MIN_SKEW_S:
             is_skewed = True
             side = "ahead of" if skew_s > 0 else "behind"
-            text = f"the clock of {each.name} is {abs(skew_s):.0f} s {side} the clock of this machine"
+            text = f"the clock of {member.name} is {abs(skew_s):.0f} s {side} the clock of this machine"
             yield Finding(Severity.WARNING, text, "Synchronize both with NTP, for example with chrony")
     if measured and not is_skewed:
         yield Finding(Severity.OK, f"the clocks are synchronized{_only_on(measured, facts)}")
@@ -350,13 +354,13 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
     soonest = min(facts.certificates.values(), default=None)
     if soonest is not None and soonest - facts.now >= _EXPIRES_SOON and not expiring:
         soonest = min([soonest, *facts.clients.values()])
-        unseen = names_of(each for each in facts.members if _has_unseen_certificates(each))
+        unseen = names_of(member for member in facts.members if _has_unseen_certificates(member))
         exception = f", except perhaps some of {unseen}, which could not be read" if unseen else ""
         yield Finding(Severity.OK, f"all certificates are valid until {soonest:%Y-%m-%d}{exception}")
     plain = [
-        each.name
-        for each, _ in _with_status(facts)
-        if any(not url.secure and url.host not in LOOPBACK_HOSTS for url in each.endpoints)
+        member.name
+        for member, _ in _with_status(facts)
+        if any(not url.secure and url.host not in LOOPBACK_HOSTS for url in member.endpoints)
     ]
     if plain:
         text = f"{', '.join(plain)} accepts connections without TLS, so others on the network can read all keys"
@@ -370,23 +374,24 @@ def _has_unseen_certificates(member: MemberFacts) -> bool:
 
 
 def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
-    for each, _ in _with_status(facts):
-        if each.probe is None:
+    for member, _ in _with_status(facts):
+        if member.probe is None:
             advice = (
                 "With --listen-client-http-urls, a member returns its metrics only there. They are found if "
                 "--advertise-client-urls has one of these URLs, too"
             )
-            yield Finding(
-                Severity.WARNING, f"the load and disk latency of {each.name} are unknown: {each.probe_error}", advice
-            )
+            text = f"the load and disk latency of {member.name} are unknown: {member.probe_error}"
+            yield Finding(Severity.WARNING, text, advice)
     is_slow = False
     for operation, name, limit_s in (
         ("log syncs", "etcd_disk_wal_fsync_duration_seconds", _MAX_SYNC_S),
         ("database commits", "etcd_disk_backend_commit_duration_seconds", _MAX_COMMIT_S),
     ):
-        measured = [each for each, _ in _with_status(facts) if each.metrics.get(f"{name}_count", 0) >= _MIN_WRITES]
-        took_s = {each.name: each.metrics.quantile_s(name, 0.99) or 0.0 for each in measured}
-        slow = [f"{member} up to {each_s * 1000:.0f} ms" for member, each_s in took_s.items() if each_s > limit_s]
+        measured = [
+            member for member, _ in _with_status(facts) if member.metrics.get(f"{name}_count", 0) >= _MIN_WRITES
+        ]
+        took_s = {member.name: member.metrics.quantile_s(name, 0.99) or 0.0 for member in measured}
+        slow = [f"{member} up to {p99_s * 1000:.0f} ms" for member, p99_s in took_s.items() if p99_s > limit_s]
         if slow:
             is_slow = True
             text = f"{operation} are slow: {', '.join(slow)}; they should take at most {limit_s * 1000:.0f} ms"
@@ -399,23 +404,23 @@ def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
     newest = max((status.raftIndex for _, status in _with_status(facts)), default=0)
-    for each, status in _with_status(facts):
+    for member, status in _with_status(facts):
         lag = newest - status.raftAppliedIndex
         if lag > _MAX_LAG:
             advice = "It may still be catching up. Otherwise, check its disk, CPU and network"
-            yield Finding(Severity.WARNING, f"{each.name} is {lag:,} entries behind", advice)
-        files, limit = each.metrics.get("process_open_fds", 0), each.metrics.get("process_max_fds", 0)
+            yield Finding(Severity.WARNING, f"{member.name} is {lag:,} entries behind", advice)
+        files, limit = member.metrics.get("process_open_fds", 0), member.metrics.get("process_max_fds", 0)
         if limit and files > _FULL * limit:
-            text = f"{each.name} has {files:.0f} open files and connections; the limit is {limit:.0f}"
+            text = f"{member.name} has {files:.0f} open files and connections; the limit is {limit:.0f}"
             yield Finding(Severity.WARNING, text, "Increase the limit (LimitNOFILE in systemd), or close clients")
 
 
 def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:
-    for each in facts.members:
-        if each.metrics.get("twistedkv_storage_several_primaries", 0):
-            text = f"several database servers of {each.name} are writable, so it cannot restart or fail over"
+    for member in facts.members:
+        if member.metrics.get("twistedkv_storage_several_primaries", 0):
+            text = f"several database servers of {member.name} are writable, so it cannot restart or fail over"
             advice = (
-                f"The log of {each.name} names them, and the one that it uses. Stop the others, or make them "
+                f"The log of {member.name} names them, and the one that it uses. Stop the others, or make them "
                 "read-only: see tkv help reference/databases several servers"
             )
             yield Finding(Severity.PROBLEM, text, advice)
@@ -423,19 +428,19 @@ def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:
 
 def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
     ages_s: list[float] = []
-    for each in facts.members:
-        if (waiting_s := each.metrics.get("twistedkv_backup_changes_waiting_seconds", 0)) > _MAX_CHANGES_WAIT_S:
-            text = f"the changes of {each.name} have not reached the backups for {age_text(waiting_s)}"
-            yield Finding(Severity.WARNING, text, f"The log of {each.name} says why")
-        every_s = each.metrics.get("twistedkv_backup_interval_seconds", 0)
+    for member in facts.members:
+        if (waiting_s := member.metrics.get("twistedkv_backup_changes_waiting_seconds", 0)) > _MAX_CHANGES_WAIT_S:
+            text = f"the changes of {member.name} have not reached the backups for {age_text(waiting_s)}"
+            yield Finding(Severity.WARNING, text, f"The log of {member.name} says why")
+        every_s = member.metrics.get("twistedkv_backup_interval_seconds", 0)
         if not every_s:
             continue
-        newest_s = each.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0)
-        age_s = facts.now.timestamp() - (newest_s or each.metrics.get("process_start_time_seconds", 0))
+        newest_s = member.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0)
+        age_s = facts.now.timestamp() - (newest_s or member.metrics.get("process_start_time_seconds", 0))
         if age_s > _MAX_BACKUP_INTERVALS * every_s:
             found = f"is {age_text(age_s)} old" if newest_s else "does not exist"
-            text = f"the newest automatic backup of {each.name} {found}; --backup-every is {age_text(every_s)}"
-            yield Finding(Severity.WARNING, text, f"The log of {each.name} says why")
+            text = f"the newest automatic backup of {member.name} {found}; --backup-every is {age_text(every_s)}"
+            yield Finding(Severity.WARNING, text, f"The log of {member.name} says why")
         elif newest_s:
             ages_s.append(age_s)
     if ages_s:
@@ -448,7 +453,7 @@ def _only_on(checked: Sequence[MemberFacts], facts: ClusterFacts) -> str:
 
 
 def _with_status(facts: ClusterFacts) -> list[tuple[MemberFacts, pb.StatusResponse]]:
-    return [(each, each.status) for each in facts.members if each.status is not None]
+    return [(member, member.status) for member in facts.members if member.status is not None]
 
 
 _CHECKS: Final[tuple[Callable[[ClusterFacts], Iterator[Finding]], ...]] = (

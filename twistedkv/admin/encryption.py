@@ -16,24 +16,24 @@ _SAME_FILE: Final = (
 
 def check_keys(facts: ClusterFacts) -> Iterator[Finding]:
     """Compare the IDs of the keys. Of an earlier release, the metrics only tell whether it has a key."""
-    asked = [each for each in facts.members if each.was_inspected]
-    encrypted = [each for each in asked if _is_encrypted(each)]
-    plain = [each for each in asked if _is_encrypted(each) is False]
+    asked = [member for member in facts.members if member.was_inspected]
+    encrypted = [member for member in asked if _is_encrypted(member)]
+    plain = [member for member in asked if _is_encrypted(member) is False]
     if not encrypted:
         return  # doctor --production reports that
     if plain:
         text = f"there is an encryption key on {names_of(encrypted)}, but none on {names_of(plain)}"
         advice = f"Copy the key of {encrypted[0].name} there, and restart with --encryption-key-file. Make no new key"
         yield Finding(Severity.PROBLEM, text, advice)
-    unknown = [each for each in asked if each.inspection is None and _is_encrypted(each) is not False]
+    unknown = [member for member in asked if member.inspection is None and _is_encrypted(member) is not False]
     if unknown:
         text = f"the encryption key of {names_of(unknown)} was not compared: {unknown[0].inspection_error}"
         yield Finding(Severity.WARNING, text, 'Compare the IDs in the lines "all data is encrypted" of the logs')
 
     by_key: dict[str, list[MemberFacts]] = defaultdict(list)
-    for each in encrypted:
-        if each.inspection is not None:
-            by_key[each.inspection.key].append(each)
+    for member in encrypted:
+        if member.inspection is not None:
+            by_key[member.inspection.key].append(member)
     if len(by_key) > 1:
         yield _different_keys(by_key)
     elif by_key and not plain:
@@ -52,9 +52,11 @@ def _is_encrypted(member: MemberFacts) -> bool | None:
 
 def _different_keys(by_key: dict[str, list[MemberFacts]]) -> Finding:
     listed = "; ".join(f"{key} on {names_of(members)}" for key, members in by_key.items())
-    inspections = [each.inspection for members in by_key.values() for each in members if each.inspection is not None]
+    inspections = [
+        member.inspection for members in by_key.values() for member in members if member.inspection is not None
+    ]
     # During a change, a member that has read the new file has both keys.
-    if any(by_key.keys() <= set(each.keys) for each in inspections):
+    if any(by_key.keys() <= set(inspection.keys) for inspection in inspections):
         advice = f"Members read a file every two seconds, and run a command once a minute. {_SAME_FILE}"
         return Finding(Severity.WARNING, f"a change of the encryption key is in progress: {listed}", advice)
     text = f"the members have different encryption keys, so they cannot restore each other's backups: {listed}"
@@ -63,7 +65,7 @@ def _different_keys(by_key: dict[str, list[MemberFacts]]) -> Finding:
 
 def _same_key(key: str, members: Sequence[MemberFacts], *, is_all: bool) -> Finding:
     text = f"the encryption key is {key} on {'all members' if is_all else names_of(members)}"
-    pending = names_of(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0))
+    pending = names_of(member for member in members if member.metrics.get("twistedkv_encryption_pending", 0))
     if pending:
         advice = "Keep the former keys until that is done"
         return Finding(Severity.OK, f"{text}; the change to that key is still in progress on {pending}", advice)

@@ -164,12 +164,12 @@ class ClusterFacts:
 
 def names_of(members: Iterable[MemberFacts]) -> str:
     """Their names with commas between them, each only once."""
-    return ", ".join({each.member_id: each.name for each in members}.values())
+    return ", ".join({member.member_id: member.name for member in members}.values())
 
 
 def count_votes(members: Sequence[MemberFacts]) -> tuple[int, int, int]:
     """The number of voting members, of those that respond, and of those needed for a quorum."""
-    voters = [each.is_up for each in members if not each.is_learner]
+    voters = [member.is_up for member in members if not member.is_learner]
     return len(voters), sum(voters), len(voters) // 2 + 1
 
 
@@ -184,12 +184,12 @@ async def ask_members(channel: Channel, timeout_s: float | None = None) -> Seque
 
 async def _probe_members(channel: Channel, cluster: ClusterStatus) -> Sequence[MemberFacts]:
     urls = {
-        cluster.answers[each.ID][0]: [Endpoint.parse(url) for url in each.clientURLs]
-        for each in cluster.members
-        if each.ID in cluster.answers
+        cluster.answers[member.ID][0]: [Endpoint.parse(url) for url in member.clientURLs]
+        for member in cluster.members
+        if member.ID in cluster.answers
     }
     probes, errors = await ask_all(channel, urls, lambda server: probe(server, urls[server.endpoints[0]]))
-    return [_member_facts(each, cluster, dict(probes), dict(errors)) for each in cluster.members]
+    return [_member_facts(member, cluster, dict(probes), dict(errors)) for member in cluster.members]
 
 
 async def collect_facts(channel: Channel, timeout_s: float | None = None) -> ClusterFacts:
@@ -204,7 +204,7 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
     if writes.errors:  # a member that was idle has only now found out that it is stuck, and why
         cluster = await get_cluster_status(channel, timeout_s)
         members = await _probe_members(channel, cluster)
-        members = [replace(each, write_error=writes.errors.get(each.member_id, "")) for each in members]
+        members = [replace(member, write_error=writes.errors.get(member.member_id, "")) for member in members]
     members = await _inspect(channel, members)
     errors = cluster.errors
     states, _ = await ask_all(channel, errors, lambda server: standby_state(server, errors[server.endpoints[0]]))
@@ -231,14 +231,14 @@ async def _client_expiry_times(channel: Channel, facts: ClusterFacts, timeout_s:
             ends_s[f"the client {sample.labels.get('client')}, which is connected to {member.name},"] = sample.value
     connected = set(ends_s.values())
     working = _working_members(facts)
-    if working and any(each.metrics.get(RENEWAL_ENABLED, 0) for each in facts.members):
+    if working and any(member.metrics.get(RENEWAL_ENABLED, 0) for member in facts.members):
         with suppress(KVError):
             async with channel.only(next(iter(working.values()))) as server:
                 register = await server.unary(methods.LIST_CERTIFICATES, ListRequest(), timeout_s)
-            for each in register.issued:
-                is_valid = not each.is_revoked and each.expires > facts.now.timestamp()
-                if is_valid and each.use == Issued.CLIENT and not each.member and each.expires not in connected:
-                    ends_s[f"the client {each.name} (ID {each.key[:8]})"] = each.expires
+            for issued in register.issued:
+                is_valid = not issued.is_revoked and issued.expires > facts.now.timestamp()
+                if is_valid and issued.use == Issued.CLIENT and not issued.member and issued.expires not in connected:
+                    ends_s[f"the client {issued.name} (ID {issued.key[:8]})"] = issued.expires
     return {name: datetime.fromtimestamp(end_s, UTC) for name, end_s in ends_s.items()}
 
 
@@ -247,10 +247,10 @@ def _working_members(facts: ClusterFacts) -> dict[str, Endpoint]:
     if facts.alarms is None:  # no member has a quorum
         return {}
     return {
-        each.name: each.endpoints[0]
-        for each in facts.members
-        if each.status is not None and each.status.leader
-        if not (each.is_plain_learner or each.is_stuck or each.write_error)
+        member.name: member.endpoints[0]
+        for member in facts.members
+        if member.status is not None and member.status.leader
+        if not (member.is_plain_learner or member.is_stuck or member.write_error)
     }
 
 
@@ -266,7 +266,7 @@ async def _with_quotas(channel: Channel, facts: ClusterFacts, timeout_s: float |
 
 async def _inspect(channel: Channel, members: Sequence[MemberFacts]) -> list[MemberFacts]:
     """Have each member with a status test its links, and tell its keys."""
-    ids = {each.endpoints[0]: each.member_id for each in members if each.status is not None}
+    ids = {member.endpoints[0]: member.member_id for member in members if member.status is not None}
     answers, errors = await ask_all(
         channel, ids, lambda server: server.unary(methods.INSPECT, InspectRequest(), _INSPECT_S), patient=False
     )
@@ -274,8 +274,8 @@ async def _inspect(channel: Channel, members: Sequence[MemberFacts]) -> list[Mem
     reasons = {ids[url]: "another member responds at its client URL" for url, _ in answers if ids[url] not in found}
     reasons |= {ids[url]: NO_DIAGNOSIS if error.code is Code.UNIMPLEMENTED else error.text for url, error in errors}
     return [
-        replace(each, inspection=found.get(each.member_id), inspection_error=reasons.get(each.member_id, ""))
-        for each in members
+        replace(member, inspection=found.get(member.member_id), inspection_error=reasons.get(member.member_id, ""))
+        for member in members
     ]
 
 
@@ -293,9 +293,9 @@ async def _try_writes(channel: Channel, members: Sequence[MemberFacts], timeout_
     if up < quorum:
         return _Writes(None, {})  # the requests would time out
     ids = {
-        each.endpoints[0]: each.member_id
-        for each in members
-        if each.status is not None and each.status.leader and not each.is_plain_learner and not each.is_stuck
+        member.endpoints[0]: member.member_id
+        for member in members
+        if member.status is not None and member.status.leader and not member.is_plain_learner and not member.is_stuck
     }
     request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
     answers, errors = await ask_all(
@@ -325,21 +325,21 @@ def _member_facts(
         return replace(found, error="another member responds at its client URL")
     if not errors:
         return replace(found, has_started=False, error="it has been added, but never started")
-    return replace(found, error=errors[-1].text, refuses=any(each.code not in SERVER_FAILED for each in errors))
+    return replace(found, error=errors[-1].text, refuses=any(error.code not in SERVER_FAILED for error in errors))
 
 
 def _expiry_times(members: Sequence[MemberFacts], tls: TLSConfig) -> dict[str, datetime]:
     ends = {
-        f"the certificate of {each.name}": x509.load_der_x509_certificate(each.probe.certificate).not_valid_after_utc
-        for each in members
-        if each.probe is not None and each.probe.certificate is not None
+        f"the certificate of {member.name}": x509.load_der_x509_certificate(probe.certificate).not_valid_after_utc
+        for member in members
+        if (probe := member.probe) is not None and probe.certificate is not None
     }
-    for each in members:  # these include the certificates for peers, and the CAs
-        for sample in each.metrics.samples(CERTIFICATE_ENDS):
+    for member in members:  # these include the certificates for peers, and the CAs
+        for sample in member.metrics.samples(CERTIFICATE_ENDS):
             with suppress(ValueError, OverflowError, OSError):  # not a time
                 end = datetime.fromtimestamp(sample.value, UTC)
-                if end != ends.get(f"the certificate of {each.name}"):
-                    ends[f"{sample.labels.get('file', 'a certificate')} on {each.name}"] = end
+                if end != ends.get(f"the certificate of {member.name}"):
+                    ends[f"{sample.labels.get('file', 'a certificate')} on {member.name}"] = end
     for file in filter(None, (tls.cert_file, tls.trusted_ca_file)):
         for certificate in x509.load_pem_x509_certificates(Path(file).read_bytes()):
             ends[file] = min(certificate.not_valid_after_utc, ends.get(file, certificate.not_valid_after_utc))

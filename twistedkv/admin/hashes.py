@@ -37,7 +37,7 @@ class HashRound(NamedTuple):
     @property
     def is_comparable(self) -> bool:
         """Whether all hashes certainly cover the same revisions."""
-        covered = {(each.compact_revision, self.revision_of(member)) for member, each in self.hashes.items()}
+        covered = {(response.compact_revision, self.revision_of(member)) for member, response in self.hashes.items()}
         return len(covered) <= 1 and all(revision for _, revision in covered)
 
     def revision_of(self, member: int) -> int:
@@ -54,14 +54,14 @@ class HashRound(NamedTuple):
 
 async def compare_data(channel: Channel, members: Sequence[MemberFacts]) -> list[Finding]:
     """Compare the hashes of all members that can compute one."""
-    asked = [each for each in members if _has_hash(each)]
+    asked = [member for member in members if _has_hash(member)]
     if len(asked) < 2:
         return []
     for attempt in range(_ATTEMPTS):
         found = await _ask_round(channel, asked, is_first=attempt == 0)
         if found.is_comparable and not found.errors:
             break
-    return list(examine_hashes(found, {each.member_id: each.name for each in members}))
+    return list(examine_hashes(found, {member.member_id: member.name for member in members}))
 
 
 def _has_hash(member: MemberFacts) -> bool:
@@ -73,7 +73,7 @@ def _has_hash(member: MemberFacts) -> bool:
 
 async def _ask_round(channel: Channel, members: Sequence[MemberFacts], is_first: bool) -> HashRound:
     before, _ = await _ask_members(channel, members, get_status)
-    revisions = {each.header.revision for each in before.values()}
+    revisions = {status.header.revision for status in before.values()}
     # After a compaction, a member may have only the older hash of that revision. 0 is the newest revision.
     revision = 0 if len(revisions) == 1 and is_first else min(revisions, default=0)
     request = pb.HashKVRequest(revision=revision)
@@ -87,9 +87,9 @@ async def _ask_round(channel: Channel, members: Sequence[MemberFacts], is_first:
 async def _ask_members(
     channel: Channel, members: Sequence[MemberFacts], ask: Callable[[Channel], Awaitable[T]]
 ) -> tuple[dict[int, T], dict[int, KVError]]:
-    ids = {each.endpoints[0]: each.member_id for each in members}
+    ids = {member.endpoints[0]: member.member_id for member in members}
     answers, errors = await ask_all(channel, ids, ask)
-    return {ids[each]: answer for each, answer in answers}, {ids[each]: error for each, error in errors}
+    return {ids[endpoint]: answer for endpoint, answer in answers}, {ids[endpoint]: error for endpoint, error in errors}
 
 
 def examine_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Finding]:
@@ -104,18 +104,18 @@ def examine_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Findi
         yield Finding(Severity.WARNING, text, "Run this again in a minute")
         return
     revision = max(map(found.revision_of, found.hashes))
-    groups = _split_by_majority({member_id: each.hash for member_id, each in found.hashes.items()})
+    groups = _split_by_majority({member_id: response.hash for member_id, response in found.hashes.items()})
     if groups is None:  # a member that lacks only the newest revisions has the same hash
-        revision = max((each.header.revision for each in found.after.values()), default=0)
+        revision = max((status.header.revision for status in found.after.values()), default=0)
         groups = _split_by_majority(_settled_revisions(found))
     if groups is None:
         yield Finding(Severity.OK, f"{len(found.hashes)} members have the same data")
         return
     others, majority = groups
-    differing, usual = (_joined_names([names[each] for each in members]) for members in groups)
+    differing, usual = (_joined_names([names[member_id] for member_id in members]) for members in groups)
     text = f"the data of {differing} differs from that of {usual} at revision {revision}"
     if len(majority) > len(others):
-        advice = "Stop and replace " + " and ".join(f"{names[each]} (`tkv member replace {each:x}`)" for each in others)
+        advice = "Stop and replace " + " and ".join(f"{names[peer]} (`tkv member replace {peer:x}`)" for peer in others)
     else:
         advice = "Compare their keys to find out which are correct, and replace the others: `tkv member replace NAME`"
     yield Finding(Severity.PROBLEM, text, advice)
@@ -123,11 +123,11 @@ def examine_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Findi
 
 def _settled_revisions(found: HashRound) -> dict[int, int]:
     """The revisions of the members that have applied all entries, and no others in between."""
-    newest = max((each.raftAppliedIndex for each in found.after.values()), default=0)
+    newest = max((status.raftAppliedIndex for status in found.after.values()), default=0)
     return {
-        member_id: each.header.revision
-        for member_id, each in found.after.items()
-        if member_id in found.before and found.before[member_id].raftAppliedIndex == each.raftAppliedIndex == newest
+        member_id: status.header.revision
+        for member_id, status in found.after.items()
+        if member_id in found.before and found.before[member_id].raftAppliedIndex == status.raftAppliedIndex == newest
     }
 
 
@@ -137,7 +137,8 @@ def _split_by_majority(values: Mapping[int, int]) -> tuple[list[int], list[int]]
     if len(counts) <= 1:
         return None
     usual = counts[0][0]
-    return [each for each in values if values[each] != usual], [each for each in values if values[each] == usual]
+    others = [member for member in values if values[member] != usual]
+    return others, [member for member in values if values[member] == usual]
 
 
 def _joined_names(names: Sequence[str]) -> str:

@@ -21,19 +21,19 @@ class _Direction(NamedTuple):
     def tests(self) -> list[Link]:
         """One for each peer URL of the target; none if the link was not tested."""
         links = self.source.inspection.links if self.source.inspection is not None else ()
-        return [each for each in links if each.member == self.target.member_id]
+        return [link for link in links if link.member == self.target.member_id]
 
     @property
     def works(self) -> bool:
         """Whether the target has responded at one of its URLs."""
-        return any(not each.error for each in self.tests)
+        return any(not test.error for test in self.tests)
 
     @property
     def is_connected(self) -> bool | None:
         """What the metrics of the source say about its open connections to the target; None if they say nothing."""
         samples = self.source.metrics.samples("etcd_network_active_peers")
         remote = f"{self.target.member_id:x}"
-        return next((each.value > 0 for each in samples if each.labels.get("Remote") == remote), None)
+        return next((sample.value > 0 for sample in samples if sample.labels.get("Remote") == remote), None)
 
 
 class _Failure(NamedTuple):
@@ -46,18 +46,18 @@ class _Failure(NamedTuple):
 
 def check_links(facts: ClusterFacts) -> Iterator[Finding]:
     """Members that do not respond are left out, because they have a finding already. Replicas need no common link."""
-    responding = [each for each in facts.members if each.was_inspected]
+    responding = [member for member in facts.members if member.was_inspected]
     pairs = (_Direction(source, target) for source, target in permutations(responding, 2))
-    directions = [each for each in pairs if not (each.source.is_replica and each.target.is_replica)]
-    tested = [each for each in directions if each.tests]
-    untested = [each for each in directions if not each.tests]
+    directions = [pair for pair in pairs if not (pair.source.is_replica and pair.target.is_replica)]
+    tested = [direction for direction in directions if direction.tests]
+    untested = [direction for direction in directions if not direction.tests]
     failures = list(_failures(tested))
     yield from failures
     yield from _not_tested(untested)
     if failures or not tested:
         return
     if untested:
-        sources = names_of(each.source for each in tested)
+        sources = names_of(direction.source for direction in tested)
         yield Finding(Severity.OK, f"{len(tested)} of {len(directions)} links were tested, from {sources}, and work")
     else:
         who = "all members" if len(responding) == len(facts.members) else names_of(responding)
@@ -66,8 +66,8 @@ def check_links(facts: ClusterFacts) -> Iterator[Finding]:
 
 def as_peers_see(silent: MemberFacts, facts: ClusterFacts) -> str:
     """Sentences about the links to a member that does not respond to clients; empty if none was tested."""
-    directions = [_Direction(each, silent) for each in facts.members]
-    reaching = names_of(each.source for each in directions if each.works)
+    directions = [_Direction(member, silent) for member in facts.members]
+    reaching = names_of(direction.source for direction in directions if direction.works)
     if reaching:
         return f"Its peer port responds to {reaching}, so check its log and its client URL first. "
     for direction in directions:
@@ -84,13 +84,13 @@ def _failures(tested: Sequence[_Direction]) -> Iterator[Finding]:
                 failed[_Failure(link.member, link.url, link.error)].append(direction)
     for failure, directions in failed.items():
         target = directions[0].target
-        sources = names_of(each.source for each in directions)
+        sources = names_of(direction.source for direction in directions)
         text = f"{sources} cannot reach {target.name} at its peer URL {failure.url}: {failure.error}"
-        if all(each.works for each in directions):
+        if all(direction.works for direction in directions):
             text += "; another of its peer URLs works"
-        elif all(_Direction(target, each.source).works for each in directions):
+        elif all(_Direction(target, direction.source).works for direction in directions):
             text += "; the other direction works"
-        is_needed = any(not (each.works or each.source.is_replica or target.is_replica) for each in directions)
+        is_needed = any(not (link.works or link.source.is_replica or target.is_replica) for link in directions)
         yield Finding(Severity.PROBLEM if is_needed else Severity.WARNING, text, _advice(target, failure.url))
 
 
@@ -107,16 +107,16 @@ def _advice(target: MemberFacts, url: str) -> str:
 
 
 def _not_tested(untested: Sequence[_Direction]) -> Iterator[Finding]:
-    for each in untested:
-        if each.is_connected is False:
-            text = f"{each.source.name} is not connected to {each.target.name}, according to its metrics"
-            yield Finding(Severity.WARNING, text, f"The log of {each.source.name} says why")
+    for direction in untested:
+        if direction.is_connected is False:
+            text = f"{direction.source.name} is not connected to {direction.target.name}, according to its metrics"
+            yield Finding(Severity.WARNING, text, f"The log of {direction.source.name} says why")
     by_reason: dict[str, list[_Direction]] = defaultdict(list)
-    for each in untested:
-        by_reason[each.source.inspection_error or "it does not know all members yet"].append(each)
+    for direction in untested:
+        by_reason[direction.source.inspection_error or "it does not know all members yet"].append(direction)
     for reason, directions in by_reason.items():
-        text = f"links from {names_of(each.source for each in directions)} were not tested: {reason}"
-        if all(each.is_connected and each.source.lacks_diagnosis for each in directions):
+        text = f"links from {names_of(direction.source for direction in directions)} were not tested: {reason}"
+        if all(direction.is_connected and direction.source.lacks_diagnosis for direction in directions):
             yield Finding(Severity.OK, f"{text}; the metrics show open connections")
         else:
             yield Finding(Severity.WARNING, text, "Run this again, and look for errors about peers in the logs")

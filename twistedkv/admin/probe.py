@@ -38,16 +38,16 @@ class ScrapedMetrics:
     def samples(self, name: str) -> list[Sample]:
         """The samples with this name, one for each combination of labels."""
         parsed = (_parse(line) for line in self._lines if line.startswith(name))
-        return [each for each in parsed if each is not None and each.name == name]
+        return [sample for sample in parsed if sample is not None and sample.name == name]
 
     def get(self, name: str, default: T) -> float | T:
         """The value of the sample with this name and without labels."""
-        return next((each.value for each in self.samples(name) if not each.labels), default)
+        return next((sample.value for sample in self.samples(name) if not sample.labels), default)
 
     def quantile_s(self, name: str, share: float) -> float | None:
         """A quantile of a histogram, interpolated within its bucket; None without measurements."""
         try:
-            buckets = sorted((float(each.labels["le"]), each.value) for each in self.samples(f"{name}_bucket"))
+            buckets = sorted((float(sample.labels["le"]), sample.value) for sample in self.samples(f"{name}_bucket"))
         except (KeyError, ValueError):
             return None
         if not buckets or not buckets[-1][1]:
@@ -94,9 +94,9 @@ async def probe(server: Channel, others: Iterable[Endpoint] = ()) -> MetricsResp
     try:
         return await _probe_at(server, server.endpoints[0])
     except RPCError:
-        for each in others:
+        for other in others:
             with suppress(RPCError):
-                return await _probe_at(server, each)
+                return await _probe_at(server, other)
         raise
 
 

@@ -20,11 +20,11 @@ def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[F
     Args:
         has_users: whether authentication is enabled; None if the cluster did not say.
     """
-    known = [each for each in facts.members if each.probe is not None]
+    known = [member for member in facts.members if member.probe is not None]
     if not known:
         text = "no member returns its metrics, so backups, compaction, encryption and certificates were not checked"
         return [Finding(Severity.WARNING, text, "Run this again when they do"), _users(has_users), _redundancy(facts)]
-    unknown = names_of(each for each in facts.members if each.probe is None)
+    unknown = names_of(member for member in facts.members if member.probe is None)
 
     def limited(finding: Finding) -> Finding:
         """The finding, without a claim about the members that were not checked."""
@@ -46,19 +46,20 @@ def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[F
 
 
 def _backups(members: Sequence[MemberFacts]) -> Finding:
-    if missing := _without([each for each in members if not each.is_learner], "twistedkv_backup_interval_seconds"):
+    voters = [member for member in members if not member.is_learner]
+    if missing := _without(voters, "twistedkv_backup_interval_seconds"):
         advice = "Restart each with --backup-dir=s3://BUCKET/PREFIX, or with a directory on another machine"
         return Finding(Severity.PROBLEM, f"there are no automatic backups on {missing}", advice)
-    if not any(each.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0) for each in members):
+    if not any(member.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0) for member in members):
         return Finding(Severity.PROBLEM, "no automatic backup has been written yet", "The members' logs say why")
     return Finding(Severity.OK, "automatic backups are on")
 
 
 def _compaction(members: Sequence[MemberFacts], now_s: float) -> Finding:
-    missing = _without([each for each in members if not each.is_learner], "twistedkv_auto_compaction_retention")
+    missing = _without([member for member in members if not member.is_learner], "twistedkv_auto_compaction_retention")
     if not missing:
         return Finding(Severity.OK, "automatic compaction is on")
-    last_s = max(each.metrics.get("etcd_debugging_mvcc_db_compaction_last", 0) for each in members)
+    last_s = max(member.metrics.get("etcd_debugging_mvcc_db_compaction_last", 0) for member in members)
     if now_s - last_s < _COMPACTED_LATELY_S:
         text = f"the history was compacted within the last day, but not by an option of {missing}"
         return Finding(
@@ -85,7 +86,7 @@ def _encryption(members: Sequence[MemberFacts]) -> Finding:
         return Finding(
             Severity.PROBLEM, f"the data is not encrypted on {missing}", f"{advice}: see tkv help security encrypt data"
         )
-    if pending := names_of(each for each in members if each.metrics.get("twistedkv_encryption_pending", 0)):
+    if pending := names_of(member for member in members if member.metrics.get("twistedkv_encryption_pending", 0)):
         text = f"some data does not have the newest key yet on {pending}"
         return Finding(Severity.WARNING, text, "Keep the former keys until this warning is gone")
     return Finding(Severity.OK, "the data is encrypted")
@@ -97,7 +98,7 @@ def _redundancy(facts: ClusterFacts) -> Finding:
     if voters == 1 and STANDBY_WAITS in facts.standbys.values():
         return Finding(Severity.OK, "the only member has a standby")
     if voters >= 3:
-        hosts = Counter(host for each in facts.members if not each.is_learner for host in _peer_hosts(each))
+        hosts = Counter(host for member in facts.members if not member.is_learner for host in _peer_hosts(member))
         if shared := ", ".join(sorted(host for host, count in hosts.items() if voters - count < quorum)):
             text = f"the loss of one machine stops the cluster, because too many members run on {shared}"
             return Finding(Severity.PROBLEM, text, "Run each member on a machine of its own")
@@ -119,10 +120,10 @@ def _peer_hosts(member: MemberFacts) -> set[str]:
 
 
 def _certificates(members: Sequence[MemberFacts]) -> Finding:
-    if plain := names_of(each for each in members if not each.endpoints[0].secure):
+    if plain := names_of(member for member in members if not member.endpoints[0].secure):
         advice = "Restart each with https:// URLs, for which it makes its own certificates: see tkv help certificates"
         return Finding(Severity.PROBLEM, f"clients connect without TLS to {plain}", advice)
-    if keyless := names_of(each for each in members if each.metrics.get(RENEWAL_ENABLED, None) == 0):
+    if keyless := names_of(member for member in members if member.metrics.get(RENEWAL_ENABLED, None) == 0):
         text = f"the certificates of {keyless} are not renewed, for lack of the CA's key"
         return Finding(Severity.PROBLEM, text, "Run `tkv certs adopt DIRECTORY`, with the directory that has ca.key")
     if foreign := _without(members, RENEWAL_ENABLED):
@@ -133,4 +134,4 @@ def _certificates(members: Sequence[MemberFacts]) -> Finding:
 
 def _without(members: Iterable[MemberFacts], metric: str) -> str:
     """The names of the members at which this metric is 0 or missing."""
-    return names_of(each for each in members if not each.metrics.get(metric, 0))
+    return names_of(member for member in members if not member.metrics.get(metric, 0))

@@ -48,19 +48,19 @@ class ClusterStatus:
     @property
     def voters(self) -> Sequence[pb.Member]:
         """The members with a vote."""
-        return [each for each in self.members if not each.isLearner]
+        return [member for member in self.members if not member.isLearner]
 
     @property
     def unreachable(self) -> Sequence[pb.Member]:
         """The voters that do not respond."""
-        return [each for each in self.voters if each.ID not in self.answers]
+        return [voter for voter in self.voters if voter.ID not in self.answers]
 
     @property
     def leader(self) -> int:
         """The leader according to the member with the latest term; 0 if there is none or it does not answer."""
         statuses = (status for _, status in self.answers.values())
         # In the same term, a member that is cut off knows no leader.
-        latest = max(statuses, key=lambda each: (each.raftTerm, each.leader != 0), default=None)
+        latest = max(statuses, key=lambda status: (status.raftTerm, status.leader != 0), default=None)
         return latest.leader if latest is not None and latest.leader in self.answers else 0
 
 
@@ -71,12 +71,12 @@ async def get_cluster_status(channel: Channel, timeout_s: float | None = None) -
         timeout_s: see :func:`~twistedkv.client.transport.fanout.ask_all`.
     """
     members = (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members  # needs no quorum
-    advertised = [Endpoint.parse(url) for each in members for url in each.clientURLs]
-    endpoints = {each.text: each for each in (*channel.endpoints, *advertised)}
+    advertised = [Endpoint.parse(url) for member in members for url in member.clientURLs]
+    endpoints = {endpoint.text: endpoint for endpoint in (*channel.endpoints, *advertised)}
     answers, errors = await ask_all(channel, endpoints.values(), get_status, patient=False, timeout_s=timeout_s)
     found: dict[int, tuple[Endpoint, pb.StatusResponse]] = {}
     shared = {url for url in advertised if advertised.count(url) > 1}
-    replicas = {each.ID: each.clientURLs for each in members if is_replica(each.name, each.isLearner)}
+    replicas = {member.ID: member.clientURLs for member in members if is_replica(member.name, member.isLearner)}
     for endpoint, status in answers:
         member_id = status.header.member_id
         # At another address of a replica, the next connection may reach one that shares the port.

@@ -12,25 +12,25 @@ from twistedkv.storage.backend import BACKLOG_BYTES, BACKLOG_ROWS
 
 def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
     """Each member gets at most one finding, because its log and its database are usually on the same disk or server."""
-    for each in facts.members:
-        finding = _reported_by(each)
+    for member in facts.members:
+        finding = _reported_by(member)
         if finding is not None:
             yield finding
     voters, up, quorum = count_votes(facts.members)
-    stuck = [each.name for each in facts.members if each.is_stuck and not each.is_learner]
+    stuck = [member.name for member in facts.members if member.is_stuck and not member.is_learner]
     if up - len(stuck) < quorum <= up and voters > 1:
         text = f"{up - len(stuck)} of {voters} voting members can write and apply changes, but {quorum} are needed"
         advice = f"Repair {' or '.join(stuck)}. Until then, writes fail, at the latest when their buffers are full"
         yield Finding(Severity.PROBLEM, text, advice)
         return  # that explains why requests fail at the other members
-    for each in facts.members:
-        if each.write_error and not each.is_stuck:
+    for member in facts.members:
+        if member.write_error and not member.is_stuck:
             advice = (
                 "Run this again. If the problem remains, check its log, its disk and its connection to the leader. If "
                 "all members have it, begin with the leader"
             )
-            level = Severity.WARNING if each.is_replica else Severity.PROBLEM
-            yield Finding(level, f"{each.name} responds, but a write through it fails: {each.write_error}", advice)
+            level = Severity.WARNING if member.is_replica else Severity.PROBLEM
+            yield Finding(level, f"{member.name} responds, but a write through it fails: {member.write_error}", advice)
 
 
 def _reported_by(member: MemberFacts) -> Finding | None:

@@ -39,7 +39,7 @@ def reserve_descriptors() -> ConnectionLimits:
     connections = MAX_HTTP_CONNECTIONS + MAX_DNS_CONNECTIONS
     needed = connections + _OWN_DESCRIPTORS
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    usable, allowed = (needed if each == resource.RLIM_INFINITY else min(each, needed) for each in limits)
+    usable, allowed = (needed if limit == resource.RLIM_INFINITY else min(limit, needed) for limit in limits)
     if usable < allowed:
         _, hard = limits
         with suppress(OSError, ValueError):  # macOS has a further limit

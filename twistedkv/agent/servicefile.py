@@ -242,9 +242,9 @@ def _document(text: str) -> Node:
 
 def _syntax_hint(lines: Sequence[str]) -> str:
     """The parser may notice a mistake only in the next line."""
-    if any(re.match(r" *\t", each) for each in lines):
+    if any(re.match(r" *\t", line) for line in lines):
         return "; indent with spaces, not tabs"
-    if any("\N{NO-BREAK SPACE}" in each for each in lines):
+    if any("\N{NO-BREAK SPACE}" in line for line in lines):
         return "; replace the no-break space in this line or the one before it"
     return ""
 
@@ -296,15 +296,15 @@ def _offer(node: Node, directory: Path) -> RegistrationSpec:
 
 
 def _tags(node: Node, what: str) -> list[str]:
-    return [_text(each, "a tag") for each in _items(node, what, MAX_TAGS)]
+    return [_text(tag, "a tag") for tag in _items(node, what, MAX_TAGS)]
 
 
 def _checks(node: Node, directory: Path) -> list[Check]:
     checks: list[Check] = []
-    for item in _items(node, "checks", MAX_CHECKS):
-        check = _check(item, directory)
-        if check.name and any(each.name == check.name for each in checks):
-            raise _error(item, f"this instance already has a check with the name {check.name!r}")
+    for check_node in _items(node, "checks", MAX_CHECKS):
+        check = _check(check_node, directory)
+        if check.name and any(other.name == check.name for other in checks):
+            raise _error(check_node, f"this instance already has a check with the name {check.name!r}")
         checks.append(check)
     return checks
 

@@ -76,7 +76,7 @@ class AuditRecorder:
 
     def denied(self, call: Call, key: bytes, range_end: bytes) -> None:
         """A watch was refused or has ended, because the user has no permission. Its stream stays open."""
-        keys = [_text(each) for each in (key, range_end) if each]
+        keys = [_text(bound) for bound in (key, range_end) if bound]
         self._record(
             call.caller.user, call.peer, _name(call), Code.PERMISSION_DENIED.name, self._revision, {"keys": keys}
         )

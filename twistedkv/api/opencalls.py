@@ -98,8 +98,8 @@ class OpenCalls:
                 self.access.admit(call)
             if call.method.access is RequiredAccess.KEYS and call.key_ranges is None:
                 return OldAuthRevisionError()
-            for each in call.key_ranges or ():
-                self.access.applier.checks.range(call.caller, each)
+            for key_range in call.key_ranges or ():
+                self.access.applier.checks.range(call.caller, key_range)
         except KVError as error:
             return error
         return None

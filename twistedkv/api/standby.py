@@ -31,9 +31,12 @@ def refused_methods(error: KVError | None = None) -> MethodTable:
     def refuse(call: Call) -> None:
         call.fail(error or NotServingError())
 
-    declared = [each for each in vars(methods).values() if isinstance(each, Method)]
+    declared = [method for method in vars(methods).values() if isinstance(method, Method)]
     return MethodTable(
-        [*(ServerMethod(each, refuse) for each in declared), *health_methods(is_serving=lambda: False, observe=None)]
+        [
+            *(ServerMethod(method, refuse) for method in declared),
+            *health_methods(is_serving=lambda: False, observe=None),
+        ]
     )
 
 

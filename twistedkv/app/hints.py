@@ -40,10 +40,10 @@ def connection_lines(config: Config) -> str:
 
 
 def _url_to_try(config: Config) -> MemberURL:
-    url = min((url for url in config.listen_client_urls if url.secure), key=lambda each: each.is_socket)
+    url = min((url for url in config.listen_client_urls if url.secure), key=lambda url: url.is_socket)
     if is_wildcard(url.host):
         return url._replace(host=loopback(url.host))  # the commands use local files, so they run on this machine
-    return next((each for each in config.advertise_client_urls if each.secure), url)
+    return next((url for url in config.advertise_client_urls if url.secure), url)
 
 
 def any_client() -> tuple[str, ...]:

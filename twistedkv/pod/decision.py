@@ -79,17 +79,17 @@ def decide(
         return KeepWaiting(f"another pod may have data: {'; '.join(unknown)}")
 
     # A majority must have had a log when the first member started. The running ones may not have heard of all of them.
-    has_started = any(each.client_urls for seen in running.values() for each in seen.members)
+    has_started = any(member.client_urls for seen in running.values() for member in seen.members)
     if has_started and len(running) <= len(cluster) // 2:
         return KeepWaiting(f"most pods have lost their data, but not {', '.join(running)}; see tkv help helm")
     return Bootstrap()
 
 
 def _member_at(urls: set[str], seen: RunningCluster) -> MemberInfo | None:
-    return next((each for each in seen.members if set(each.peer_urls) == urls), None)
+    return next((member for member in seen.members if set(member.peer_urls) == urls), None)
 
 
 def _listing(seen: RunningCluster, me: MemberInfo, name: str) -> str:
     """The cluster's members, which are fewer than the pods while the cluster grows."""
-    names = {each.id: each.name or f"{each.id:x}" for each in seen.members} | {me.id: name}
-    return ",".join(f"{names[each.id]}={url}" for each in seen.members for url in each.peer_urls)
+    names = {member.id: member.name or f"{member.id:x}" for member in seen.members} | {me.id: name}
+    return ",".join(f"{names[member.id]}={url}" for member in seen.members for url in member.peer_urls)

@@ -54,8 +54,8 @@ class RequestRefusedError(Exception):
 
 def field_of(fields: tuple[tuple[str, str], ...], name: str) -> str:
     """The value of the first header field with this lower-case name; empty if there is none."""
-    for each, value in fields:
-        if each == name:
+    for field_name, value in fields:
+        if field_name == name:
             return value
     return ""
 

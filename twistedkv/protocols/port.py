@@ -406,7 +406,7 @@ class HTTPPort:
         return ProtocolFactory(partial(self._accept, context, plaintext))
 
     def _tls_connections(self) -> list[TLSTransport]:
-        return [each for each in (*self._open, *self._outgoing) if isinstance(each, TLSTransport)]
+        return [transport for transport in (*self._open, *self._outgoing) if isinstance(transport, TLSTransport)]
 
     def _accept(self, context: ServerContext | None, plaintext: bool) -> DirectTransport | TLSDetector | None:
         if self.stopping or len(self._open) >= MAX_CONNECTIONS:
@@ -450,12 +450,12 @@ class HTTPPort:
 
     def certificates(self) -> set[bytes]:
         """The certificates of the clients that are connected now, in DER."""
-        return {each.certificate for each in self._open if isinstance(each, TLSTransport) and each.certificate}
+        return {tls.certificate for tls in self._open if isinstance(tls, TLSTransport) and tls.certificate}
 
     def go_certificates(self) -> set[bytes]:
         """Those of :meth:`certificates` that Go programs use."""
         of_go = [transport for transport, connection in self._open.items() if connection.is_of_go]
-        return {each.certificate for each in of_go if isinstance(each, TLSTransport) and each.certificate}
+        return {tls.certificate for tls in of_go if isinstance(tls, TLSTransport) and tls.certificate}
 
     @property
     def stopping(self) -> bool:

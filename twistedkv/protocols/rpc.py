@@ -220,7 +220,7 @@ class ServerMethod(Method[Any, Any]):
     """
 
     def __init__(self, method: Method[Any, Any], service: Handler) -> None:
-        super().__init__(**{each.name: getattr(method, each.name) for each in fields(method)})
+        super().__init__(**{field.name: getattr(method, field.name) for field in fields(method)})
         self.service = service
         self.handler = service
 

@@ -107,7 +107,7 @@ class QuotaSubject:
     @property
     def limited(self) -> list[QuotaUsage]:
         """The meters that have a limit."""
-        return [each for each in self.meters if each.limit is not None]
+        return [meter for meter in self.meters if meter.limit is not None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +128,7 @@ class QuotaReport:
 
     @property
     def has_limits(self) -> bool:
-        return any(each.limited for each in self.subjects)
+        return any(subject.limited for subject in self.subjects)
 
     @property
     def gaps(self) -> list[str]:
@@ -139,7 +139,7 @@ class QuotaReport:
 def quoted_name(name: bytes) -> str:
     """A prefix or a user's name in quotes, with escapes for what is not printable."""
     text = name.decode("utf-8", "backslashreplace")
-    return '"' + "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text) + '"'
+    return '"' + "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text) + '"'
 
 
 async def read_quotas(channel: Channel, *, ask_others: bool = True, timeout_s: float = _TIMEOUT_S) -> QuotaReport:
@@ -161,7 +161,8 @@ async def read_quotas(channel: Channel, *, ask_others: bool = True, timeout_s: f
             raise
     others = await _ask_others(channel, answers, timeout_s) if ask_others else _Others()
     answers |= {member_id: answer for member_id, (_, answer) in others.answers.items()}
-    return _report({others.names.get(each, f"{each:x}"): answer for each, answer in answers.items()}, others.errors)
+    by_name = {others.names.get(member_id, f"{member_id:x}"): answer for member_id, answer in answers.items()}
+    return _report(by_name, others.errors)
 
 
 async def read_quotas_at(channel: Channel, members: Mapping[str, Endpoint], timeout_s: float | None) -> QuotaReport:
@@ -212,12 +213,12 @@ async def set_quota(channel: Channel, request: SetQuotaRequest) -> SetQuotaRespo
 
 def merge(answers: Mapping[str, ListQuotasResponse]) -> QuotaReport:
     """Combine the answers of members, by their names. The first one decides which quotas there are."""
-    own = {key_of(each.quota): each.quota for each in next(iter(answers.values())).quotas}
+    own = {key_of(row.quota): row.quota for row in next(iter(answers.values())).quotas}
     applied: dict[bytes, Quota] = {}  # to users, according to a member that knows their roles
     uses: dict[bytes, dict[str, Use]] = defaultdict(dict)
     for member, answer in answers.items():
-        for each in answer.quotas:
-            uses[key_of(each.quota)][member] = each.use
+        for row in answer.quotas:
+            uses[key_of(row.quota)][member] = row.use
         for user in answer.users:
             applied.setdefault(key_of(user.limits), user.limits)
             uses[key_of(user.limits)][member] = user.use
@@ -226,7 +227,7 @@ def merge(answers: Mapping[str, ListQuotasResponse]) -> QuotaReport:
         _subject(own.get(key), applied.get(key), default, uses[key], names_member=len(answers) > 1)
         for key in sorted(own.keys() | applied.keys())
     ]
-    return QuotaReport(subjects, list(dict.fromkeys(note for each in answers.values() for note in each.notes)))
+    return QuotaReport(subjects, list(dict.fromkeys(note for answer in answers.values() for note in answer.notes)))
 
 
 def _subject(
@@ -258,10 +259,10 @@ def _subject(
         quota.prefix or quota.user.encode(),
         found,
         has_quota=own is not None,
-        warn=bool(limits) and all(each.only_warns for each in found if each.limit is not None),
+        warn=bool(limits) and all(meter.only_warns for meter in found if meter.limit is not None),
         is_exempt=not limits and bool(limits_of(expected)),
-        refused=sum(each.refused for each in uses.values()),
-        warned=sum(each.warned for each in uses.values()),
+        refused=sum(use.refused for use in uses.values()),
+        warned=sum(use.warned for use in uses.values()),
     )
 
 
@@ -280,15 +281,15 @@ async def _list(server: Channel) -> ListQuotasResponse:
 
 async def _ask_others(channel: Channel, answered: Mapping[int, object], timeout_s: float) -> _Others:
     listed = await channel.unary(MEMBER_LIST, MemberListRequest())  # needs no quorum
-    names = {each.ID: each.name or f"{each.ID:x}" for each in listed.members}
+    names = {member.ID: member.name or f"{member.ID:x}" for member in listed.members}
     urls = {
-        each.ID: [Endpoint.parse(url) for url in each.clientURLs]
-        for each in listed.members
-        if each.ID not in answered and each.clientURLs and (not each.isLearner or is_replica(each.name, True))
+        member.ID: [Endpoint.parse(url) for url in member.clientURLs]
+        for member in listed.members
+        if member.ID not in answered and member.clientURLs and (not member.isLearner or is_replica(member.name, True))
     }
     # The user may reach the members at other addresses than those that they advertise.
     given = channel.endpoints if urls and len(channel.endpoints) > 1 else ()
-    endpoints = {each.text: each for each in (*given, *(url for member in urls.values() for url in member))}
+    endpoints = {endpoint.text: endpoint for endpoint in (*given, *(url for member in urls.values() for url in member))}
     results, failures = await ask_all(channel, endpoints.values(), _list, patient=False, timeout_s=timeout_s)
     answers = {
         answer.header.member_id: (endpoint, answer)

@@ -119,15 +119,17 @@ class GrowthEstimator:
         otherwise = self._of_branch(txn.failure, [*gone, gone_else])
         gone[-1].update(gone_then)
         gone[-1].update(gone_else)
-        return {each: then.get(each, NOTHING).at_least(otherwise.get(each, NOTHING)) for each in then | otherwise}
+        return {
+            prefix: then.get(prefix, NOTHING).at_least(otherwise.get(prefix, NOTHING)) for prefix in then | otherwise
+        }
 
     def _of_put(self, put: PutRequest, gone: list[KeySet]) -> dict[bytes, PrefixSize]:
         key = put.key
-        prefixes = [each for each in self.prefixes_of(key) if each in self.prefixes]
+        prefixes = [prefix for prefix in self.prefixes_of(key) if prefix in self.prefixes]
         if put.ignore_value or not prefixes:
             return {}
         value_bytes, end = len(put.value), key + b"\0"
-        if any(each.overlaps(key, end) for each in gone):
+        if any(keys.overlaps(key, end) for keys in gone):
             self.needs_room = True
             return dict.fromkeys(prefixes, PrefixSize(len(key) + value_bytes, 1))
         gone[-1].add(key, end)
@@ -142,7 +144,7 @@ class GrowthEstimator:
     def _of_delete(self, delete: DeleteRangeRequest, gone: list[KeySet]) -> dict[bytes, PrefixSize]:
         key, range_end = delete.key, delete.range_end
         end = None if range_end == FROM_KEY else range_end or key + b"\0"
-        if any(each.overlaps(key, end) for each in gone):
+        if any(keys.overlaps(key, end) for keys in gone):
             return {}
         added = {}
         for prefix in self.prefixes if range_end else self.prefixes_of(key):

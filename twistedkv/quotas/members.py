@@ -43,10 +43,10 @@ class QuotaPeers:
             except Exception:  # any network error, or an invalid answer
                 return
 
-        await all_of([Deferred.fromCoroutine(ask(each.id)) for each in self._listed()])
+        await all_of([Deferred.fromCoroutine(ask(member.id)) for member in self._listed()])
         members = self._listed()  # again, because one may have been added meanwhile
-        older = [each for each in members if FIRST_LEVEL < levels.get(each.id, QUOTAS) < QUOTAS]
-        silent = [each for each in members if each.id not in levels and not each.is_replica]
+        older = [member for member in members if FIRST_LEVEL < levels.get(member.id, QUOTAS) < QUOTAS]
+        silent = [member for member in members if member.id not in levels and not member.is_replica]
         if older:
             raise _refusal(f"quotas need a later release of twistedkv on {_named(older)}; upgrade all members first")
         if silent:
@@ -58,7 +58,7 @@ class QuotaPeers:
     def notes(self) -> list[str]:
         """Sentences on the members that enforce no quotas, as far as they have ever been connected to this one."""
         known = self.cluster.release.others.known()
-        etcds = [each for each in self._listed() if each.id in known and not known[each.id].is_ours]
+        etcds = [member for member in self._listed() if member.id in known and not known[member.id].is_ours]
         if not etcds:
             return []
         return [
@@ -67,11 +67,11 @@ class QuotaPeers:
         ]
 
     def _listed(self) -> list[MemberInfo]:
-        return [each for each in self.cluster.membership.listed() if each.id != self.cluster.member_id]
+        return [member for member in self.cluster.membership.listed() if member.id != self.cluster.member_id]
 
 
 def _named(members: list[MemberInfo]) -> str:
-    names = ", ".join(each.name or f"{each.id:x}" for each in members)
+    names = ", ".join(member.name or f"{member.id:x}" for member in members)
     return f"members {names}" if len(members) > 1 else f"member {names}"
 
 

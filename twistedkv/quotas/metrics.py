@@ -114,8 +114,8 @@ class QuotaMetrics:
         for quota in quotas:
             if quota.HasField("prefix"):
                 yield "prefix", quota.prefix, quota, self.prefixes.use_of(quota.prefix)
-        users = {each.user for each in quotas if each.HasField("user")}
-        if any(each.every_user for each in quotas):
+        users = {quota.user for quota in quotas if quota.HasField("user")}
+        if any(quota.every_user for quota in quotas):
             users.update(self.users.names())
         for user in users:
             row = self.users.row(user)
@@ -140,10 +140,10 @@ def _gauges(rankings: _Rankings, *, has_names: bool) -> tuple[Metric, ...]:
         if not ranking.count:
             continue
         fullest = sorted(ranking.heap, reverse=True) if has_names else [max(ranking.heap)]
-        for each in fullest:
-            labels = {"limit": name, each.kind: _label_of(each.name)} if has_names else {"limit": name}
-            uses.add_sample(uses.name, labels, each.used)
-            limits.add_sample(limits.name, labels, each.limit)
+        for measure in fullest:
+            labels = {"limit": name, measure.kind: _label_of(measure.name)} if has_names else {"limit": name}
+            uses.add_sample(uses.name, labels, measure.used)
+            limits.add_sample(limits.name, labels, measure.limit)
         omitted.add_sample(omitted.name, {"limit": name}, ranking.count - len(fullest))
     return uses, limits, omitted
 
@@ -152,8 +152,8 @@ def _gauges(rankings: _Rankings, *, has_names: bool) -> tuple[Metric, ...]:
 def _label_of(name: bytes) -> str:
     r"""Printable text with ``\xNN`` for other bytes. Backslashes are escaped, too, so no two names have one label."""
     return "".join(
-        each
-        if each.isprintable() and each != "\\"
-        else "".join(f"\\x{byte:02x}" for byte in each.encode("utf-8", "surrogateescape"))
-        for each in name.decode("utf-8", "surrogateescape")
+        char
+        if char.isprintable() and char != "\\"
+        else "".join(f"\\x{byte:02x}" for byte in char.encode("utf-8", "surrogateescape"))
+        for char in name.decode("utf-8", "surrogateescape")
     )

@@ -114,7 +114,7 @@ class PrefixLimits:
         Args:
             is_current: whether this member has applied all writes that were acknowledged before the call.
         """
-        puts = [(each.key, len(each.value)) for each in puts_in((request,)) if self._prefixes_of(each.key)]
+        puts = [(put.key, len(put.value)) for put in puts_in((request,)) if self._prefixes_of(put.key)]
         if not puts:
             propose(waiter)
             return
@@ -124,13 +124,13 @@ class PrefixLimits:
             self._in_flight.keys_deleted()
         tight = self._tight_prefixes(puts)
         excesses, spent = self._measure(request, tight) if tight else ((), None)
-        refusal = next((each for each in excesses if not each.limit.only_warns), None) if excesses else None
+        refusal = next((excess for excess in excesses if not excess.limit.only_warns), None) if excesses else None
         if refusal is None:
             if excesses:
                 self.totals.warned += 1
-            for each in excesses:
-                each.limit.warned += 1
-                self._log_excess(each)
+            for excess in excesses:
+                excess.limit.warned += 1
+                self._log_excess(excess)
             self._in_flight.add(puts, spent)
             propose(WriteReservation(self._in_flight, puts, spent, waiter, call.client))
         elif is_current:

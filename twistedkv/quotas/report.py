@@ -34,8 +34,8 @@ class UsageReporter:
         """
         quotas, users = self.applier.quotas.all(), self.users.names()
         if not self.applier.auth.is_admin(caller):
-            quotas = [each for each in quotas if self._is_visible(each, caller)]
-            users = [each for each in users if each == caller.user]
+            quotas = [quota for quota in quotas if self._is_visible(quota, caller)]
+            users = [name for name in users if name == caller.user]
         response = ListQuotasResponse(notes=self.notes())
         for number, quota in enumerate(quotas, 1):
             response.quotas.append(self.with_use(quota))
@@ -57,7 +57,7 @@ class UsageReporter:
         """Sentences on where the limits do not hold."""
         quotas = self.applier.quotas
         notes = self.members.notes() if len(quotas) else []
-        if not self.applier.auth.enabled and not all(each.HasField("prefix") for each in quotas.all()):
+        if not self.applier.auth.enabled and not all(quota.HasField("prefix") for quota in quotas.all()):
             notes.append("The limits of users do not apply while authentication is disabled.")
         return notes
 

@@ -21,8 +21,8 @@ from twistedkv.state.auth.store import ROOT
 from twistedkv.storage.mvcc.chunks import LEASE, WIDTH
 
 _WRITES: Final = frozenset(
-    each.path
-    for each in (
+    method.path
+    for method in (
         methods.PUT,
         methods.DELETE_RANGE,
         methods.LEASE_GRANT,
@@ -32,8 +32,8 @@ _WRITES: Final = frozenset(
     )
 )
 _READS: Final = frozenset(
-    each.path
-    for each in (
+    method.path
+    for method in (
         methods.RANGE,
         methods.RANGE_STREAM,
         methods.LEASE_TIME_TO_LIVE,
@@ -94,11 +94,11 @@ class UserLimits:
     def totals(self) -> Use:
         """The requests that were refused and warned, also those of users who no longer exist."""
         counted: tuple[UserAccount | Use, ...] = (*self._accounts.values(), self._unknown_users, self._deleted)
-        return Use(refused=sum(each.refused for each in counted), warned=sum(each.warned for each in counted))
+        return Use(refused=sum(limit.refused for limit in counted), warned=sum(limit.warned for limit in counted))
 
     def names(self) -> list[str]:
         """All users who have used this member, or have leases or a quota, sorted."""
-        others = [*self.applier.lessor.owned, *(each.user for each in self.applier.quotas.all())]
+        others = [*self.applier.lessor.owned, *(quota.user for quota in self.applier.quotas.all())]
         return sorted(self._accounts.keys() | filter(self.applier.auth.find, others))
 
     def row(self, user: str) -> UserUse:
@@ -107,7 +107,7 @@ class UserLimits:
         quota = Quota(user=user)
         for name, limit in limits.items():
             setattr(quota, name, limit.allowed)
-        if limits and all(each.only_warns for each in limits.values()):
+        if limits and all(limit.only_warns for limit in limits.values()):
             quota.warn = True
         return UserUse(limits=quota, use=self.use_of(user))
 
@@ -115,7 +115,7 @@ class UserLimits:
 
     def _users_changed(self) -> None:
         self._current.clear()
-        for user in [each for each in self._accounts if self.applier.auth.find(each) is None]:
+        for user in [name for name in self._accounts if self.applier.auth.find(name) is None]:
             account = self._accounts.pop(user)
             self._deleted.refused += account.refused
             self._deleted.warned += account.warned
@@ -138,7 +138,7 @@ class UserLimits:
         if self.applier.auth.has_role(user, ROOT):
             return {}
         found = map(self.applier.quotas.find, (Quota(every_user=True), Quota(user=user)))
-        return limits_from([each for each in found if each is not None])
+        return limits_from([quota for quota in found if quota is not None])
 
     # --- checks ------------------------------------------------------------------------------------
 

@@ -92,7 +92,7 @@ async def promote_once(
 ) -> pb.MemberPromoteResponse:
     """One attempt of :func:`promote`."""
     leader = leader_of(cluster)
-    if any(learner == each.ID and not each.name for each in cluster.members):
+    if any(learner == member.ID and not member.name for member in cluster.members):
         raise LearnerNotReadyError  # it may have the log already, but it does not serve clients yet
     check_not_replica(cluster.members, learner)
     async with channel.only(via or leader) as server:
@@ -109,7 +109,7 @@ def check_not_replica(members: Iterable[pb.Member], member_id: int) -> None:
     Raises:
         ReplicaPromotionError: the member is a replica.
     """
-    if any(member_id == each.ID and is_replica(each.name, each.isLearner) for each in members):
+    if any(member_id == member.ID and is_replica(member.name, member.isLearner) for member in members):
         raise ReplicaPromotionError
 
 
@@ -122,7 +122,7 @@ async def remove(
         via: the server to ask. The default is the leader, because the removed member may stop before it answers.
     """
     listed = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())
-    old = next((each for each in listed.members if member_id == each.ID), None)
+    old = next((member for member in listed.members if member_id == member.ID), None)
     if old is None:
         raise MemberNotFoundError
     return await retry(channel, timeout_s, partial(remove_once, channel, old, via))
@@ -134,7 +134,7 @@ async def remove_once(channel: Channel, old: pb.Member, via: Endpoint | None = N
     if reason := removal_danger(cluster, old):  # worth a retry: a new member may still be starting
         raise RPCError(Code.UNAVAILABLE, f"cannot remove {name_of(old)}: {reason}")
     if cluster.leader == old.ID:
-        others = [each.ID for each in cluster.voters if each.ID != old.ID and each.ID in cluster.answers]
+        others = [voter.ID for voter in cluster.voters if voter.ID != old.ID and voter.ID in cluster.answers]
         await transfer_leadership(channel, cluster, max(others, key=lambda i: cluster.answers[i][1].raftAppliedIndex))
         cluster = await checked_status(channel)
     if cluster.leader in (0, old.ID):
@@ -155,10 +155,10 @@ async def transfer_leadership(channel: Channel, cluster: ClusterStatus, successo
 
 def removal_danger(cluster: ClusterStatus, old: pb.Member) -> str | None:
     """Why ``old`` must not be removed, or None if the others have a quorum without it."""
-    remaining = [each for each in cluster.voters if each.ID != old.ID]
+    remaining = [voter for voter in cluster.voters if voter.ID != old.ID]
     if not remaining:
         return "it is the only voting member"
-    unreachable = [each for each in remaining if each in cluster.unreachable]
+    unreachable = [voter for voter in remaining if voter in cluster.unreachable]
     if len(remaining) - len(unreachable) > len(remaining) // 2:
         return None
     return f"the cluster would lose its quorum, because these members do not respond: {names_of(unreachable)}"
@@ -181,11 +181,11 @@ def find_member(members: Sequence[pb.Member], text: str, owner: pb.Member | None
     Args:
         owner: ignored if several members have the name.
     """
-    found = [each for each in members if f"{each.ID:x}" == text.lower()]
-    found = found or [each for each in members if each.name == text]
-    found = found or [each for each in members if each.name == replica_name(text)]
+    found = [member for member in members if f"{member.ID:x}" == text.lower()]
+    found = found or [member for member in members if member.name == text]
+    found = found or [member for member in members if member.name == replica_name(text)]
     if len(found) > 1:
-        found = [each for each in found if each != owner]
+        found = [member for member in found if member != owner]
     if len(found) > 1:
         raise MembershipError(f"several members have the name {text}; specify an ID: {names_of(found)}")
     return found[0] if found else None

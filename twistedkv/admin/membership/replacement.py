@@ -65,7 +65,7 @@ class ReplacementPlan:
         Raises:
             MembershipError: the members cannot be replaced as requested.
         """
-        owners = [each for each in cluster.members if set(each.peerURLs) & set(urls)]
+        owners = [member for member in cluster.members if set(member.peerURLs) & set(urls)]
         if len(owners) > 1:
             raise MembershipError(f"these peer URLs belong to several members: {names_of(owners)}")
         owner = owners[0] if owners else None
@@ -89,7 +89,7 @@ class ReplacementPlan:
             raise MembershipError(
                 f"{name_of(owner)} already has this peer URL and a vote; start it if it is not running"
             )
-        namesake = next((each for each in cluster.members if plain_name(each.name) == new_name), None)
+        namesake = next((member for member in cluster.members if plain_name(member.name) == new_name), None)
         is_removed_first = old is not None and old == namesake and old.ID not in cluster.answers
         if namesake is not None and not is_removed_first and not (owner and owner.name):
             raise MembershipError(f"{name_of(namesake)} has the name {new_name}; give the new member another name")
@@ -109,7 +109,7 @@ def with_defaults(
     old = find_member(members, old_text)
     if old is not None and old.name:
         return old_text, new_name or plain_name(old.name), urls or list(old.peerURLs)
-    waiting = [each.peerURLs for each in members if not each.name and each.isLearner]
+    waiting = [member.peerURLs for member in members if not member.name and member.isLearner]
     command = replacement_command(new_name or old_text, urls or (waiting[0] if len(waiting) == 1 else ["URL"]))
     raise MembershipError(
         f"no member that has been started has the ID or name {old_text}; the members are {names_of(members)}. If it "
@@ -173,7 +173,7 @@ async def replace_member(
     if old is not None:
         response = await retry(channel, _SETTLE_S, partial(remove_once, channel, old))
         removed = old
-    voters = [each.ID for each in response.members if not each.isLearner]
+    voters = [member.ID for member in response.members if not member.isLearner]
     if new.ID not in voters or (removed is not None and removed.ID in voters):  # somebody else has changed them, too
         raise MembershipError(f"{old_text} was not replaced; the members are {names_of(response.members)}")
     return ReplacementResult(response, new, removed)
@@ -199,9 +199,9 @@ async def _add_or_find(channel: Channel, new: pb.Member | None, urls: Sequence[s
         with suppress(PeerURLExistsError):  # an earlier request succeeded, but its response was lost
             return await add(channel, urls, is_learner=True, timeout_s=0)
     listed = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
-    for each in listed.members:
-        if set(each.peerURLs) & set(urls):
-            return pb.MemberAddResponse(header=listed.header, member=each, members=listed.members)
+    for member in listed.members:
+        if set(member.peerURLs) & set(urls):
+            return pb.MemberAddResponse(header=listed.header, member=member, members=listed.members)
     raise MemberNotFoundError
 
 
@@ -257,20 +257,22 @@ async def _check_down(channel: Channel, old: pb.Member) -> None:
 def replacement_danger(cluster: ClusterStatus, plan: ReplacementPlan) -> str | None:
     """Why no member may be replaced now, or None if the cluster keeps its quorum throughout."""
     old = plan.old
-    for each in (old, plan.new):
-        if each is not None and is_replica(each.name, each.isLearner):
-            return f"{name_of(each)} is a replica; remove it, and add the new member with --replica"
+    for member in (old, plan.new):
+        if member is not None and is_replica(member.name, member.isLearner):
+            return f"{name_of(member)} is a replica; remove it, and add the new member with --replica"
     if old is not None and old.isLearner:
         return f"{name_of(old)} is a learner; remove it, and add the new member with --learner"
     votes, unreachable = len(cluster.voters), cluster.unreachable
     quorum = votes // 2 + 1
     if votes - len(unreachable) < quorum:
         return f"{quorum} of {votes} members must respond, but these do not: {names_of(unreachable)}"
-    others = [each for each in unreachable if each != old]
+    others = [voter for voter in unreachable if voter != old]
     if others:  # the cluster would reject the new member, too
         return f"{names_of(others)} does not respond, so the cluster could lose its quorum; start or remove it first"
     # A cluster with replicas probably allows more learners. If not, the new member can be added after that is changed.
-    learners = [each for each in cluster.members if each.isLearner and not is_replica(each.name, each.isLearner)]
+    learners = [
+        member for member in cluster.members if member.isLearner and not is_replica(member.name, member.isLearner)
+    ]
     if plan.new is None and old in unreachable and learners:
         # The cluster would reject the new member after the removal.
         return f"{names_of(learners)} is a learner, and only one is allowed; promote or remove it first"
@@ -279,4 +281,6 @@ def replacement_danger(cluster: ClusterStatus, plan: ReplacementPlan) -> str | N
 
 def is_connected(metrics: ScrapedMetrics, member: pb.Member) -> bool:
     """Whether the server with these metrics is connected to ``member``."""
-    return any(each.value > 0 and each.labels.get("Remote") == f"{member.ID:x}" for each in metrics.samples(_PEERS))
+    return any(
+        sample.value > 0 and sample.labels.get("Remote") == f"{member.ID:x}" for sample in metrics.samples(_PEERS)
+    )

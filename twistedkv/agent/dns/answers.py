@@ -84,7 +84,7 @@ class _Service:
     @cached_property
     def by_label(self) -> dict[bytes, Instance]:
         """One registered instance for each IP address."""
-        return {_label(each.instance.host): each.instance for each in self.statuses if each.is_registered}
+        return {_label(status.instance.host): status.instance for status in self.statuses if status.is_registered}
 
     @cached_property
     def tag_endings(self) -> set[bytes]:
@@ -124,7 +124,7 @@ class ServiceZone:
         instances = own or self._with_tag(name)
         answer = DNSAnswer(wire.AUTHORITATIVE)
         if kind == dns.SRV and not own:
-            answer.targets = [self._target(each, each.port, trail) for each in instances if each.port]
+            answer.targets = [self._target(instance, instance.port, trail) for instance in instances if instance.port]
         elif kind in _ADDRESS_TYPES:
             self._add_addresses(answer, name, kind, instances, trail)
         elif kind == dns.SOA and name.text == self._domain:
@@ -182,9 +182,9 @@ class ServiceZone:
             answer.alias = wire.alias_record(alias.encode())
             owner = wire.alias_pointer(name.text)
         wants_all = kind == dns.ALL_RECORDS and not alias  # RFC 1034 §4.3.2: a CNAME is the whole answer to ANY
-        addresses = [each for each in weights if wants_all or wire.address_type(each) == kind]
-        answer.records = [owner + wire.address_record(each) for each in addresses]
-        answer.weight_sums = list(accumulate(weights[each] for each in addresses))
+        addresses = [address for address in weights if wants_all or wire.address_type(address) == kind]
+        answer.records = [owner + wire.address_record(address) for address in addresses]
+        answer.weight_sums = list(accumulate(weights[address] for address in addresses))
 
     def _alias(self, instances: Sequence[Instance], has_addresses: bool) -> str | None:
         """The target of the CNAME, if the name gets one.
@@ -193,8 +193,8 @@ class ServiceZone:
         their addresses instead, unless none is known. The same goes for a name such as ``db1``, which other resolvers
         cannot find without this machine's search list. No CNAME leads into the domain, where it could form a loop.
         """
-        hosts = list(dict.fromkeys(each.host for each in instances))
-        outside = [each for each in hosts if _ip(each) is None and self.parse(each.encode()) is None]
+        hosts = list(dict.fromkeys(instance.host for instance in instances))
+        outside = [host for host in hosts if _ip(host) is None and self.parse(host.encode()) is None]
         if not outside:
             return None
         first = outside[0]
@@ -204,7 +204,7 @@ class ServiceZone:
         label = _label(instance.host)
         host = b".".join([label, instance.service.encode(), self._domain]) if label else instance.host.encode()
         addresses = self._addresses(instance.host, trail)
-        preferred = [each for each in addresses if each.version == 4] or addresses  # HAProxy takes any one of them
+        preferred = [ip for ip in addresses if ip.version == 4] or addresses  # HAProxy takes any one of them
         return SRVTarget.of(host, port, instance.weight, preferred)
 
     def _addresses(self, host: str, trail: HostDependencies) -> Sequence[Address]:
@@ -218,7 +218,7 @@ class ServiceZone:
         if host not in trail.inside and len(trail.inside) < MAX_NESTED_NAMES:
             trail.inside[host] = ()  # ends a loop
             instances = self._with_label(name) or self._with_tag(name)
-            found = [address for each in instances for address in self._addresses(each.host, trail)]
+            found = [address for instance in instances for address in self._addresses(instance.host, trail)]
             trail.inside[host] = list(dict.fromkeys(found))
         return trail.inside.get(host, ())
 
@@ -237,7 +237,7 @@ def _rank(instance: Instance) -> bytes:
 
 
 def _tags(instance: Instance) -> Iterable[bytes]:
-    return (each.encode().lower() for each in instance.tags)
+    return (tag.encode().lower() for tag in instance.tags)
 
 
 @lru_cache(maxsize=32_768)

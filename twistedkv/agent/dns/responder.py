@@ -53,7 +53,7 @@ class _Cached:
     @property
     def records(self) -> int:
         """Its size in records. A target is as large as three, and the entry itself as large as eight."""
-        return 8 + len(self.answer.records) + sum(3 + len(each.addresses) for each in self.answer.targets)
+        return 8 + len(self.answer.records) + sum(3 + len(target.addresses) for target in self.answer.targets)
 
 
 class DNSResponder:
@@ -83,7 +83,7 @@ class DNSResponder:
         message, question, edns = dns.Message(), b"", None
         with suppress(EOFError, ValueError, struct.error, IndexError, TypeError):
             message.fromStr(data)
-            edns = next((each for each in message.additional if each.type == dns.OPT), None)
+            edns = next((record for record in message.additional if record.type == dns.OPT), None)
             question = _question(message, data)
         is_unknown_version = edns is not None and bool(edns.ttl & 0xFF0000)  # RFC 6891 §6.1.3
         query = DNSQuery(
@@ -144,9 +144,9 @@ def _question(message: dns.Message, data: bytes) -> bytes:
     (asked,) = message.queries
     name = asked.name.name
     encoded = encoded_name(name) + struct.pack("!HH", asked.type, asked.cls)
-    if sum(each.type == dns.OPT for each in message.additional) > 1:  # RFC 6891 §6.1.1
+    if sum(record.type == dns.OPT for record in message.additional) > 1:  # RFC 6891 §6.1.1
         raise ValueError
-    is_ordinary = len(name) <= 253 and (not name or all(0 < len(each) < 64 for each in name.split(b".")))
+    is_ordinary = len(name) <= 253 and (not name or all(0 < len(label) < 64 for label in name.split(b".")))
     if message.opCode != dns.OP_QUERY or not is_ordinary or not data.startswith(encoded, HEADER.size):
         raise ValueError  # twisted.names cannot tell a dot in a label from one between labels
     return encoded

@@ -72,7 +72,7 @@ class SRVTarget:
         """Encode the records of one instance."""
         name = encoded_name(host)
         record = ASKED_NAME + nameless(dns.SRV, _SRV.pack(1, weight, port) + name)
-        return cls(name, record, [address_record(each) for each in addresses])
+        return cls(name, record, [address_record(address) for address in addresses])
 
 
 @dataclass(slots=True)
@@ -183,7 +183,7 @@ def _with_targets(targets: Sequence[SRVTarget], start: int, room: int, over_tcp:
     RFC 2782 forbids their compression, and many releases of Go refuse such a response. But those clients ask again by
     TCP. HAProxy does not: it uses what the truncated response has, and accepts compression.
     """
-    records_bytes = sum([len(each.record) for each in targets])
+    records_bytes = sum([len(target.record) for target in targets])
     if records_bytes <= min(room, _POINTER_REACH - start):
         return _with_all_targets(targets, start, room - records_bytes)
     sections = _Sections(is_truncated=records_bytes > room)
@@ -201,7 +201,7 @@ def _with_targets(targets: Sequence[SRVTarget], start: int, room: int, over_tcp:
         position += len(record)
     for target in targets[: len(sections.answers)]:
         name = names.shortest(target.name)
-        records = [name + each for each in target.addresses]
+        records = [name + address for address in target.addresses]
         position += sum(map(len, records))
         if position > end:
             break
@@ -212,7 +212,7 @@ def _with_targets(targets: Sequence[SRVTarget], start: int, room: int, over_tcp:
 def _with_all_targets(targets: Sequence[SRVTarget], start: int, additional_room: int) -> _Sections:
     """The usual case. The records begin with a random one, but the same ones have their addresses each time."""
     first = randrange(len(targets))
-    records = [each.record for each in targets]
+    records = [target.record for target in targets]
     sections = _Sections(records[first:] + records[:first])
     position = start + sum(map(len, records[first:]))
     for number, target in enumerate(targets):

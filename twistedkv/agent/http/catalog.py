@@ -39,8 +39,8 @@ def described(instance: Instance) -> dict[str, Any]:
 def described_status(status: Status) -> dict[str, Any]:
     """An instance in any state for JSON."""
     checks = [
-        {"name": each.name, "passing": each.is_passing, "output": each.output, "since": time_text(each.since)}
-        for each in status.checks
+        {"name": check.name, "passing": check.is_passing, "output": check.output, "since": time_text(check.since)}
+        for check in status.checks
     ]
     return described(status.instance) | {
         "state": status.state.value,
@@ -119,10 +119,10 @@ class _Selection:
 
     def in_state(self, statuses: Iterable[Status]) -> list[Status]:
         states = self.states or {State.PASSING}
-        return [each for each in statuses if each.state in states]
+        return [status for status in statuses if status.state in states]
 
     def among(self, statuses: Iterable[Status]) -> list[Status]:
-        return [each for each in self.in_state(statuses) if self.tags.issubset(each.instance.tags)]
+        return [status for status in self.in_state(statuses) if self.tags.issubset(status.instance.tags)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,9 +142,9 @@ class _Query:
         """Raises ValueError with a message for the client."""
         _, _, text = uri.decode(errors="replace").partition("?")
         values = parse_qs(text.replace(";", "&"), keep_blank_values=True)  # Twisted's own drops `?all`
-        last = {name: each[-1] for name, each in values.items()}
+        last = {name: given[-1] for name, given in values.items()}
         try:
-            states = frozenset(State(each) for each in values.get("state", ()) if each)
+            states = frozenset(State(state) for state in values.get("state", ()) if state)
         except ValueError:
             raise ValueError(f"state must be one of {', '.join(State)}") from None
         if not states and last.get("all", "false").lower() not in ("false", "0"):
@@ -178,13 +178,13 @@ class _Routes(Resource):
         self._catalog = catalog
         self._clock = clock
         self._encoded_at = lru_cache(MAX_ENCODED_LISTS)(self._encode)
-        self._polls = BlockingQueries[_Selection](catalog, clock, lambda each: self._encoded(each).instances)
+        self._polls = BlockingQueries[_Selection](catalog, clock, lambda statuses: self._encoded(statuses).instances)
 
     def render_GET(self, request: Request) -> int:
         return reply(request, self._clock, self._body)
 
     async def _body(self, request: Request) -> bytes:
-        path = [each.decode(errors="replace") for each in request.postpath or () if each]
+        path = [segment.decode(errors="replace") for segment in request.postpath or () if segment]
         catalog = self._catalog
         if not catalog.is_loaded:  # an empty list would make Prometheus forget its targets
             return _json(request, {"error": "the services have not been read yet"}, 503)
@@ -205,7 +205,8 @@ class _Routes(Resource):
                 return await self._instances(request, selection, query)
             case ["prometheus"]:
                 statuses = self._selected(selection)
-                return _json(request, [_target(each) for each in statuses if each.instance.port and each.is_registered])
+                targets = [_target(status) for status in statuses if status.instance.port and status.is_registered]
+                return _json(request, targets)
         return _json(request, {"error": f"the paths are {_PATHS}"}, 404)
 
     async def _instances(self, request: Request, selection: _Selection, query: _Query) -> bytes:
@@ -223,13 +224,13 @@ class _Routes(Resource):
 
     def _encode(self, selection: _Selection, index: int) -> _Encoded:
         statuses = self._selected(selection)
-        shown = [described_status(each) if selection.states else described(each.instance) for each in statuses]
+        shown = [described_status(status) if selection.states else described(status.instance) for status in statuses]
         instances = orjson.dumps(shown)
         return _Encoded(instances, b'{"index":%d,"instances":%b}\n' % (index, instances))
 
     def _selected(self, selection: _Selection) -> list[Status]:
         names = [selection.service] if selection.service else self._catalog.names()
-        return selection.among(each for name in names for each in self._catalog.statuses(name))
+        return selection.among(status for name in names for status in self._catalog.statuses(name))
 
 
 def _target(status: Status) -> dict[str, Any]:

@@ -75,8 +75,8 @@ class ProcessTree:
 
     def roots(self) -> set[Process]:
         """The members whose parent is not a member."""
-        pids = {each.pid for each in self.members}
-        return {each for each in self.members if each.parent not in pids}
+        pids = {member.pid for member in self.members}
+        return {member for member in self.members if member.parent not in pids}
 
     def group_of(self, root: Process) -> set[Process]:
         """A member and its descendants in the same process group, except those that another tkv supervises.
@@ -87,8 +87,8 @@ class ProcessTree:
         while parents:
             parent = parents.pop()
             found.add(parent)
-            children = [each for each in self.members if each.parent == parent.pid and each.group == root.group]
-            if not any(_is_witness(each.pid) for each in children):
+            children = [member for member in self.members if member.parent == parent.pid and member.group == root.group]
+            if not any(_is_witness(child.pid) for child in children):
                 parents += children
         return found
 
@@ -96,8 +96,8 @@ class ProcessTree:
         """Send a signal to the program's process group, or to its part of ours. Returns the receivers."""
         self.refresh()
         if not self._has_group:
-            roots = [each for each in self.roots() if each == self.main or each.group == os.getpgrp()]
-            return send({each for root in roots for each in self.group_of(root)}, number)
+            roots = [root for root in self.roots() if root == self.main or root.group == os.getpgrp()]
+            return send({member for root in roots for member in self.group_of(root)}, number)
         if self.in_group(self.main.pid):  # the number of an empty group can be reused
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(self.main.pid, number)
@@ -106,17 +106,17 @@ class ProcessTree:
 
     def in_group(self, group: int) -> set[Process]:
         """The members in a process group."""
-        return {each for each in self.members if each.group == group}
+        return {member for member in self.members if member.group == group}
 
     def _find(self) -> set[Process]:
         running = running_processes()
         if not running:
             return self._guess()
-        found = {each for each in running if self._belongs(each)}
+        found = {process for process in running if self._belongs(process)}
         newest = found
         while newest:
-            parents = {each.pid for each in newest}
-            newest = {each for each in running if each.parent in parents} - found
+            parents = {process.pid for process in newest}
+            newest = {process for process in running if process.parent in parents} - found
             found = found | newest
         return found
 
@@ -138,7 +138,7 @@ class ProcessTree:
 
 def send(processes: Collection[Process], number: int) -> set[Process]:
     """Send a signal to processes, and return them. Parents are first, so that a script starts no further command."""
-    for process in sorted(processes, key=lambda each: (each.started_ticks, each.pid)):
+    for process in sorted(processes, key=lambda process: (process.started_ticks, process.pid)):
         process.send(number)
     return set(processes)
 

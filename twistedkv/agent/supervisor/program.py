@@ -244,7 +244,7 @@ class Program:
         if self._main_status is not None:
             return self._family.roots()
         main = self._family.main
-        return {each for each in self._family.members if each == main} or {main}  # a member knows what it ignores
+        return {member for member in self._family.members if member == main} or {main}  # a member knows what it ignores
 
     def _signal_stop(self, number: int, is_delivered: bool) -> None:
         if is_delivered:
@@ -258,7 +258,9 @@ class Program:
         if number == signal.SIGTERM:
             send(receivers, signal.SIGCONT)  # a suspended process cannot handle the signal; see systemd.kill(5)
             self._stop.terminated |= receivers
-        self._stop.asked |= {each for each in receivers if number == signal.SIGTERM or not each.ignores(number)}
+        self._stop.asked |= {
+            process for process in receivers if number == signal.SIGTERM or not process.ignores(number)
+        }
 
     def _terminate(self, processes: set[Process]) -> None:
         self._note_stop(send(processes - self._stop.terminated, signal.SIGTERM), signal.SIGTERM)
@@ -308,7 +310,7 @@ class Program:
 
     def _background(self) -> set[Process]:
         self._family.refresh()
-        return {each for each in self._family.members if not each.is_daemon()}
+        return {member for member in self._family.members if not member.is_daemon()}
 
     def _finish(self, status: int) -> None:
         self._companions.close()
@@ -332,5 +334,5 @@ def _inherited_sigint() -> Iterator[None]:
 
 
 def _listed(processes: set[Process]) -> str:
-    first, *others = sorted(abs(each.pid) for each in processes)
+    first, *others = sorted(abs(process.pid) for process in processes)
     return f"process {first} and {len(others)} more" if others else f"process {first}"

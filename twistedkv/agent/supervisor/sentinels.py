@@ -102,7 +102,7 @@ class SentinelProcesses:
 
     def close(self) -> None:
         """End both shells, without any effect on the program."""
-        shells = [each for each in (self._guard, self._witness) if each is not None]
+        shells = [shell for shell in (self._guard, self._witness) if shell is not None]
         self._guard = self._witness = None
         for shell in shells:
             with shell:

@@ -87,7 +87,7 @@ def _as_yaml(value: object) -> str:
     """One line, so that it fits at any indentation. All text is quoted, so that ``no`` and ``1.10`` stay text."""
     plain = json.loads(_as_json(value))
     if isinstance(plain, dict):
-        return "{" + ", ".join(f"{_as_yaml(name)}: {_as_yaml(each)}" for name, each in plain.items()) + "}"
+        return "{" + ", ".join(f"{_as_yaml(name)}: {_as_yaml(member)}" for name, member in plain.items()) + "}"
     if isinstance(plain, list):
         return "[" + ", ".join(map(_as_yaml, plain)) + "]"
     style = '"' if isinstance(plain, str) else None

@@ -73,14 +73,14 @@ class TemplateFunctions:
         found = self._find(service) if self._all is None else self._all.get(service, [])
         if "." in service and not found:  # such a name cannot be registered, but keys that were put by hand count
             raise ValueError(f"there is no service {given!r}; for a tag, write service(NAME, tag=TAG), not TAG.NAME")
-        return [each for each in found if not tag or tag in each.tags]
+        return [instance for instance in found if not tag or tag in instance.tags]
 
     def services(self) -> dict[str, list[Instance]]:
         """The instances of all services, by their names."""
         if self._all is None:
             self._all = {}
-            for each in self._find(""):
-                self._all.setdefault(each.service, []).append(each)
+            for instance in self._find(""):
+                self._all.setdefault(instance.service, []).append(instance)
         return dict(self._all)
 
     def env(self, name: str, default: object = _REQUIRED) -> object:

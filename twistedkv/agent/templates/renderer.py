@@ -126,7 +126,7 @@ class _Catalogs:
             if checked.get(service) == catalog.index(service):
                 return False
             checked[service] = catalog.index(service)
-            return not addresses[service] <= {each.address for each in catalog.instances(service)}
+            return not addresses[service] <= {instance.address for instance in catalog.instances(service)}
 
         while not any(map(has_lost_any, addresses)):
             await catalog.when_changed()

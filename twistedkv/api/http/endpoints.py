@@ -121,8 +121,8 @@ class ClientEndpoints:
         if method != "GET":
             return NO_METHOD_HERE
         excluded = query.get("exclude", ())
-        chosen = [name] if name else [each for each in checks if each not in excluded]
-        return await self._run(kind, {each: checks[each] for each in chosen}, query)
+        chosen = [name] if name else [check for check in checks if check not in excluded]
+        return await self._run(kind, {check: checks[check] for check in chosen}, query)
 
     def _failing_checks(self) -> Checks:
         """The checks of ``/readyz`` that etcd does not have. They are only listed while they fail."""

@@ -77,7 +77,7 @@ class MemberHealth:
     def alarms(self) -> Iterable[str]:
         """The names of the alarms raised by any member. A full disk counts as one, because it also stops writes."""
         full = [AlarmType.Name(NOSPACE)] if self._wal_writer.full else []
-        return dict.fromkeys([*full, *(AlarmType.Name(each.alarm) for each in self._applier.alarms.listed())])
+        return dict.fromkeys([*full, *(AlarmType.Name(alarm.alarm) for alarm in self._applier.alarms.listed())])
 
     def linearizable_check(self) -> Deferred[None]:
         """Fires after a successful linearizable read, or fails with the reason. Takes at most the request timeout."""

@@ -300,8 +300,8 @@ def _bytes(value: object) -> bytes:
         return _unusual_base64(value)
     if value is None:
         return b""
-    if type(value) is list and all(each is None or type(each) is int for each in value):
-        return bytes(each or 0 for each in value)
+    if type(value) is list and all(byte is None or type(byte) is int for byte in value):
+        return bytes(byte or 0 for byte in value)
     raise ValueError("expected base64")
 
 

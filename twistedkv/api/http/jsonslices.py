@@ -158,8 +158,8 @@ def _fill(message: Message, members: object, depth: int, items: int) -> Steps[No
             codec.fill(message, {name: type(value)()}, depth)  # checks a oneof
             nested = getattr(message, field.name)
             try:
-                for each in drained(value) if isinstance(value, list) else (value,):
-                    yield from _fill(nested.add() if field.is_repeated else nested, each, depth + 1, items)
+                for child in drained(value) if isinstance(value, list) else (value,):
+                    yield from _fill(nested.add() if field.is_repeated else nested, child, depth + 1, items)
             except ValueError as error:
                 raise JSONError(f"{name}: {error}") from None
         elif field is not None and type(value) is list and len(value) > items:

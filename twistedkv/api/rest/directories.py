@@ -120,7 +120,7 @@ class DirectoryHandler:
             parts.append(orjson.dumps(entries)[1:-1])
             size_bytes += len(parts[-1])
             yield MemoryRequest(size_bytes + _HEAD_BYTES)  # escapes make JSON up to six times as long as the values
-        folders = orjson.dumps([text_member("prefix", each) for each in page.folders])
+        folders = orjson.dumps([text_member("prefix", folder) for folder in page.folders])
         parts.append(b'],"folders":%b,"more":%b}\n' % (folders, orjson.dumps(page.next_start is not None)))
         return parts
 

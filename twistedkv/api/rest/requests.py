@@ -118,10 +118,10 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: P
     if "wait" in parameters and ("rev" in parameters or "at" in parameters):
         detail = "The past does not change, so there is nothing to wait for. Send your ETag as If-None-Match instead."
         raise ProblemError(ProblemKind.CONTRADICTORY, detail)
-    for each in naming:
-        if parameters.get(each) == b"":  # a variable that is not set must not turn into "all keys"
-            raise invalid(f"The parameter {each} is empty. Give it a value.")
-        name += parameters.get(each, b"")
+    for parameter in naming:
+        if parameters.get(parameter) == b"":  # a variable that is not set must not turn into "all keys"
+            raise invalid(f"The parameter {parameter} is empty. Give it a value.")
+        name += parameters.get(parameter, b"")
     if not (name or is_directory):
         raise invalid("The request names no key. Use /kv/KEY or /kv?key=KEY, or /kv/ for the top directory.")
     return RestRequest(
@@ -183,7 +183,7 @@ def _prefers_stream(accept: str) -> bool:
         media_type, *parameters = map(str.strip, element.split(";"))
         given = [float(weight[1]) for weight in map(_WEIGHT.fullmatch, parameters) if weight]
         weights[media_type] = given[0] if given else 1.0
-    return weights.get(_STREAM_TYPE, 0.0) > max(weights.get(each, 0.0) for each in _PLAIN_TYPES)
+    return weights.get(_STREAM_TYPE, 0.0) > max(weights.get(media_type, 0.0) for media_type in _PLAIN_TYPES)
 
 
 def _decoded(text: str) -> bytes:

@@ -65,8 +65,8 @@ class TransactionHandler:
 
     def _warning(self, operations: Sequence[pb.RequestOp]) -> Document:
         """About the first prefix that lacks its slash."""
-        prefixes = (each.request_delete_range.key for each in operations if each.request_delete_range.range_end)
-        return next(filter(None, (prefix_warning(self.store, each) for each in prefixes)), {})
+        prefixes = (op.request_delete_range.key for op in operations if op.request_delete_range.range_end)
+        return next(filter(None, (prefix_warning(self.store, prefix) for prefix in prefixes)), {})
 
     def _encode(
         self,
@@ -111,9 +111,9 @@ def parse_transaction(body: bytes, max_ops: int) -> pb.TxnRequest:
     compares, success, failure = (members.items(name) for name in _LISTS)
     members.finish(_LISTS)
     return pb.TxnRequest(
-        compare=[_compare_of(each) for each in compares],
-        success=[_operation_of(each) for each in success],
-        failure=[_operation_of(each) for each in failure],
+        compare=[_compare_of(compare) for compare in compares],
+        success=[_operation_of(op) for op in success],
+        failure=[_operation_of(op) for op in failure],
     )
 
 
@@ -130,7 +130,7 @@ class _Members:
         items = self.values.pop(name, [])
         if not isinstance(items, list):
             raise invalid(f'"{name}" must be a list. A transaction looks like {_EXAMPLE}.')
-        return [_Members(each, f"{name}[{number}]") for number, each in enumerate(items)]
+        return [_Members(value, f"{name}[{number}]") for number, value in enumerate(items)]
 
     def has(self, name: str) -> bool:
         return name in self.values or f"{name}_base64" in self.values
@@ -176,7 +176,7 @@ class _Members:
 
 def _compare_of(members: _Members) -> Compare:
     compare = Compare(key=members.data("key"))
-    target = next((each for each in _TARGETS if each in members.values), None)
+    target = next((target for target in _TARGETS if target in members.values), None)
     if target is None:
         raise invalid(f"{members.place} needs one of {', '.join(_TARGETS)}.")
     if target == "exists":

@@ -95,7 +95,7 @@ class AuthorsService:
         for first in range(0, len(request.revisions), _AUTHORS_PER_CALL):
             some = TimesRequest(revisions=request.revisions[first : first + _AUTHORS_PER_CALL])
             times = await _ask_times(database, some, oldest, newest, after_write=not first)
-            seconds = {each: second for each, second in zip(some.revisions, times.seconds, strict=True) if second}
+            seconds = {rev: second for rev, second in zip(some.revisions, times.seconds, strict=True) if second}
             for revision, author in (await self.find(seconds)).items():
                 # Otherwise the permission for one key would disclose the authors of all others.
                 if await self.reader.read(call, ranges, partial(self._has_changed, request.key, revision)):
@@ -138,8 +138,8 @@ def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int
             seconds=[0] * len(request.revisions), revisions=[0] * len(request.seconds), oldest_revision=oldest
         )
     following = backend.first_after(request.seconds)  # may be higher than newest, if changes were made meanwhile
-    reached = [min(each - 1, newest) if each else newest for each in following]
-    asked = [each for each in {oldest, *request.revisions, *reached} if 0 < each <= newest]
+    reached = [min(revision - 1, newest) if revision else newest for revision in following]
+    asked = [revision for revision in {oldest, *request.revisions, *reached} if 0 < revision <= newest]
     seconds = dict(zip(asked, backend.times(asked), strict=True))
 
     def is_known(revision: int) -> bool:
@@ -147,8 +147,8 @@ def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int
         return revision >= oldest and (revision == 1 or seconds[revision] > 0)
 
     return TimesResponse(
-        seconds=[seconds.get(each, 0) for each in request.revisions],
-        revisions=[each if is_known(each) else 0 for each in reached],
+        seconds=[seconds.get(revision, 0) for revision in request.revisions],
+        revisions=[revision if is_known(revision) else 0 for revision in reached],
         oldest_revision=oldest,
         oldest_second=seconds[oldest],
     )

@@ -185,7 +185,7 @@ class LeaseService:
         while leases := list(islice(ordered, self.slicer.size.items)):
             if not self.applier.auth.is_admin(caller):
                 yield from self._check_leases(caller, leases)
-            parts.append(pb.LeaseLeasesResponse(leases=[{"ID": each} for each in leases]).SerializeToString())
+            parts.append(pb.LeaseLeasesResponse(leases=[{"ID": lease_id} for lease_id in leases]).SerializeToString())
             yield
         return parts
 

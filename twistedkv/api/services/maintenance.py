@@ -135,7 +135,7 @@ class MaintenanceService:
         )
         if not self.node.leader:
             response.errors.append(NoLeaderError.text)
-        response.errors.extend(alarm_text(each.memberID, each.alarm) for each in self.applier.alarms.listed())
+        response.errors.extend(alarm_text(alarm.memberID, alarm.alarm) for alarm in self.applier.alarms.listed())
         if waiting := self.guard.waiting_text():
             response.errors.append(waiting)
         may_know = self.applier.auth.is_admin(call.caller)  # the reasons may name the database server
@@ -280,7 +280,7 @@ def _hash_everything(backend: Backend) -> Iterator[int | None]:
     """
     meta = backend.records(Bucket.META)
     crc = 0
-    for bucket, records in [(each, backend.records(each)) for each in Bucket if each not in _NOT_HASHED]:
+    for bucket, records in [(bucket, backend.records(bucket)) for bucket in Bucket if bucket not in _NOT_HASHED]:
         for count, key in enumerate(sorted_keys(records), 1):
             crc = google_crc32c.extend(crc, bucket.value.encode() + key + records[key])
             if not count % HASHED_ROWS:

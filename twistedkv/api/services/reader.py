@@ -70,8 +70,8 @@ class ReadRunner:
             return
         if call.caller.revision != auth.revision:  # users or roles have changed since the call began
             call.caller = self.identify(call)
-        for each in ranges:
-            self.applier.checks.range(call.caller, each)
+        for key_range in ranges:
+            self.applier.checks.range(call.caller, key_range)
 
     def read(self, call: Call, ranges: Sequence[RangeRequest], begin: Callable[[], Steps[T]]) -> Deferred[T]:
         """Run a read in slices when it has its turn, and fire with its result. The Deferred can be cancelled.

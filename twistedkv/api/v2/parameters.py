@@ -47,7 +47,7 @@ _LAST: Final = (
     _Parameter("refresh", "refresh", parse_bool, V2Code.INVALID_FIELD, quote=""),
 )
 _VALUE: Final = {"value"}
-NAMES: Final = ("value", "prevValue", *(each.name for each in _FIRST + _LAST))
+NAMES: Final = ("value", "prevValue", *(parameter.name for parameter in _FIRST + _LAST))
 
 
 class KeyRequest(NamedTuple):

@@ -90,9 +90,9 @@ class V2Stats:
 
     def _followers(self) -> str:
         me, followers = self._me, self._stats.followers
-        others = sorted((f"{each:x}", each) for each in self._membership.members if each != me)
+        others = sorted((f"{peer:x}", peer) for peer in self._membership.members if peer != me)
         return (
-            f'{{"leader":"{me:x}","followers":{_object((text, _follower(followers[each])) for text, each in others)}}}'
+            f'{{"leader":"{me:x}","followers":{_object((text, _follower(followers[peer])) for text, peer in others)}}}'
         )
 
 

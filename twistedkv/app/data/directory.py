@@ -105,13 +105,13 @@ class DataDirectory:
     def _keep_private(self) -> None:
         """Remove other users' access, which earlier versions or copying may have left. Only changes our own files."""
         ours, foreign = [], bool(self._path.stat().st_mode & stat.S_ISVTX)  # such as /tmp, even if it is empty
-        for each in self._path.iterdir():
-            if is_ours(each.name):
-                ours.append(each)
+        for path in self._path.iterdir():
+            if is_ours(path.name):
+                ours.append(path)
             else:
                 foreign = True
-        for each in ours if foreign else [self._path]:
-            keep_private(each)
+        for path in ours if foreign else [self._path]:
+            keep_private(path)
         mode = stat.S_IMODE(self._path.stat().st_mode)
         if mode & OTHERS:  # etcd client/pkg/fileutil/fileutil.go, CheckDirPermission: it warns, too
             _log.warn(

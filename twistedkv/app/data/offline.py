@@ -192,11 +192,11 @@ def create_member(
 
 def _check_no_other_wal(config: Config, wal_path: Path) -> None:
     """Refuse a WAL on disk, unless an earlier attempt may have created it."""
-    for each in (wal_path, config.data_dir / "wal"):
-        if not WAL.exists(each):
+    for path in (wal_path, config.data_dir / "wal"):
+        if not WAL.exists(path):
             continue
-        if each.resolve() != wal_path.resolve() or not _may_be_unused(config):
-            raise DataDirectoryError(f"{each} already has the write-ahead log of a member")
+        if path.resolve() != wal_path.resolve() or not _may_be_unused(config):
+            raise DataDirectoryError(f"{path} already has the write-ahead log of a member")
 
 
 def _check_no_other_member(config: Config, meta: Mapping[bytes, bytes], founding: BootstrapPlan) -> None:

@@ -40,18 +40,18 @@ def locked(data_dir: Path) -> Iterator[None]:
 @contextmanager
 def kept_if_complete(path: Path, is_ours: Callable[[str], bool]) -> Iterator[None]:
     """Create a directory, or use an existing one. If the block fails, delete our files that it added."""
-    missing = [each for each in (path, *path.parents) if not each.exists()]
-    names_before = set() if missing else {each.name for each in path.iterdir()}
+    missing = [directory for directory in (path, *path.parents) if not directory.exists()]
+    names_before = set() if missing else {child.name for child in path.iterdir()}
     make_directory(path)
     try:
         yield
     except BaseException:
-        for each in path.iterdir():
-            if each.name not in names_before and is_ours(each.name):
-                _delete(each)
-        for each in missing:
+        for child in path.iterdir():
+            if child.name not in names_before and is_ours(child.name):
+                _delete(child)
+        for directory in missing:
             with suppress(OSError):  # another program has created a file there
-                each.rmdir()
+                directory.rmdir()
         raise
 
 

@@ -55,7 +55,7 @@ def find_wal(location: WALLocation, directory: WALDirectory) -> WALLocation | No
         location: where the WAL belongs; see :func:`choose_location`.
         directory: where the WAL may still be.
     """
-    return next((each for each in (location, directory) if each.exists()), None)
+    return next((candidate for candidate in (location, directory) if candidate.exists()), None)
 
 
 def wal_database(config: Config) -> LogDialect | None:

@@ -84,7 +84,7 @@ class ProcessLog:
         Raises:
             OSError: a file cannot be written, or there is no journal.
         """
-        observers = [self._observe(each) if isinstance(each, str) else each() for each in self._write_to]
+        observers = [self._observe(output) if isinstance(output, str) else output() for output in self._write_to]
         level = _LevelFilter(defaultLogLevel=self._config.log_level)
         publish = LogPublisher(*observers)
 

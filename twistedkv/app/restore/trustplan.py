@@ -121,11 +121,11 @@ class _Current:
         return self.authorities[-1].not_valid_after_utc > other.authorities[-1].not_valid_after_utc
 
     def _has_known(self, authority: x509.Certificate) -> bool:
-        replaced = [each.authority for each in links_of(self.record.authority)] if self.record else []
+        replaced = [link.authority for link in links_of(self.record.authority)] if self.record else []
         return authority in (*self.authorities, *replaced)
 
     def overlaps(self, other: _Current) -> bool:
-        return any(each in other.authorities for each in self.authorities)
+        return any(ca in other.authorities for ca in self.authorities)
 
     def _step(self) -> tuple[float, int, int]:
         """The dates of a cluster's CAs rise even if its clock is set back."""
@@ -158,7 +158,7 @@ def plan_trust(
 
 def names_of(authorities: Iterable[x509.Certificate]) -> str:
     """What messages call CAs. The first CAs of all clusters have the same name."""
-    return " and ".join(f'"{common_name(each)}" (key {id_of(each)[:8]})' for each in authorities)
+    return " and ".join(f'"{common_name(ca)}" (key {id_of(ca)[:8]})' for ca in authorities)
 
 
 class _Planner:
@@ -179,7 +179,7 @@ class _Planner:
         """Add the other series that know a member of this one: the same cluster, or one that was restored from it."""
         remaining = dict(self._sources.other_series)
         while True:
-            member_keys = {each.key for each in _of_members(self._copies)}
+            member_keys = {issued.key for issued in _of_members(self._copies)}
             related = [series for series, copies in remaining.items() if member_keys & _known_keys(copies)]
             if not related:
                 return
@@ -190,7 +190,7 @@ class _Planner:
         current = _current_in(copies)
         has_replaced = current.replaces(self._current)
         if not self._is_alone and self._sources.may_have_own_series:
-            of_members = {each.key for each in _of_members(self._copies)}
+            of_members = {issued.key for issued in _of_members(self._copies)}
             if has_replaced or _revoked_keys(copies) - _revoked_keys(self._copies) - of_members:
                 self._warnings.append(
                     f"the series {series} has later revocations or a later CA, which this member lacks; to get them, "
@@ -268,7 +268,7 @@ class _Planner:
         issuers = self._issuers()
         # Without the CA's key, or as with etcdutl, the operator may yet bring the files of the old members.
         records = self._merged_records(retires_members=bool(issuers) and not self._is_like_etcdutl)
-        revoked = {each.issued.key for each in records.values() if each.issued.is_revoked}
+        revoked = {record.issued.key for record in records.values() if record.issued.is_revoked}
         result = RestoredTrust(
             outcome=self._outcome(),
             authorities=self._current.authorities,
@@ -295,11 +295,11 @@ class _Planner:
         return CAOutcome.MISSING if self._current.authorities else CAOutcome.UNKNOWN
 
     def _check(self, issuers: Sequence[Issuer], now: datetime) -> None:
-        if all(each.certificate.not_valid_after_utc <= now for each in issuers):
+        if all(issuer.certificate.not_valid_after_utc <= now for issuer in issuers):
             raise CertificateFileError(
                 f"the CA {names_of(self._current.authorities)} has expired by {now:%Y-%m-%d}; check the clock"
             )
-        lost = [each for each in self._current.authorities if all(each != it.certificate for it in issuers)]
+        lost = [ca for ca in self._current.authorities if all(ca != issuer.certificate for issuer in issuers)]
         if lost and self._current.record is not None:
             self._warnings.append(
                 f"the CA was being replaced, and the key of {names_of(lost)} is missing; clients with certificates "
@@ -323,7 +323,7 @@ class _Planner:
             records[key_of(self._current.record)] = self._current.record
 
         to_revoke = _of_members(self._copies) if retires_members else []
-        to_revoke += [Issued(key=each) for each in sorted(_revoked_keys(self._copies))]
+        to_revoke += [Issued(key=key) for key in sorted(_revoked_keys(self._copies))]
         for issued in to_revoke:
             key = key_of(Record(issued=issued))
             known = records.get(key, Record(issued=issued))
@@ -338,7 +338,7 @@ class _Planner:
         for key, record in records.items():
             if record != snapshot.records.get(key):
                 changes[key] = record.SerializeToString(deterministic=True)
-        level = max(each.feature_level for each in self._copies)
+        level = max(copy.feature_level for copy in self._copies)
         if records and level > snapshot.feature_level:  # or the register could not change
             changes[FEATURE_LEVEL] = b"%d" % check_known(level)
         return changes
@@ -354,10 +354,10 @@ class _Planner:
                 files[str(Path(name).with_suffix(".key"))] = None
         all_revoked = {*revoked, *_revoked_keys([self._own])}
         if all_revoked:
-            files[REVOKED] = "".join(f"{each}\n" for each in sorted(all_revoked)).encode("latin-1")
+            files[REVOKED] = "".join(f"{key}\n" for key in sorted(all_revoked)).encode("latin-1")
 
         files = {**self._public_files(), **files}  # the backup may have an earlier root.crt
-        files[AUTHORITY_KEY] = b"".join(key_pem(each.key) for each in issuers)
+        files[AUTHORITY_KEY] = b"".join(key_pem(issuer.key) for issuer in issuers)
         files[AUTHORITY_CERTIFICATES] = files.pop(AUTHORITY_CERTIFICATES)  # last, because it completes the CA
         return files
 
@@ -380,7 +380,7 @@ class _Planner:
         """A certificate for the user root, whose password and files may be lost with the old machines."""
         stage = self._current.record.authority.stage if self._current.record else STEADY
         signer = signer_of(self._current.authorities, stage, for_client=True)
-        issuer = next((each for each in issuers if each.certificate == signer), issuers[0])
+        issuer = next((issuer for issuer in issuers if issuer.certificate == signer), issuers[0])
         key = new_key()
         certificate = issuer.issue(subject_of(ROOT, INVITED), key.public_key(), now, ROOT_DAYS)
         return {f"{ROOT}.key": key_pem(key), f"{ROOT}.crt": certificate.public_bytes(PEM)}
@@ -393,15 +393,15 @@ def _current_in(copies: Sequence[TrustCopy]) -> _Current:
         CertificateFileError: a certificate is damaged.
     """
     records = [record for copy in copies for record in copy.records.values() if record.HasField("authority")]
-    with_files = [each for each in copies if AUTHORITY_CERTIFICATES in each.files]
+    with_files = [copy for copy in copies if AUTHORITY_CERTIFICATES in copy.files]
     try:
         listed = []
         if with_files:
             listed = x509.load_pem_x509_certificates(with_files[-1].files[AUTHORITY_CERTIFICATES].encode("latin-1"))
-        in_files = _Current([each for each in listed if is_our_authority(each)] or listed)
+        in_files = _Current([ca for ca in listed if is_our_authority(ca)] or listed)
         if not records:
             return in_files
-        record = max(records, key=lambda each: each.version)
+        record = max(records, key=lambda record: record.version)
         registered = _Current(authorities_of(record.authority), record)
     except ValueError as error:
         raise CertificateFileError(f"the certificate of a CA cannot be used: {error}") from error
@@ -416,7 +416,7 @@ def _record_for(authorities: Sequence[x509.Certificate], before: Record | None) 
     if before is None:
         return None
     authority = Authority(
-        certificates=[each.public_bytes(DER) for each in authorities],
+        certificates=[ca.public_bytes(DER) for ca in authorities],
         stage=TRUSTING if len(authorities) > 1 else STEADY,
         since=int(authorities[-1].not_valid_before_utc.timestamp()),
         predecessors=before.authority.predecessors,
@@ -456,14 +456,14 @@ def _member_certificates(copy: TrustCopy) -> Iterator[tuple[Issued, str]]:
 
 def _of_members(copies: Sequence[TrustCopy]) -> list[Issued]:
     """The certificates of servers and peers. A cluster without a register has them only in its files."""
-    recorded = [each for each in _all_issued(copies) if each.use in _OF_MEMBERS]
+    recorded = [issued for issued in _all_issued(copies) if issued.use in _OF_MEMBERS]
     return recorded + [issued for copy in copies for issued, _ in _member_certificates(copy)]
 
 
 def _revoked_keys(copies: Sequence[TrustCopy]) -> set[str]:
     in_files = {key for copy in copies for key in copy.files.get(REVOKED, "").split()}
-    return in_files | {each.key for each in _all_issued(copies) if each.is_revoked}
+    return in_files | {issued.key for issued in _all_issued(copies) if issued.is_revoked}
 
 
 def _known_keys(copies: Sequence[TrustCopy]) -> set[str]:
-    return {each.key for each in _of_members(copies)} | _revoked_keys(copies)
+    return {issued.key for issued in _of_members(copies)} | _revoked_keys(copies)

@@ -106,7 +106,7 @@ def belongs_to_name(address: str, names: Sequence[str]) -> bool:
         found, aliases, _ = socket.gethostbyaddr(address)
     except OSError:
         found, aliases = "", []
-    for name in (each.rstrip(".") for each in (found, *aliases)):
+    for name in (name.rstrip(".") for name in (found, *aliases)):
         if name in whole or name.endswith(endings):
             return True
     return any(address in _addresses_of(name) for name in whole)

@@ -113,7 +113,7 @@ def _listen_everywhere(
             if ports and wildcard == _EVERY_IPV4:  # IPv6 was not requested explicitly
                 _log.warn("port {port} accepts only IPv4: {error}", port=number, error=error)
                 continue
-            for each in ports:
-                each.stopListening()
+            for opened in ports:
+                opened.stopListening()
             raise
     return _PortPair(ports)

@@ -67,9 +67,9 @@ class CertificateRules:
             chain: what it has sent: its own certificate, then those of its authorities. Names only count in the first,
                 but a revoked authority has issued nothing that is still valid.
         """
-        for each in chain:
-            if each.serial_number in self._revoked:
-                return f"the certificate {each.serial_number:x} was revoked"
+        for certificate in chain:
+            if certificate.serial_number in self._revoked:
+                return f"the certificate {certificate.serial_number:x} was revoked"
         if self.has_revoked_key(chain):
             return f"the certificate of {common_name(chain[0])!r} was revoked"
         if not (self._common_names or self._hosts):
@@ -164,8 +164,8 @@ def peer_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> list[x509.Certifica
         chain = connection.get_unverified_chain()
     else:  # the same method, before it became public
         sent = connection._sslobj.get_unverified_chain() or ()  # type: ignore[union-attr]
-        chain = [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in sent]
-    return [x509.load_der_x509_certificate(each) for each in chain]
+        chain = [ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in sent]
+    return [x509.load_der_x509_certificate(der) for der in chain]
 
 
 def read_crl(name: str) -> frozenset[int]:
@@ -192,10 +192,10 @@ def trusted_authorities(name: str, crl: str) -> str:
 
     def is_revoked(authority: x509.Certificate) -> bool:
         serial, issuer = authority.serial_number, authority.issuer
-        return any(each.issuer == issuer and each.get_revoked_certificate_by_serial_number(serial) for each in crls)
+        return any(crl.issuer == issuer and crl.get_revoked_certificate_by_serial_number(serial) for crl in crls)
 
     authorities = x509.load_pem_x509_certificates(Path(name).read_bytes())
-    return "".join(each.public_bytes(Encoding.PEM).decode() for each in authorities if not is_revoked(each))
+    return "".join(ca.public_bytes(Encoding.PEM).decode() for ca in authorities if not is_revoked(ca))
 
 
 def foreign_issuer(crl: str, authorities: str) -> str:
@@ -206,8 +206,8 @@ def foreign_issuer(crl: str, authorities: str) -> str:
     """
     from cryptography import x509
 
-    known = {each.subject for each in x509.load_pem_x509_certificates(Path(authorities).read_bytes())}
-    issuers = [each.issuer for each in _load_crls(crl)]
+    known = {ca.subject for ca in x509.load_pem_x509_certificates(Path(authorities).read_bytes())}
+    issuers = [revoked.issuer for revoked in _load_crls(crl)]
     return "" if known.intersection(issuers) else issuers[0].rfc4514_string() or "nobody"
 
 
@@ -217,7 +217,7 @@ def _load_crls(name: str) -> list[x509.CertificateRevocationList]:
 
     data = Path(name).read_bytes()
     if found := _PEM_CRL.findall(data):
-        return [x509.load_pem_x509_crl(each) for each in found]
+        return [x509.load_pem_x509_crl(block) for block in found]
     if not data.strip() or b"-----BEGIN" in data:
         raise ValueError("there is no revocation list in it")
     return [x509.load_der_x509_crl(data)]
@@ -249,7 +249,7 @@ def alternative_names(certificate: x509.Certificate) -> tuple[list[IPv4Address |
     except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
         return [], []
     addresses = names.get_values_for_type(x509.IPAddress)  # in an authority's constraints these may be networks
-    hosts = [each for each in addresses if isinstance(each, IPv4Address | IPv6Address)]
+    hosts = [ip for ip in addresses if isinstance(ip, IPv4Address | IPv6Address)]
     return hosts, names.get_values_for_type(x509.DNSName)
 
 
@@ -267,7 +267,7 @@ def is_good_for(certificate: x509.Certificate, host: str) -> bool:
     except ValueError:
         pass
     else:
-        return any(address.verify(IPAddressPattern(each)) for each in addresses)
+        return any(address.verify(IPAddressPattern(ip)) for ip in addresses)
     host, names = host.lower(), [name.lower() for name in names]
     if host in names:  # as in Go, also if it is not a valid name, such as *.example.com
         return True

@@ -67,7 +67,7 @@ def with_authorities(trusted: bytes, ours: Iterable[x509.Certificate]) -> bytes:
         is_ours = CA_NAME.encode() in content and is_our_authority(x509.load_der_x509_certificate(content))
         return b"" if is_ours else block[0]
 
-    return b"".join(each.public_bytes(PEM) for each in ours) + _PEM_CERTIFICATE.sub(kept, trusted)
+    return b"".join(ca.public_bytes(PEM) for ca in ours) + _PEM_CERTIFICATE.sub(kept, trusted)
 
 
 @lru_cache(maxsize=4096)

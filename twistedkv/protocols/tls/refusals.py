@@ -67,7 +67,7 @@ class RevocationEnforcer:
     def sparing(self, origin: ConnectionOrigin) -> Iterator[None]:
         """Keep a connection open until shortly after the block, so that a client can revoke its own key."""
         now_s = self._now_s()
-        self._spared_until_s = {each: end_s for each, end_s in self._spared_until_s.items() if end_s > now_s}
+        self._spared_until_s = {key: end_s for key, end_s in self._spared_until_s.items() if end_s > now_s}
         self._spared_until_s[origin] = inf
         try:
             yield

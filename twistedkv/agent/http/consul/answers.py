@@ -69,16 +69,16 @@ class ListState:
         if selection not in self._bodies:
             if len(self._bodies) >= MAX_SELECTIONS:
                 del self._bodies[next(iter(self._bodies))]
-            parts = [each for each in self.parts if selection.tags <= each.tags]
+            parts = [part for part in self.parts if selection.tags <= part.tags]
             if selection.only_passing:
-                parts = [each for each in parts if each.is_passing]
-            parts.sort(key=lambda each: each.host not in selection.first_hosts)
+                parts = [part for part in parts if part.is_passing]
+            parts.sort(key=lambda part: part.host not in selection.first_hosts)
             body = self._encoded(parts)
             self._bodies[selection] = indented(body) if selection.is_pretty else body
         return self._bodies[selection]
 
     def _encoded(self, parts: Sequence[EncodedElement]) -> bytes:
-        return self._frame % b",".join([each.encoded for each in parts])
+        return self._frame % b",".join([part.encoded for part in parts])
 
 
 def indented(body: bytes) -> bytes:
@@ -92,7 +92,7 @@ class _Service:
     def __init__(self, name: str, statuses: Sequence[Status], records: dict[str, InstanceRecord]) -> None:
         self.statuses = statuses
         self.records = records  # by address
-        tags = sorted({tag for each in records.values() for tag in each.status.instance.tags})
+        tags = sorted({tag for record in records.values() for tag in record.status.instance.tags})
         self.in_services = EncodedElement(orjson.dumps(name) + b":" + orjson.dumps(tags))
         self._checks: dict[ListKind, list[EncodedElement]] = {}
 
@@ -102,7 +102,7 @@ class _Service:
             checks = [check for record in self.records.values() for check in record.in_state]
             is_passing = kind is ListKind.PASSING_CHECKS
             self._checks[kind] = [
-                each for each in checks if kind is ListKind.ALL_CHECKS or each.is_passing == is_passing
+                check for check in checks if kind is ListKind.ALL_CHECKS or check.is_passing == is_passing
             ]
         return self._checks[kind]
 
@@ -155,11 +155,11 @@ class ListCache:
     def _parts(self, topic: ListKey) -> list[EncodedElement]:
         match topic.kind:
             case ListKind.SERVICES:
-                return [each.in_services for each in map(self._service, self._names) if each.records]
+                return [service.in_services for service in map(self._service, self._names) if service.records]
             case ListKind.CATALOG:
-                return [each.in_catalog for each in self._service(topic.service).records.values()]
+                return [record.in_catalog for record in self._service(topic.service).records.values()]
             case ListKind.HEALTH:
-                return [each.in_health for each in self._service(topic.service).records.values()]
+                return [record.in_health for record in self._service(topic.service).records.values()]
             case ListKind.ALL_CHECKS | ListKind.PASSING_CHECKS:
                 return self._node_checks() + self._checks(topic.kind)
             case ListKind.CRITICAL_CHECKS:
@@ -182,7 +182,7 @@ class ListCache:
         service = self._services.get(name)
         if service is None or service.statuses is not statuses:
             before = service.records if service else {}
-            records = {each.instance.address: self._record(each, before) for each in statuses if is_shown(each)}
+            records = {status.instance.address: self._record(status, before) for status in statuses if is_shown(status)}
             service = self._services[name] = _Service(name, statuses, records)
         return service
 

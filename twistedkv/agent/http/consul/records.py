@@ -150,8 +150,8 @@ def _results(status: Status) -> Sequence[CheckResult]:
     Clients derive the health from the checks. So these must agree with the state, also while the report lags behind it.
     """
     if status.state is State.PASSING:
-        results = [each if each.is_passing else replace(each, is_passing=True, output="") for each in status.checks]
-    elif status.state is State.FAILING and all(each.is_passing for each in status.checks):
+        results = [check if check.is_passing else replace(check, is_passing=True, output="") for check in status.checks]
+    elif status.state is State.FAILING and all(check.is_passing for check in status.checks):
         results = [CheckResult(_OWN_CHECK, False, "The instance is not in service.")]
     else:
         results = list(status.checks)

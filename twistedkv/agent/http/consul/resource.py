@@ -73,7 +73,7 @@ class ConsulAPI(Resource):
         return body
 
     async def _body(self, request: Request) -> bytes:
-        _version, *path = (each.decode(errors="replace") for each in request.postpath or () if each)
+        _version, *path = (segment.decode(errors="replace") for segment in request.postpath or () if segment)
         topic = None if path in (_AGENT, _LEADER, _PEERS) else _topic(path)
         if request.method not in (b"GET", b"HEAD"):
             request.setHeader(b"Allow", b"GET, HEAD")
@@ -154,8 +154,8 @@ class ConsulAPI(Resource):
         hosts = {self._node_name, "localhost"}
         with suppress(OSError):  # a sandbox may forbid the question
             for adapter in ifaddr.get_adapters():
-                for each in adapter.ips:
-                    address, *_scope = (each.ip,) if isinstance(each.ip, str) else each.ip
+                for ip in adapter.ips:
+                    address, *_scope = (ip.ip,) if isinstance(ip.ip, str) else ip.ip
                     hosts.add(address)
         return frozenset(hosts)
 

@@ -153,7 +153,7 @@ def build_certificates(
         keeper=keeper,
         span=span,
     )
-    enforcements = [each.enforcement for each in contexts if isinstance(each, ServerContext)]
+    enforcements = [context.enforcement for context in contexts if isinstance(context, ServerContext)]
     revocations = KeyRevoker(
         membership=membership,
         register=register,

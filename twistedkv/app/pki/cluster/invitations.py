@@ -104,7 +104,7 @@ class InvitationIssuer:
             name=request.name,
             is_member=request.is_member,
             endpoints=self._client_urls()[:_MAX_ENDPOINTS],
-            pins=[bytes.fromhex(id_of(each)) for each in self._trust.authorities()],
+            pins=[bytes.fromhex(id_of(ca)) for ca in self._trust.authorities()],
             certificate=certificate.public_bytes(DER),
         )
 
@@ -141,7 +141,7 @@ class InvitationIssuer:
         invitation = self._open_invitation(presented)
         is_member = invitation.use == pb.Issued.MEMBER_INVITATION
         keys = _proven_keys(request.requests, is_member=is_member)
-        key_ids = [key_id(each) for each in keys]
+        key_ids = [key_id(key) for key in keys]
         if invitation.redeemed_by not in ("", " ".join(key_ids)):
             raise refusal(_USED)
         self._check_not_revoked(key_ids)
@@ -155,12 +155,12 @@ class InvitationIssuer:
         await self._record(invitation.key, certificates, member)
 
         response = pb.RedeemResponse(
-            certificates=[each.public_bytes(PEM) for each in certificates],
+            certificates=[certificate.public_bytes(PEM) for certificate in certificates],
             authorities=self._trust.authorities_pem(),
             client_urls=self._client_urls(),
         )
         if is_member:
-            response.peer_urls.extend(url for each in self._membership.voters() for url in each.peer_urls)
+            response.peer_urls.extend(url for voter in self._membership.voters() for url in voter.peer_urls)
             response.max_learners = self._membership.max_learners
         return response
 
@@ -199,7 +199,7 @@ class InvitationIssuer:
     async def _bind(self, invitation: pb.Issued, key_ids: Sequence[str], peer_urls: Sequence[str]) -> None:
         """Reserve the invitation for these keys. Of several callers at the same time, only one succeeds."""
         are_distinct = len(set(key_ids)) == len(key_ids)
-        are_unknown = all(self._register.issued(each) is None for each in key_ids)
+        are_unknown = all(self._register.issued(key) is None for key in key_ids)
         if not (are_distinct and are_unknown):  # the caller would take over the record of somebody else
             raise invalid("an invitation needs new keys")
         bound = pb.Record(issued=invitation)
@@ -209,7 +209,7 @@ class InvitationIssuer:
     async def _add_member(self, peer_urls: Iterable[str], server_key_id: str, name: str) -> MemberInfo:
         """Add a learner, unless an earlier attempt with the same keys has done so."""
         urls = parse_peer_urls(peer_urls)
-        with_same_urls = [each for each in self._membership.listed() if set(each.peer_urls) == set(urls)]
+        with_same_urls = [member for member in self._membership.listed() if set(member.peer_urls) == set(urls)]
         recorded = self._register.issued(server_key_id)
         if recorded is not None:  # an earlier attempt has lost only its response
             member = self._membership.members.get(recorded.member)
@@ -228,12 +228,12 @@ class InvitationIssuer:
     async def _record(
         self, invitation_key: str, certificates: Sequence[x509.Certificate], member: MemberInfo | None
     ) -> None:
-        issued = [described(each, member) for each in certificates]
+        issued = [described(certificate, member) for certificate in certificates]
         # A revocation cannot know the new keys yet. With the invitation's record, this entry fails if one comes first.
         invitation = self._register.issued(invitation_key)
         if invitation is not None:
             issued.insert(0, invitation)
-        await self._writer.propose([pb.Record(issued=each) for each in issued])
+        await self._writer.propose([pb.Record(issued=record) for record in issued])
 
     def _client_urls(self) -> list[str]:
         """The URLs with TLS of all voters, this member's first."""
@@ -253,9 +253,9 @@ def _proven_keys(requests: Sequence[bytes], *, is_member: bool) -> list[Certific
     """The public keys in signing requests, whose signatures prove that the caller has the private ones."""
     count = len(_MEMBER_NAMES) if is_member else 1
     try:
-        parsed = [x509.load_der_x509_csr(each) for each in requests[: count + 1]]  # enough to see that it has too many
-        if len(parsed) == count and all(each.is_signature_valid for each in parsed):
-            return [each.public_key() for each in parsed]
+        parsed = [x509.load_der_x509_csr(der) for der in requests[: count + 1]]  # enough to see that it has too many
+        if len(parsed) == count and all(csr.is_signature_valid for csr in parsed):
+            return [csr.public_key() for csr in parsed]
     except (ValueError, UnsupportedAlgorithm) as error:
         raise invalid(f"invalid signing request: {error}") from error
     invited = "a member" if is_member else "a user"

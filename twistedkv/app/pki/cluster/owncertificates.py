@@ -182,7 +182,7 @@ class ProgressReporter:
         Args:
             authority: the record that this member has carried out. The register may have a later one by now.
         """
-        records = [Record(issued=each) for each in self.unrecorded()]
+        records = [Record(issued=issued) for issued in self.unrecorded()]
         progress = self._progress(authority)
         if progress != self._register.progress(self._member_id):
             records.append(Record(progress=progress))
@@ -217,7 +217,7 @@ class ProgressReporter:
             member=self._member_id,
             authority=id_of(newest) if is_valid_yet else "",
             stage=authority.stage,
-            keys=[id_of(each) for each in self._files.certificates()],
+            keys=[id_of(certificate) for certificate in self._files.certificates()],
             connected=self._connected_by_old(newest) if authority.stage == CLIENTS else (),
             go_programs=go_programs(self._register, self._member_id, self._go_clients()),
             sends_cross_certificates=True,
@@ -228,6 +228,6 @@ class ProgressReporter:
         # Parsing thousands of certificates would take too long, so their bytes are searched for the issuer's name.
         any_of_ours = CA_NAME.encode()
         new_issuer = newest.subject.public_bytes()
-        old = sorted(each for each in self._connected_clients() if any_of_ours in each and new_issuer not in each)
-        names = {common_name(x509.load_der_x509_certificate(each)) or "" for each in for_one_entry(old)}
+        old = sorted(der for der in self._connected_clients() if any_of_ours in der and new_issuer not in der)
+        names = {common_name(x509.load_der_x509_certificate(der)) or "" for der in for_one_entry(old)}
         return sorted(names)

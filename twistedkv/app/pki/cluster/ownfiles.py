@@ -30,7 +30,7 @@ class OwnFiles:
 
     def authorities(self) -> list[x509.Certificate]:
         """The trusted CAs that twistedkv has created."""
-        return [each for each in trusted_authorities(self._files.ca) if is_our_authority(each)]
+        return [ca for ca in trusted_authorities(self._files.ca) if is_our_authority(ca)]
 
     def certificates(self) -> list[x509.Certificate]:
         """The member's own certificates, for server, peer and client."""
@@ -57,7 +57,7 @@ class OwnFiles:
 
     def has_keys_of(self, authorities: Sequence[x509.Certificate]) -> bool:
         """Whether this member has the keys of all these CAs."""
-        return all(self.issuer(each) is not None for each in authorities)
+        return all(self.issuer(ca) is not None for ca in authorities)
 
     def keys_in(self, content: bytes, authorities: Sequence[x509.Certificate]) -> list[Key]:
         """The keys of these CAs in the content of another ``ca.key``. Other keys are left out.
@@ -65,7 +65,7 @@ class OwnFiles:
         Raises:
             ValueError: the content has no key, or one that cannot be used.
         """
-        return [each.key for each in issuers_among(authorities, parse_keys(content, self._files.ca.key))]
+        return [issuer.key for issuer in issuers_among(authorities, parse_keys(content, self._files.ca.key))]
 
     def add_keys(self, keys: Iterable[Key]) -> None:
         """Save more keys of CAs."""
@@ -79,7 +79,7 @@ class OwnFiles:
         authorities = authorities_of(authority)
         if self.authorities() != authorities:
             # The keys come first. Once ca.crt is changed, a failed attempt to drop the old key would not be repeated.
-            self._write_keys([each.key for each in issuers_among(authorities, self.keys())])
+            self._write_keys([issuer.key for issuer in issuers_among(authorities, self.keys())])
             replace_file(files.ca.certificate, with_authorities(files.ca.certificate.read_bytes(), authorities))
         for pair in files.leaves.values():
             issuer = self.issuer(signer_of(authorities, authority.stage, for_client=pair is files.client))
@@ -92,7 +92,7 @@ class OwnFiles:
             return
         known = set(self._revoked.read_text("latin-1").split()) if self._revoked.exists() else set()
         if not known.issuperset(keys):
-            lines = [f"{each}\n" for each in sorted(known.union(keys))]
+            lines = [f"{key}\n" for key in sorted(known.union(keys))]
             replace_file(self._revoked, "".join(lines).encode("latin-1"))
 
     def replace_client_key(self, issuer: Issuer, span: ClockRange) -> None:

@@ -65,15 +65,15 @@ class CertificatePeers:
     def connected(self) -> set[int]:
         """The IDs of this member and those that it is connected to."""
         return {
-            each
-            for each in self._membership.members
-            if each == self._member_id or self._peers.active_since(each) is not None
+            peer
+            for peer in self._membership.members
+            if peer == self._member_id or self._peers.active_since(peer) is not None
         }
 
     def outsiders(self) -> list[MemberInfo]:
         """The members that have been started, but have never reported to the register."""
-        started = [each for each in self._membership.listed() if each.name]
-        return [each for each in started if not self._register.has_reported(each.id)]
+        started = [member for member in self._membership.listed() if member.name]
+        return [member for member in started if not self._register.has_reported(member.id)]
 
     def use_key_of(self, issued: Issued) -> bool:
         """Whether this record is of another member that still uses the key. Members may have copies of one key."""
@@ -143,7 +143,7 @@ class CertificatePeers:
         authorities = [] if self._trust.excluded_because else self._files.authorities()
         status = _Status(
             obstacle=self._trust.why_not_manageable(),
-            authorities=[id_of(each) for each in authorities],
+            authorities=[id_of(ca) for ca in authorities],
             has_key=self._files.has_keys_of(authorities),
         )
         return CompleteResponse(200, JSON, json.dumps(asdict(status)).encode())

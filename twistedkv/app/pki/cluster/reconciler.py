@@ -166,7 +166,7 @@ class CertificateReconciler(PeriodicTask, Collector):
     async def _wait_for_reports(self) -> None:
         """Give the members that run a moment to record the certificates that they have seen."""
         for _ in range(_REPORT_INTERVALS):
-            unreported = {each.id for each in self._others.outsiders()}
+            unreported = {member.id for member in self._others.outsiders()}
             if unreported.isdisjoint(self._others.connected()):
                 return
             if not self.running:

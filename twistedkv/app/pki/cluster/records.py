@@ -49,7 +49,7 @@ class RegistryWriter:
 
     async def forget(self, issued: Iterable[Issued]) -> None:
         """Delete the records of any number of keys."""
-        deletions = [Record(issued=each, is_deleted=True) for each in in_fixed_order(issued)]
+        deletions = [Record(issued=record, is_deleted=True) for record in in_fixed_order(issued)]
         for start in range(0, len(deletions), MAX_RECORDS):
             await self.propose(deletions[start : start + MAX_RECORDS])
 
@@ -89,4 +89,4 @@ def described(certificate: x509.Certificate, member: MemberInfo | None = None) -
 
 def authorities_of(authority: Authority) -> list[x509.Certificate]:
     """The CAs in the register's record. There are two during a replacement, the old one first."""
-    return [x509.load_der_x509_certificate(each) for each in authority.certificates]
+    return [x509.load_der_x509_certificate(der) for der in authority.certificates]

@@ -108,7 +108,7 @@ class KeyRevoker:
         """
         own_key = key_id_in(caller.certificate)
         with ExitStack() as stack:
-            if any(each.key == own_key and not each.is_revoked for each in issued):
+            if any(record.key == own_key and not record.is_revoked for record in issued):
                 for enforcement in self._enforcements:
                     stack.enter_context(
                         enforcement.sparing(ConnectionOrigin(caller.host, caller.port, caller.certificate))
@@ -118,11 +118,11 @@ class KeyRevoker:
     async def _revoke_all(self, select: Callable[[], list[Issued]]) -> list[Issued]:
         while True:  # more records may match after each entry, for example if an invitation was redeemed meanwhile
             selected = select()
-            left = in_fixed_order(each for each in selected if not each.is_revoked)
+            left = in_fixed_order(issued for issued in selected if not issued.is_revoked)
             if not left:
                 return selected
             with suppress(RegistryChangedError):  # a renewal has changed a record, which must not save its key
-                await self._writer.propose([revocation(each) for each in for_one_entry(left)])
+                await self._writer.propose([revocation(issued) for issued in for_one_entry(left)])
 
     # --- what a revocation names ---------------------------------------------------------------------
 
@@ -136,31 +136,31 @@ class KeyRevoker:
         if request.certificate:
             found = [self._by_certificate(request.certificate, known)]
         else:
-            with_name = [each for each in known.values() if each.name == request.name]
+            with_name = [issued for issued in known.values() if issued.name == request.name]
             if with_name:
                 return self._without_members(with_name)
             found = _by_id(request.name, known)
-        for each in found:
-            self._check_dispensable(each)
+        for issued in found:
+            self._check_dispensable(issued)
         return found
 
     def _known(self) -> dict[str, Issued]:
         """The records by key, with those that this member has not yet written."""
         unrecorded = self._reporter.unrecorded() if self._trust.is_managed else []
-        return {each.key: each for each in (*unrecorded, *self._register.all_issued())}
+        return {issued.key: issued for issued in (*unrecorded, *self._register.all_issued())}
 
     def _of_user(self, name: str) -> list[Issued]:
         if name == CLIENT_NAME:  # the administrators' certificates have this name, and do not depend on such a user
             return []
-        with_name = [each for each in self._known().values() if each.name == name]
-        return [each for each in with_name if each.use in _USES_OF_USERS and not each.member]
+        with_name = [issued for issued in self._known().values() if issued.name == name]
+        return [issued for issued in with_name if issued.use in _USES_OF_USERS and not issued.member]
 
     def _without_members(self, with_name: list[Issued]) -> list[Issued]:
         """A name never stands for the keys of a current member, because a user may have the same name."""
         members = self._membership.members
-        others = [each for each in with_name if each.member not in members and not self._member_using(each)]
+        others = [issued for issued in with_name if issued.member not in members and not self._member_using(issued)]
         # If only the member's used invitation is left, the member was meant.
-        if len(others) < len(with_name) and all(each.redeemed_by for each in others):
+        if len(others) < len(with_name) and all(issued.redeemed_by for issued in others):
             raise refusal(
                 f"{with_name[0].name} is a member, and `tkv member remove` revokes its certificates; to revoke only "
                 "its client.crt, give that file or its ID from `tkv certs list`"
@@ -174,11 +174,11 @@ class KeyRevoker:
         except ValueError as error:
             raise invalid("this is not a certificate") from error
         authorities = self._trust.authorities()
-        if any(given.key == id_of(each) for each in authorities):
+        if any(given.key == id_of(ca) for ca in authorities):
             raise refusal("this is the certificate of the CA; `tkv certs rotate-ca` replaces it")
         if given.key in known:
             return known[given.key]
-        if given.issuer.startswith(CA_NAME) and not any(is_signed_by(certificate, each) for each in authorities):
+        if given.issuer.startswith(CA_NAME) and not any(is_signed_by(certificate, ca) for ca in authorities):
             raise refusal("this certificate is from another cluster, or from a CA that was replaced")
         return given
 
@@ -207,7 +207,7 @@ class KeyRevoker:
 
 def _by_id(beginning: str, known: dict[str, Issued]) -> list[Issued]:
     is_id = len(beginning) >= _MIN_ID
-    found = [each for key, each in known.items() if is_id and key.startswith(beginning.lower())]
+    found = [issued for key, issued in known.items() if is_id and key.startswith(beginning.lower())]
     if not found:
         raise refusal(f"no member has seen a certificate of {beginning!r}; see `tkv certs list`, or name its file")
     return found
@@ -253,9 +253,11 @@ class RevocationConfirmer:
 
         A member that has never started is left out, because it catches up with the log before it serves clients.
         """
-        members = [each for each in self._applier.membership.listed() if each.name or each.id == self._member_id]
+        members = [
+            member for member in self._applier.membership.listed() if member.name or member.id == self._member_id
+        ]
         index = self._applier.applied_index
-        outcomes = await all_of([Deferred.fromCoroutine(self._outcome(each.id, index)) for each in members])
+        outcomes = await all_of([Deferred.fromCoroutine(self._outcome(member.id, index)) for member in members])
         return [
             Confirmation(member=name_of(member), outcome=outcome, client_urls=member.client_urls)
             for member, outcome in zip(members, outcomes, strict=True)

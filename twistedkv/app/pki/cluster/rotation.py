@@ -120,7 +120,7 @@ def _leave_clients(register: CertificateRegistry, now: datetime) -> list[Record]
         return []
     left_behind = in_fixed_order(_needing_old(register, now))  # only if it is forced
     if left_behind:
-        return [revocation(each) for each in for_one_entry(left_behind)]  # this closes their connections
+        return [revocation(issued) for issued in for_one_entry(left_behind)]  # this closes their connections
     return [_in_stage(authority, SERVERS, now)]
 
 
@@ -151,10 +151,10 @@ def links_of(authority: Authority) -> list[CrossCertificate]:
     """The cross-certificates in the register's record, the latest one first."""
     return [
         CrossCertificate(
-            authority=x509.load_der_x509_certificate(each.certificate),
-            cross_certificate=x509.load_der_x509_certificate(each.cross_certificate),
+            authority=x509.load_der_x509_certificate(previous.certificate),
+            cross_certificate=x509.load_der_x509_certificate(previous.cross_certificate),
         )
-        for each in authority.predecessors
+        for previous in authority.predecessors
     ]
 
 
@@ -191,7 +191,7 @@ def go_programs(register: CertificateRegistry, member_id: int, connected: Iterab
     if register.authority.stage not in (TRUSTING, CLIENTS):
         return []
     earlier = register.progress(member_id).go_programs
-    present = [id_of(x509.load_der_x509_certificate(each)) for each in for_one_entry(sorted(connected))]
+    present = [id_of(x509.load_der_x509_certificate(der)) for der in for_one_entry(sorted(connected))]
     return for_one_entry(dict.fromkeys([*earlier, *present]))
 
 
@@ -202,7 +202,7 @@ def with_restarts(register: CertificateRegistry, members: Sequence[MemberInfo], 
     """
     record = Record(authority=register.authority)  # a copy
     newest_name = common_name(authorities_of(register.authority)[-1])
-    renewed = [each.key for each in _to_restart(register, members, now) if each.issuer == newest_name]
+    renewed = [issued.key for issued in _to_restart(register, members, now) if issued.issuer == newest_name]
     record.authority.restarted.extend(renewed)
     return record
 
@@ -214,14 +214,14 @@ def notes_on_old_programs(register: CertificateRegistry, members: Sequence[Membe
         return []
     reach = reach_of(authorities_of(authority)[-1], links_of(authority), now)
     notes = [
-        f'Programs that trust only the old CA "{common_name(each.link.authority)}" ({id_of(each.link.authority)[:8]}) '
-        f"can verify the members until {each.until:%Y-%m-%d}; restart them before then."
-        for each in reach
+        f'Programs that trust only the old CA "{common_name(expiry.link.authority)}" ({id_of(expiry.link.authority)[:8]}) '
+        f"can verify the members until {expiry.until:%Y-%m-%d}; restart them before then."
+        for expiry in reach
     ]
     if reach:
         notes += [
-            f"They cannot verify {name_of(each)} until it is upgraded, because it runs an earlier release."
-            for each in _of_earlier_releases(register, members)
+            f"They cannot verify {name_of(member)} until it is upgraded, because it runs an earlier release."
+            for member in _of_earlier_releases(register, members)
         ]
     elif authority.stage != STEADY:
         notes.append(
@@ -235,17 +235,17 @@ def _predecessors(authority: x509.Certificate, links: Sequence[CrossCertificate]
     """The records of the links that a CA still uses. Dates do not count, so that a wrong clock deletes none."""
     return [
         Predecessor(
-            certificate=each.link.authority.public_bytes(DER),
-            cross_certificate=each.link.cross_certificate.public_bytes(DER),
+            certificate=expiry.link.authority.public_bytes(DER),
+            cross_certificate=expiry.link.cross_certificate.public_bytes(DER),
         )
-        for each in reach_of(authority, links)
+        for expiry in reach_of(authority, links)
     ]
 
 
 def _of_earlier_releases(register: CertificateRegistry, members: Sequence[MemberInfo]) -> list[MemberInfo]:
     """The members that follow the register, but send no cross-certificates."""
-    following = [each for each in members if register.has_reported(each.id)]
-    return [each for each in following if not register.progress(each.id).sends_cross_certificates]
+    following = [member for member in members if register.has_reported(member.id)]
+    return [member for member in following if not register.progress(member.id).sends_cross_certificates]
 
 
 def _to_restart(register: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[Issued]:
@@ -256,4 +256,4 @@ def _to_restart(register: CertificateRegistry, members: Sequence[MemberInfo], no
         return []
     seen = {key for member in members for key in register.progress(member.id).go_programs}
     found = [register.issued(key) for key in seen.difference(authority.restarted)]
-    return in_fixed_order(each for each in found if each is not None and not each.is_revoked)
+    return in_fixed_order(issued for issued in found if issued is not None and not issued.is_revoked)

@@ -118,13 +118,13 @@ class CARotator:
         # A restored register may have records of another CA. They stay valid only if ours has replaced that CA.
         is_first_authority = common_name(authorities[0]) == CA_NAME
         if is_first_authority:
-            await self._writer.forget([each for each in self._register.all_issued() if not each.is_revoked])
+            await self._writer.forget([issued for issued in self._register.all_issued() if not issued.is_revoked])
         await self._set_authorities(authorities)
         _log.info("the cluster manages its certificates from now on")
 
     def _check_can_begin(self, authorities: Sequence[x509.Certificate]) -> None:
         # The register and invitations name their CA only by its subject.
-        have_same_name = len({each.subject for each in authorities}) < len(authorities)
+        have_same_name = len({ca.subject for ca in authorities}) < len(authorities)
         if len(authorities) > 1 and (have_same_name or not self._files.has_keys_of(authorities)):
             raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
         self._trust.issuer(for_client=True)  # raises an error without the CA's key
@@ -183,12 +183,14 @@ class CARotator:
     async def _forget_expired(self, now: datetime) -> None:
         """Revoked keys stay, because they could get a new certificate."""
         limit_s = (now - _FORGET_AFTER).timestamp()
-        expired = [each for each in self._register.all_issued() if each.expires < limit_s and not each.is_revoked]
-        await self._writer.forget([each for each in expired if not self._others.use_key_of(each)])
+        expired = [
+            issued for issued in self._register.all_issued() if issued.expires < limit_s and not issued.is_revoked
+        ]
+        await self._writer.forget([issued for issued in expired if not self._others.use_key_of(issued)])
 
     async def _set_authorities(self, authorities: Sequence[x509.Certificate]) -> None:
         authority = Authority(
-            certificates=[each.public_bytes(DER) for each in authorities],
+            certificates=[ca.public_bytes(DER) for ca in authorities],
             stage=TRUSTING if len(authorities) > 1 else STEADY,
             since=int(self._span().latest.timestamp()),
             predecessors=self._register.authority.predecessors,

@@ -109,7 +109,7 @@ class CertificateService:
         now = self._now()
         if id_of(old) in self._register.revoked or old.not_valid_after_utc <= now:
             raise refusal("this certificate was revoked or has expired; ask for a new invitation")
-        if not any(is_signed_by(old, each) for each in self._trust.authorities()):
+        if not any(is_signed_by(old, ca) for ca in self._trust.authorities()):
             raise refusal("this certificate is not from the cluster's own CA; renew it where it was issued")
         response = pb.RenewResponse(authorities=self._trust.authorities_pem())
         if request.is_forced or is_due(old, now) or not is_signed_by(old, issuer.certificate):
@@ -128,7 +128,7 @@ class CertificateService:
         self._check_administrator(call)
         await self._until_readable()
         recorded = self._register.all_issued() if self._trust.is_managed else []
-        latest = {each.key: each for each in (*recorded, *self._reporter.unrecorded())}
+        latest = {issued.key: issued for issued in (*recorded, *self._reporter.unrecorded())}
         return self._status(latest.values())
 
     async def _revoke(self, call: Call) -> bytes:
@@ -189,9 +189,9 @@ class CertificateService:
             response.authority.CopyFrom(self._register.authority)
             response.waiting_for.extend(awaited)
             response.notes.extend(notes_on_old_programs(self._register, self._membership.listed(), reached))
-            response.outsiders.extend(name_of(each) for each in self._others.outsiders())
+            response.outsiders.extend(name_of(member) for member in self._others.outsiders())
         else:
-            response.authority.certificates.extend(each.public_bytes(DER) for each in self._trust.authorities())
+            response.authority.certificates.extend(ca.public_bytes(DER) for ca in self._trust.authorities())
         return self._encoded(response)
 
     def _encoded(self, response: Message) -> bytes:

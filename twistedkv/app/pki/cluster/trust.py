@@ -63,7 +63,7 @@ class TrustedAuthorities:
 
     def authorities_pem(self) -> bytes:
         """The content of a CA file with :meth:`authorities`."""
-        return b"".join(each.public_bytes(PEM) for each in self.authorities())
+        return b"".join(ca.public_bytes(PEM) for ca in self.authorities())
 
     def issuer(self, *, for_client: bool) -> Issuer:
         """The CA that signs now for clients, or else for servers and peers.

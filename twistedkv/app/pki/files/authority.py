@@ -92,7 +92,7 @@ def ensure_issuers(ca: KeyPairFiles, now: datetime | ClockRange) -> list[Issuer]
         issuers = _read_issuers(ca)
     except (OSError, ValueError, TypeError) as error:
         raise CertificateFileError(f"the CA in {ca.certificate.parent} cannot be used: {error}") from error
-    valid = [each for each in issuers if each.certificate.not_valid_after_utc > ClockRange.of(now).now]
+    valid = [issuer for issuer in issuers if issuer.certificate.not_valid_after_utc > ClockRange.of(now).now]
     if not valid:
         raise CertificateFileError(f"the CA in {ca.certificate} has expired")
     return valid

@@ -95,7 +95,7 @@ def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) ->
     remember_reading(config, wall_s)  # first, or the dates of new certificates would pass for earlier readings
     span = span_at(config, wall_s)
     if has_authority(directory):
-        last_end = max(each.not_valid_after_utc for each in trusted_authorities(own_files(config).ca))
+        last_end = max(ca.not_valid_after_utc for ca in trusted_authorities(own_files(config).ca))
         if last_end <= span.now:  # no certificate could be valid by this clock, so only the other time matters
             span = ClockRange.of(span.reached)
     return ensure_certificates(directory, hosts, now=span, days=validity_days(config))

@@ -110,7 +110,7 @@ def parse_keys(content: bytes, file: Path) -> list[Key]:
     """
     blocks = PEM_KEY.findall(content) or [content]  # without any key, the parser says what is wrong
     try:
-        return [_load_key(each) for each in blocks]
+        return [_load_key(block) for block in blocks]
     except TypeError:
         raise ValueError(f"{file.name} is encrypted; `openssl pkey -in {file} -out FILE` decrypts it") from None
     except UnsupportedAlgorithm as error:

@@ -124,4 +124,4 @@ def _end_and_name(certificate: bytes) -> tuple[float, str] | None:
 
 def _end_s(file: str, in_use: Mapping[str, bytes]) -> float:
     content = in_use.get(file) or Path(file).read_bytes()
-    return min(each.not_valid_after_utc.timestamp() for each in x509.load_pem_x509_certificates(content))
+    return min(certificate.not_valid_after_utc.timestamp() for certificate in x509.load_pem_x509_certificates(content))

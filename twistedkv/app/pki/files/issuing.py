@@ -183,7 +183,7 @@ def reissue(
     certificate = old = read_certificate(pair)
     if issuer is not None and not is_signed_by(old, issuer.certificate):
         certificate = issuer.issue(old.subject, own_key(pair).public_key(), span, days, hosts_of(old))
-    chain = [each.link.cross_certificate for each in reach_of(certificate, links, span.reached)]
+    chain = [expiry.link.cross_certificate for expiry in reach_of(certificate, links, span.reached)]
     if certificate != old or chain != read_chain(pair):
         replace_file(pair.certificate, _pem([certificate, *chain]))  # at once, so that no client misses the chain
 
@@ -214,7 +214,7 @@ def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: date
 
 def _copy_revoked(source: Path, copy: Path) -> None:
     """Let a new member refuse the keys that the member with the CA has refused."""
-    keys = {key for each in (source, copy) if each.exists() for key in each.read_bytes().split()}
+    keys = {key for path in (source, copy) if path.exists() for key in path.read_bytes().split()}
     if keys:
         replace_file(copy, b"".join(key + b"\n" for key in sorted(keys)))
 
@@ -230,7 +230,7 @@ def _issue_missing(
         except (OSError, ValueError):
             _write(pair, own_key(pair), issuers[0], name=name, hosts=wanted, now=now, days=days)
             continue
-        issuer = next((each for each in issuers if is_signed_by(old, each.certificate)), issuers[0])
+        issuer = next((issuer for issuer in issuers if is_signed_by(old, issuer.certificate)), issuers[0])
         is_faulty = bool(_fault(pair, [issuer.certificate], wanted, is_peer=name == PEER_NAME))
         if is_faulty or _needs_new_dates(old, issuer.certificate, ClockRange.of(now), days):
             kept = hosts_of(old)[:_MAX_KEPT_HOSTS]
@@ -283,7 +283,7 @@ def _kept_chain(pair: KeyPairFiles, renewed: x509.Certificate) -> list[x509.Cert
 
 
 def _pem(certificates: Sequence[x509.Certificate]) -> bytes:
-    return b"".join(each.public_bytes(PEM) for each in certificates)
+    return b"".join(certificate.public_bytes(PEM) for certificate in certificates)
 
 
 def _fault(

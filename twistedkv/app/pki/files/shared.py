@@ -135,11 +135,11 @@ def _is_same_or_later(ca: KeyPairFiles, stored: _Content, now: datetime) -> bool
 
 def _generation(certificates: bytes) -> _Generation:
     try:
-        ours = [each for each in x509.load_pem_x509_certificates(certificates) if is_our_authority(each)]
+        ours = [ca for ca in x509.load_pem_x509_certificates(certificates) if is_our_authority(ca)]
     except ValueError:
         return _Generation()
-    successors = [each for each in ours if common_name(each) != CA_NAME]
+    successors = [ca for ca in ours if common_name(ca) != CA_NAME]
     if not successors:
         return _Generation()
-    newest_begins = max(each.not_valid_before_utc for each in successors)
+    newest_begins = max(ca.not_valid_before_utc for ca in successors)
     return _Generation(newest_begins.timestamp(), has_dropped_old=len(ours) == 1)

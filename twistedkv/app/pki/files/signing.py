@@ -128,7 +128,7 @@ def hosts_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
 
 def host_names(certificate: x509.Certificate) -> list[str]:
     """The host names and IP addresses among the subject alternative names, as text."""
-    return [str(each.value) for each in hosts_of(certificate) if isinstance(each, x509.DNSName | x509.IPAddress)]
+    return [str(host.value) for host in hosts_of(certificate) if isinstance(host, x509.DNSName | x509.IPAddress)]
 
 
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
