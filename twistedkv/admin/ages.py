@@ -1,4 +1,4 @@
-"""Ages and other durations, as people read them."""
+"""Formats ages and other durations for people."""
 
 from __future__ import annotations
 

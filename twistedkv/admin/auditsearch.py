@@ -1,4 +1,4 @@
-"""Who has changed a key. Only the member that took a call has it in its audit log, so all members are asked."""
+"""Finds out who changed a key. Only the member that took a call has it in its audit log, so all members are asked."""
 
 from __future__ import annotations
 

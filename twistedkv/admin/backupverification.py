@@ -1,4 +1,4 @@
-"""Asks members for a test restore of their newest backup. Only they are sure to have the credentials and the key."""
+"""Asks members to verify their newest backup by a test restore. Only they are sure to have credentials and key."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseRequest, RehearseRespo
 
 PATIENCE_S: Final = 30.0  # for those who do not want to wait for a large store
 
-_REPLY_S: Final = 10.0  # beyond the patience
+_REPLY_S: Final = 10.0  # beyond the time that the member waits for its result
 _LONGEST_S: Final = 3900.0  # a member gives up after an hour
 _VERIFY: Final = "run `tkv snapshot verify LOCATION` on a machine that has the credentials and the key"
 
 
 class _NewestBackup(NamedTuple):
-    """Members that report the same one share their directory or bucket."""
+    """Identifies a member's newest backup. Members that report the same one share a backup store."""
 
     time_s: float
     size_bytes: float
 
 
 async def rehearse_restores(channel: Channel, members: Sequence[MemberFacts], patience_s: float) -> list[Finding]:
-    """Ask one member for each directory or bucket. There are no findings if no member makes backups.
+    """Have one member for each backup store verify it. There are no findings if no member makes backups.
 
     Args:
         patience_s: see ``RehearseRequest`` in ``diagnosis.proto``; 0 waits for a new result.
@@ -48,16 +48,16 @@ async def rehearse_restores(channel: Channel, members: Sequence[MemberFacts], pa
 
 
 def choose_members(members: Sequence[MemberFacts]) -> list[MemberFacts]:
-    """One member for each place that has a backup. It is the same one each time, because it remembers its result."""
-    by_place: dict[_NewestBackup, list[MemberFacts]] = defaultdict(list)
+    """One member for each store that has a backup. It is the same one each time, because it remembers its result."""
+    by_store: dict[_NewestBackup, list[MemberFacts]] = defaultdict(list)
     for member in members:
         newest = _NewestBackup(
             time_s=member.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0),
             size_bytes=member.metrics.get("twistedkv_backup_last_size_bytes", 0),
         )
         if newest.time_s:
-            by_place[newest].append(member)
-    return [min(sharing, key=_unsuitability) for sharing in by_place.values()]
+            by_store[newest].append(member)
+    return [min(sharing, key=_unsuitability) for sharing in by_store.values()]
 
 
 def _unsuitability(member: MemberFacts) -> tuple[bool, ...]:
@@ -66,7 +66,7 @@ def _unsuitability(member: MemberFacts) -> tuple[bool, ...]:
 
 
 def examine_rehearsal(member: MemberFacts, response: RehearseResponse) -> Iterator[Finding]:
-    """The findings about one place."""
+    """The findings about the verification of one backup store."""
     backup = f"the newest backup in {response.place}"
     if response.HasField("last"):
         yield _last_result(member, response, backup)

@@ -42,7 +42,7 @@ _MAX_CLIENT_WARNINGS: Final = 10
 
 
 def examine(facts: ClusterFacts) -> list[Finding]:
-    """The findings of all checks."""
+    """Run all checks, and return their findings."""
     return [finding for check in _CHECKS for finding in check(facts)]
 
 

@@ -42,7 +42,7 @@ def check_keys(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _is_encrypted(member: MemberFacts) -> bool | None:
-    """None if that is unknown."""
+    """Whether the member encrypts its data; None if that is unknown."""
     if member.inspection is not None:
         return bool(member.inspection.key)
     if member.probe is not None:

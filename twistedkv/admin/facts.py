@@ -1,4 +1,4 @@
-"""Collects the facts that :mod:`twistedkv.admin.checks` examines."""
+"""Collects the facts about a cluster that :mod:`twistedkv.admin.checks` evaluates."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Finding:
 
     @property
     def fields(self) -> dict[str, str]:
-        """For JSON."""
+        """The finding's fields, for JSON."""
         return {"level": self.level.value, "text": self.text} | ({"advice": self.advice} if self.advice else {})
 
 
@@ -94,32 +94,32 @@ class MemberFacts:
 
     @property
     def is_replica(self) -> bool:
-        """Whether it is a learner that serves all requests."""
+        """Whether the member is a learner that serves all requests."""
         return is_replica(self.name, self.is_learner)
 
     @property
     def is_plain_learner(self) -> bool:
-        """Whether it is a learner that refuses most requests."""
+        """Whether the member is a learner that refuses most requests."""
         return self.is_learner and not self.is_replica
 
     @property
     def is_up(self) -> bool:
-        """Whether it responds at all."""
+        """Whether the member responds at all."""
         return self.status is not None or self.refuses
 
     @property
     def is_stuck(self) -> bool:
-        """Whether it reports that it cannot write its log or cannot apply changes."""
+        """Whether the member reports that it cannot write its log or cannot apply changes."""
         return bool(self.reason_for(LOG_FAILS) or self.reason_for(APPLY_WAITS))
 
     @property
     def was_inspected(self) -> bool:
-        """Whether it was asked to test its links, which all members with a status are."""
+        """Whether the member was asked to test its links, which all members with a status are."""
         return self.inspection is not None or bool(self.inspection_error)
 
     @property
     def lacks_diagnosis(self) -> bool:
-        """Whether its program cannot test its links."""
+        """Whether the member's program cannot test its links."""
         return self.inspection_error == NO_DIAGNOSIS
 
     def reason_for(self, failure: str) -> str:
@@ -132,12 +132,12 @@ class MemberFacts:
 
     @property
     def metrics(self) -> ScrapedMetrics:
-        """Its metrics, if they are known."""
+        """The member's metrics, if they are known."""
         return self.probe.metrics if self.probe is not None else ScrapedMetrics()
 
     @property
     def release(self) -> str:
-        """Its program and version, such as "twistedkv 0.2.0", or only the version of etcd whose API it has."""
+        """The member's program and version, such as "twistedkv 0.2.0", or only the version of its etcd API."""
         for build in self.metrics.samples("twistedkv_build_info"):
             return f"twistedkv {build.labels.get('version', '')}"
         if self.metrics.samples(CERTIFICATE_ENDS):
@@ -163,7 +163,7 @@ class ClusterFacts:
 
 
 def names_of(members: Iterable[MemberFacts]) -> str:
-    """Their names with commas between them, each only once."""
+    """The members' names with commas between them, each only once."""
     return ", ".join({member.member_id: member.name for member in members}.values())
 
 
@@ -224,7 +224,7 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
 
 
 async def _client_expiry_times(channel: Channel, facts: ClusterFacts, timeout_s: float | None) -> dict[str, datetime]:
-    """Those of the connected clients that expire soon and, for an administrator, of all clients in the register."""
+    """Expiry times of connected clients that expire soon and, for an administrator, of all clients in the registry."""
     ends_s: dict[str, float] = {}
     for member in facts.members:
         for sample in member.metrics.samples(CLIENT_CERTIFICATE_ENDS):
@@ -234,8 +234,8 @@ async def _client_expiry_times(channel: Channel, facts: ClusterFacts, timeout_s:
     if working and any(member.metrics.get(RENEWAL_ENABLED, 0) for member in facts.members):
         with suppress(KVError):
             async with channel.only(next(iter(working.values()))) as server:
-                register = await server.unary(methods.LIST_CERTIFICATES, ListRequest(), timeout_s)
-            for issued in register.issued:
+                registry = await server.unary(methods.LIST_CERTIFICATES, ListRequest(), timeout_s)
+            for issued in registry.issued:
                 is_valid = not issued.is_revoked and issued.expires > facts.now.timestamp()
                 if is_valid and issued.use == Issued.CLIENT and not issued.member and issued.expires not in connected:
                     ends_s[f"the client {issued.name} (ID {issued.key[:8]})"] = issued.expires
@@ -265,7 +265,7 @@ async def _with_quotas(channel: Channel, facts: ClusterFacts, timeout_s: float |
 
 
 async def _inspect(channel: Channel, members: Sequence[MemberFacts]) -> list[MemberFacts]:
-    """Have each member with a status test its links, and tell its keys."""
+    """Have each member with a status test its links, and report the IDs of its encryption keys."""
     ids = {member.endpoints[0]: member.member_id for member in members if member.status is not None}
     answers, errors = await ask_all(
         channel, ids, lambda server: server.unary(methods.INSPECT, InspectRequest(), _INSPECT_S), patient=False

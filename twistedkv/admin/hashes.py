@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class HashRound(NamedTuple):
-    """The responses of all members, by their IDs.
+    """One round of hash requests: the responses of all members, by their IDs.
 
     Attributes:
         before, after: their status before and after they computed the hashes.

@@ -1,4 +1,4 @@
-"""Judges the links between the members. Each member has tested those that begin at it."""
+"""Checks the network links between the members. Each member has tested its outgoing ones."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class _Direction(NamedTuple):
 
     @property
     def tests(self) -> list[Link]:
-        """One for each peer URL of the target; none if the link was not tested."""
+        """One test result for each peer URL of the target; none if the link was not tested."""
         links = self.source.inspection.links if self.source.inspection is not None else ()
         return [link for link in links if link.member == self.target.member_id]
 
@@ -37,7 +37,7 @@ class _Direction(NamedTuple):
 
 
 class _Failure(NamedTuple):
-    """What several members may have in common who fail to reach another one."""
+    """A failure to reach a member, which several other members may have in common."""
 
     target_id: int
     url: str
@@ -45,7 +45,7 @@ class _Failure(NamedTuple):
 
 
 def check_links(facts: ClusterFacts) -> Iterator[Finding]:
-    """Members that do not respond are left out, because they have a finding already. Replicas need no common link."""
+    """Report broken links. Members that do not respond have a finding already, and replicas need no common link."""
     responding = [member for member in facts.members if member.was_inspected]
     pairs = (_Direction(source, target) for source, target in permutations(responding, 2))
     directions = [pair for pair in pairs if not (pair.source.is_replica and pair.target.is_replica)]

@@ -93,7 +93,7 @@ def _encryption(members: Sequence[MemberFacts]) -> Finding:
 
 
 def _redundancy(facts: ClusterFacts) -> Finding:
-    """Only addresses can be compared: different ones may still belong to one machine."""
+    """Check that the cluster survives the loss of a machine. Different addresses may still belong to one machine."""
     voters, _, quorum = count_votes(facts.members)
     if voters == 1 and STANDBY_WAITS in facts.standbys.values():
         return Finding(Severity.OK, "the only member has a standby")
@@ -114,7 +114,7 @@ def _redundancy(facts: ClusterFacts) -> Finding:
 
 
 def _peer_hosts(member: MemberFacts) -> set[str]:
-    """The hosts in its peer URLs. All loopback addresses count as one."""
+    """The hosts in a member's peer URLs. All loopback addresses count as one."""
     hosts = (Endpoint.parse(url).host for url in member.peer_urls)
     return {"localhost" if host in LOOPBACK_HOSTS or host.startswith("127.") else host for host in hosts}
 

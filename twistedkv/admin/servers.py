@@ -1,4 +1,4 @@
-"""The status of each server of a cluster."""
+"""Fetches the status of each server of a cluster."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def get_status(server: Channel) -> pb.StatusResponse:
 
 
 def newest_of(answers: Answers[pb.StatusResponse]) -> Endpoint:
-    """The server with the newest data. Servers with damaged data or without a leader are the last resort."""
+    """The server with the newest data. Servers with corrupt data or without a leader are the last resort."""
 
     def rank(answer: tuple[Endpoint, pb.StatusResponse]) -> tuple[bool, bool, int]:
         status = answer[1]

@@ -11,7 +11,7 @@ from twistedkv.storage.backend import BACKLOG_BYTES, BACKLOG_ROWS
 
 
 def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
-    """Each member gets at most one finding, because its log and its database are usually on the same disk or server."""
+    """Report stuck members, once each, because a member's log and database are usually on the same disk or server."""
     for member in facts.members:
         finding = _reported_by(member)
         if finding is not None:

@@ -66,26 +66,26 @@ def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[
 
 @dataclass
 class ProgramEnvironment:
-    """The variables from the keys below some prefixes, of which later ones override."""
+    """A program's environment variables, from the keys below some prefixes. Later prefixes override earlier ones."""
 
     channel: Channel
     prefixes: Sequence[str]
     allowed: Sequence[str]
 
     async def read(self) -> dict[str, str]:
-        """Read all at one revision. Raises CommandError if a program cannot have them."""
-        self._reading = TrackedReads(self.channel)
+        """Read all variables at one revision. Raises CommandError if a program cannot have them."""
+        self._reads = TrackedReads(self.channel)
         variables: dict[str, str] = {}
         for prefix in map(os.fsencode, self.prefixes):
             folder = prefix + b"/" if prefix[-1:].isalnum() else prefix  # settings/shop is not settings/shopping
-            variables |= variables_of(await self._reading.read(folder, True), folder, self.allowed)
+            variables |= variables_of(await self._reads.read(folder, True), folder, self.allowed)
         size = sum(len(os.fsencode(name + value)) + 10 for name, value in {**os.environ, **variables}.items())
         if size > os.sysconf("SC_ARG_MAX") - _MAX_VARIABLE_BYTES:  # with =, NUL, a pointer, and room for arguments
             raise CommandError(f"the variables have {size >> 10} KiB together, which is too much for a program")
         return variables
 
     async def first(self) -> dict[str, str]:
-        """Like :meth:`read`, with a warning if there are none."""
+        """Like :meth:`read`, with a warning if there are no variables."""
         if not (variables := await self.read()):
             say(f"there are no keys below {' or '.join(self.prefixes)}")
         return variables
@@ -94,7 +94,7 @@ class ProgramEnvironment:
         """Wait until the variables are different and valid."""
         attempts, pauses = RetryReporter(), list[Deferred[None]]()
         while True:
-            await first_of(Deferred.fromCoroutine(self._reading.until_changed(settle_s)), *pauses)
+            await first_of(Deferred.fromCoroutine(self._reads.until_changed(settle_s)), *pauses)
             try:
                 if (variables := await self.read()) != used:
                     return variables

@@ -23,7 +23,7 @@ MAX_HTTP_CONNECTIONS: Final = 10_000
 MAX_DNS_CONNECTIONS: Final = 1000
 
 _BACKLOG: Final = 1024  # all clients come back at once after a restart
-_OWN_DESCRIPTORS: Final = 64  # for the cluster, certificates, and look-ups of host names
+_OWN_DESCRIPTORS: Final = 64  # for the cluster, certificates, and lookups of host names
 
 
 @dataclass(frozen=True, slots=True)

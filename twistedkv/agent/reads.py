@@ -40,7 +40,7 @@ class _Keys(NamedTuple):
 
 
 class _UnreadableError(PermissionDeniedError):
-    """Names the keys, because a template may read many."""
+    """A read was denied. The message names the keys, because a template may read many."""
 
     def __init__(self, keys: _Keys) -> None:
         what = f"the {'prefix' if keys.is_prefix else 'key'} {printable(keys.name)}"
@@ -48,7 +48,7 @@ class _UnreadableError(PermissionDeniedError):
 
 
 class TrackedReads:
-    """Keys as of one revision, which is that of the first read."""
+    """Reads keys at the revision of the first read, and remembers them in order to wait for their changes."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel

@@ -1,4 +1,4 @@
-"""The pauses between the attempts of work that has failed."""
+"""Reports failures of repeated work, and chooses the pauses between its attempts."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class RetryReporter:
         self._error = RepeatedError()
 
     def failed(self, error: Exception, consequence: str) -> float:
-        """Returns the pause before the next attempt."""
+        """Report a failure if it is new, and return the pause before the next attempt."""
         if self._error.is_new(error):
             say(f"{error}; {consequence}")
         self._failures += 1
@@ -28,6 +28,6 @@ class RetryReporter:
         return PAUSES_S[min(self._failures, len(PAUSES_S)) - 1]
 
     def succeeded(self) -> None:
-        """The next failure is new."""
+        """Record a success, so that the next failure counts as new."""
         self._failures = 0
         self._error.clear()

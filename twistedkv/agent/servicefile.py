@@ -75,11 +75,11 @@ _HINTS: Final = {  # for the fields of Consul's service definitions, in lower ca
 
 
 class ServiceFileError(ValueError):
-    """The message has the file, the line if there is one, and the cause."""
+    """A service file cannot be used. The message has the file, the line if there is one, and the cause."""
 
 
 class _LineError(Exception):
-    """What is wrong in a line, which counts from 1."""
+    """An error in one line of a service file. Lines count from 1."""
 
     def __init__(self, line: int, cause: object) -> None:
         super().__init__(cause)
@@ -88,14 +88,14 @@ class _LineError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class _Version:
-    """What one read of the file has found."""
+    """The result of one read of a service file."""
 
     content: bytes
     inode: int
 
     @property
     def has_ending(self) -> bool:
-        """Whether it ends with a whole line, or as JSON does."""
+        """Whether the content ends with a whole line, or as JSON does."""
         return self.content.rstrip(b"\0").endswith((b"\n", b"}", b"]"))  # UTF-16 and UTF-32 add zeros
 
 
@@ -117,12 +117,12 @@ class ServiceFile:
         self._last_error = RepeatedError()
 
     def load(self) -> list[RegistrationSpec]:
-        """Its instances. Blocks, and raises ServiceFileError."""
+        """Read the file's instances. Blocks, and raises ServiceFileError."""
         version = self._read()
-        offers = self._parse(version.content)
+        specs = self._parse(version.content)
         self._in_use = self._last_read = version
         self._is_pipe = self._path.exists() and not self._path.is_file()
-        return offers
+        return specs
 
     def reload(self) -> None:
         """Let :meth:`follow` take the file for complete, and report the outcome even if the file has not changed."""
@@ -140,7 +140,7 @@ class ServiceFile:
         while True:
             await deferLater(reactor, _POLL_S)
             try:
-                offers = await self._changed_offers(reactor)
+                specs = await self._changed_specs(reactor)
             except CancelledError:
                 raise
             except Exception as error:  # also if no thread can be started: that must not end the registrations
@@ -148,12 +148,12 @@ class ServiceFile:
                 if self._last_error.is_new(error):
                     say(f"the instances stay as they are: {error}")
                 continue
-            if offers is not None:
-                changed(offers)
-                say(f"{self._path} now has {len(offers)} instance{'' if len(offers) == 1 else 's'}")
+            if specs is not None:
+                changed(specs)
+                say(f"{self._path} now has {len(specs)} instance{'' if len(specs) == 1 else 's'}")
 
-    async def _changed_offers(self, reactor: Reactor) -> list[RegistrationSpec] | None:
-        """None unless there is a reason to use the file, and it is the same as at the last call."""
+    async def _changed_specs(self, reactor: Reactor) -> list[RegistrationSpec] | None:
+        """The instances; None unless there is a reason to use the file, and it is the same as at the last call."""
         found = await in_thread(reactor, self._version_or_cause)
         if found != self._last_read:
             self._note_change(found, reactor.seconds())
@@ -166,12 +166,12 @@ class ServiceFile:
             return None
         if isinstance(found, str):
             raise ServiceFileError(found)
-        offers = await in_thread(reactor, partial(self._parse, found.content))
+        specs = await in_thread(reactor, partial(self._parse, found.content))
         if self._is_in_place and self._in_use.has_ending and not found.has_ending:
             raise ServiceFileError(f"{self._path}: the file seems cut off; end its last line, or send SIGHUP")
         self._in_use = found
         self._last_error.clear()
-        return offers
+        return specs
 
     def _note_change(self, found: _Version | str, now_s: float) -> None:
         before, self._last_read = self._last_read, found
@@ -197,7 +197,7 @@ class ServiceFile:
 
     def _parse(self, content: bytes) -> list[RegistrationSpec]:
         try:
-            return _offers(_document(_decoded(content)), self._path.parent)
+            return _specs(_document(_decoded(content)), self._path.parent)
         except _LineError as error:
             raise ServiceFileError(f"{self._path}:{error.line}: {error}") from None
 
@@ -260,23 +260,23 @@ def _check_nodes(nodes: Iterable[YAMLNode], depth: int = 1) -> None:
         _check_nodes(node.children, depth + 1)
 
 
-def _offers(document: Node, directory: Path) -> list[RegistrationSpec]:
+def _specs(document: Node, directory: Path) -> list[RegistrationSpec]:
     if not isinstance(document, MappingNode):
         raise _error(document, "the file must begin with services:, which is followed by a list of instances")
     services = _fields(document, "the file", ("services",)).get("services")
     if services is None:
         raise _error(document, "there is no list of services; to register nothing, write services: []")
-    offers, nodes = [], dict[bytes, Node]()
+    specs, nodes = [], dict[bytes, Node]()
     for node in _items(services, "services"):
-        offer = _offer(node, directory)
-        if offer.key in nodes:
-            raise _error(node, f"this name and address are already in line {_line(nodes[offer.key])}")
-        nodes[offer.key] = node
-        offers.append(offer)
-    return offers
+        spec = _spec(node, directory)
+        if spec.key in nodes:
+            raise _error(node, f"this name and address are already in line {_line(nodes[spec.key])}")
+        nodes[spec.key] = node
+        specs.append(spec)
+    return specs
 
 
-def _offer(node: Node, directory: Path) -> RegistrationSpec:
+def _spec(node: Node, directory: Path) -> RegistrationSpec:
     fields = _fields(node, "an instance", _INSTANCE_FIELDS)
     for required in ("name", "address"):
         if required not in fields:

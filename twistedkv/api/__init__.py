@@ -1,4 +1,4 @@
-"""What clients may ask: gRPC services, JSON and plain HTTP, and the v2 API.
+"""The APIs that a member serves to clients: gRPC services, JSON and plain HTTP, and the v2 API.
 
 Invariants:
 - A method that declares no permission needs the root role: ``tests/unit/pb/test_methods.py``.

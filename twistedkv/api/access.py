@@ -95,7 +95,7 @@ class AccessControl:
         return checked
 
     def identify(self, call: Call) -> Caller:
-        """The caller. Streams identify it again for each request, because its token may have become invalid.
+        """Identify the caller. Streams do so again for each request, because the token may have become invalid.
 
         Raises:
             InvalidAuthTokenError: it has a token that is not valid.

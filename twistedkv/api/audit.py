@@ -64,7 +64,7 @@ class AuditRecorder:
         self._dropped = 0  # lines since the last one that was accepted
 
     def handled(self, call: Call, code: int) -> None:
-        """The call has ended with this gRPC code."""
+        """Record that the call has ended with this gRPC code."""
         self._count(call, code)
         if not self._matters(call, code):
             return
@@ -82,7 +82,7 @@ class AuditRecorder:
         )
 
     def answered_v2(self, request: V2Request, answer: CompleteResponse) -> None:
-        """A request to the v2 API was answered."""
+        """Record that a request to the v2 API was answered."""
         if request.method in _V2_READING and answer.status not in _V2_REFUSALS:
             return
         credentials = basic_credentials(request.field("authorization"))
@@ -124,7 +124,7 @@ class AuditRecorder:
 
 
 def _name(call: Call) -> str:
-    """Such as ``KV/Put``."""
+    """A method's name in the audit log, such as ``KV/Put``."""
     service, _, method = call.method.path.rpartition("/")
     return f"{service.rpartition('.')[2]}/{method}"
 

@@ -57,7 +57,7 @@ def find_authors(path: Path, seconds: Mapping[int, int], created_s: float = 0.0)
 
 
 class _Lines:
-    """One file. It seems to end when :data:`MAX_BYTES` have been read."""
+    """The lines of one audit log file. It seems to end when :data:`MAX_BYTES` have been read."""
 
     def __init__(self, file: BinaryIO, size: int) -> None:
         self._file = file
@@ -79,7 +79,7 @@ class _Lines:
         return ""
 
     def after(self, offset: int) -> Iterator[_Line]:
-        """The lines that begin at or after an offset, without damaged ones."""
+        """The lines that begin at or after an offset, without corrupt ones."""
         self._file.seek(max(offset - 1, 0))
         if offset:
             self._read()

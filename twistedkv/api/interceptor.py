@@ -35,7 +35,7 @@ _FOR_LEARNERS: Final = (STATUS.path, SNAPSHOT.path, INSPECT.path)
 
 @dataclass(eq=False)
 class Interceptor:
-    """Checks calls to the methods of a table, from :meth:`start` to :meth:`stop`."""
+    """Checks the calls to the methods of a method table, from :meth:`start` to :meth:`stop`."""
 
     table: MethodTable
     member: Member

@@ -1,4 +1,4 @@
-"""What a standby answers to clients while another process serves its member, and a healing member to probes.
+"""What a standby answers to clients while another process serves its member, and a member under repair to probes.
 
 Every call is refused at once, so that clients with both addresses use the other one. Load balancers see from
 ``/readyz``, ``/health`` or the gRPC health service that this process does not serve.
@@ -41,7 +41,7 @@ def refused_methods(error: KVError | None = None) -> MethodTable:
 
 
 class StandbyEndpoints:
-    """Answers requests that are not for the JSON gateway.
+    """Answers the HTTP requests to a standby that are not for the JSON gateway.
 
     Args:
         reason: returns why this process does not serve.
@@ -64,7 +64,7 @@ class StandbyEndpoints:
 
 
 class RepairEndpoints:
-    """Answers probes while the member examines or replaces its database, and refuses everything else."""
+    """Answers probes while the member checks or replaces its database, and refuses everything else."""
 
     async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
         """Answer one request."""

@@ -1,4 +1,4 @@
-"""What a member takes from its machine: clocks, chance, threads, disks, databases, buckets and sockets.
+"""What a member takes from its machine: clocks, randomness, threads, disks, databases, buckets and sockets.
 
 The services of a member get all of these from one :class:`Platform`, and from nowhere else. So the simulation runs the
 same services, put together by the same code, on a subclass in which each of them can be slow, hang, fail or be wrong.
@@ -55,7 +55,7 @@ _MAX_INFLIGHT_BYTES: Final = 32 << 20  # of unacknowledged appends to one follow
 
 
 class Platform:
-    """The real machine.
+    """A member's access to the real machine. Simulations replace it.
 
     Attributes:
         random: for IDs and for the timing of elections. Keys, nonces and tokens do not come from here.

@@ -77,7 +77,7 @@ class _Phase(Enum):
     """What a :class:`MemberService` is doing. The value tells a client why its call is refused.
 
     The phases follow each other in this order; WAITING may be skipped. Each can lead to FAILED, or back to STOPPED.
-    A database that may be damaged, or a disk that fails to read, leads to HEALING,
+    A database that may be corrupt, or a disk that fails to read, leads to HEALING,
     and from there to STARTING.
     """
 
@@ -132,7 +132,7 @@ class MemberService(OrderedMultiService):
         self._ready = DeferredGroup[None]()
         self._waiting = DeferredGroup[None]()
         self._failed = DeferredGroup[BaseException]()
-        self._healing = RepairTracker(self._platform.monotonic_s)
+        self._repair = RepairTracker(self._platform.monotonic_s)
         self._start_error = RepeatedError()
         self._closing = DeferredLock()
         self._scheduled_close: IDelayedCall | None = None  # after a failure
@@ -183,7 +183,7 @@ class MemberService(OrderedMultiService):
         """Start the member in the background. Never raises, or the parent would not start its other services."""
         Service.startService(self)
         self._phase, self._failure = _Phase.STARTING, None
-        self._healing = RepairTracker(self._platform.monotonic_s)
+        self._repair = RepairTracker(self._platform.monotonic_s)
         _log.info("starting twistedkv {version}", version=described_version())
         if getattr(self._reactor, "seconds", None) is wall_clock:
             _log.warn("timers stop if the system clock is set back; call use_monotonic_time(reactor) first")
@@ -214,7 +214,7 @@ class MemberService(OrderedMultiService):
         except Exception as error:
             if self._phase is _Phase.HEALING:
                 return  # it has stopped itself, and is about to start again
-            if self.running and self._phase is not _Phase.FAILED and self._healing.may_pass(error):
+            if self.running and self._phase is not _Phase.FAILED and self._repair.may_pass(error):
                 if self._start_error.is_new(error):
                     _log.error("cannot start yet, will retry: {reason}", reason=explain(error))
                 self._start_again_after(_RETRY_S)
@@ -242,9 +242,7 @@ class MemberService(OrderedMultiService):
         while True:
             try:
                 config = certificates.config
-                return await self._assemble(
-                    self, config, self._platform, self._healing, self._begin_waiting, self._halt
-                )
+                return await self._assemble(self, config, self._platform, self._repair, self._begin_waiting, self._halt)
             except Exception as error:
                 await self.stop_children(after=certificates)
                 if self.config.standby and isinstance(error, DatabaseInUseError):
@@ -262,7 +260,7 @@ class MemberService(OrderedMultiService):
 
     def _halt(self, error: BaseException) -> None:
         """Called when the member must stop itself, possibly while it is starting."""
-        if self.running and self._phase is not _Phase.FAILED and self._healing.takes_over(error):
+        if self.running and self._phase is not _Phase.FAILED and self._repair.takes_over(error):
             self._start_again_after(0)
         else:
             self._fail("the member stopped itself: {reason}", error)

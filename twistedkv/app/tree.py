@@ -1,4 +1,4 @@
-"""A ``MultiService`` whose children depend on each other, so that each has to wait for its neighbour."""
+"""A ``MultiService`` whose children depend on each other, so that they start and stop one after the other."""
 
 from __future__ import annotations
 

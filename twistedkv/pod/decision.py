@@ -1,6 +1,7 @@
 """Decides what a pod without data may do, from the answers of the other pods.
 
-A pod that does not answer may have data. So a cluster is founded only if all pods answer, and silence means to wait.
+A pod that does not answer may have data. So a cluster is bootstrapped only if all pods answer, and silence means to
+wait.
 """
 
 from __future__ import annotations
@@ -30,19 +31,19 @@ Answer = EmptyPod | UnknownPod | RunningCluster
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """Start as one of the first members of a new cluster."""
+    """The decision to start as one of the first members of a new cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinCluster:
-    """Start as a member that ``tkv member add`` has added to a running cluster."""
+    """The decision to start as a member that ``tkv member add`` has added to a running cluster."""
 
     members: str  # for --initial-cluster
 
 
 @dataclass(frozen=True, slots=True)
 class KeepWaiting:
-    """Do not start yet."""
+    """The decision not to start yet."""
 
     reason: str
 
@@ -50,7 +51,7 @@ class KeepWaiting:
 def decide(
     name: str, cluster: InitialCluster, token: str, answers: Mapping[str, Answer]
 ) -> Bootstrap | JoinCluster | KeepWaiting:
-    """What the pod ``name`` may do.
+    """Decide what the pod ``name`` may do.
 
     Args:
         cluster, token: describe the cluster that the pods would found.
@@ -67,11 +68,11 @@ def decide(
         if me.client_urls:  # it could vote twice, and forget changes that it has acknowledged
             return KeepWaiting(f"{pod} knows that this member had data; see tkv help helm lost volume")
 
-    founding = new_cluster(cluster, name, token)
+    plan = new_cluster(cluster, name, token)
     for seen in running.values():
         me = _member_at(own_urls, seen)
         assert me is not None
-        if me.id != founding.member_id:
+        if me.id != plan.member_id:
             return JoinCluster(_listing(seen, me, name))
 
     unknown = [f"{pod} {answer.reason}" for pod, answer in answers.items() if isinstance(answer, UnknownPod)]

@@ -1,4 +1,4 @@
-"""How a pod without data tells the others so, and how it asks them.
+"""Lets a pod without data tell the other pods so, and ask them whether they have data.
 
 It answers on the metrics port, because the pods may have no CA in common. A running member is asked on its peer port.
 """
@@ -65,7 +65,7 @@ class PeerPods:
             log(activity)
 
     def pause(self, reason: str) -> None:
-        """Report why this pod waits, and wait a moment."""
+        """Report why this pod waits, and sleep briefly."""
         self.report(f"waiting: {reason}")
         Event().wait(_PAUSE_S)
 
@@ -128,7 +128,7 @@ class PeerPods:
 
 
 class _Server(socketserver.ThreadingTCPServer):
-    """Unlike ``http.server.HTTPServer``, it does not wait for DNS to find its own name."""
+    """An HTTP server that, unlike ``http.server.HTTPServer``, does not wait for DNS to find its own name."""
 
     allow_reuse_address = True
     daemon_threads = True

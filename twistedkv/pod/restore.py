@@ -1,8 +1,8 @@
-"""Restores the pods from a backup, all to the same moment, and only once.
+"""Restores the pods from a backup, all to the same point in time, and only once.
 
-The first pod chooses the moment, each pod restores it, and no member starts before all have done so. Each pod gets the
-CA and the revocations from the backup, so none needs an invitation. A standby pair has one database, which the first
-pod restores. Each step can be repeated.
+The first pod chooses the restore point, each pod restores it, and no member starts before all have done so. Each pod
+gets the CA and the revocations from the backup, so none needs an invitation. A standby pair has one database, which the
+first pod restores. Each step can be repeated.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.storage.encryption.sources import keyring_of
 
-_RECORD_NAME: Final = "restore-id"  # in the data directory; saves a member with data the look into the ledger
-_LEDGER_TIMEOUT_S: Final = 10.0  # a member with data does not wait longer for its backups
+_MARKER_NAME: Final = "restore-id"  # in the data directory; saves a member with data a read of the restore records
+_RECORDS_TIMEOUT_S: Final = 10.0  # a member with data does not wait longer for its backups
 _CA_ADVICE: Final = (
     "this backup has no CA, so certificates.caSecret has to name a Secret with the cluster's current one; if that is "
     "lost, set restore.newCA=true, and invite all clients again"
@@ -44,7 +44,7 @@ _CA_ADVICE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class RestoreValues:
-    """The chart's values ``restore``."""
+    """The Helm chart's values below ``restore``."""
 
     id: str
     place: str
@@ -77,10 +77,10 @@ class PodRestore:
         self._values = values
         self._pod = pod
         self._config = config
-        self._ledger = ledger
+        self._records = ledger
         self._authority = authority
-        self._neighbours = neighbours
-        self._record = config.data_dir / _RECORD_NAME
+        self._peers = neighbours
+        self._marker = config.data_dir / _MARKER_NAME
         release, _, _ = pod.rpartition("-")
         self._first = f"{release}-0"
         self._restoring: Sequence[str] = [self._first] if config.standby else list(config.initial_cluster)
@@ -92,11 +92,11 @@ class PodRestore:
             The reason to wait; empty if the pod has its data.
 
         Raises:
-            BackupError: the ledger cannot be used.
+            BackupError: the restore records cannot be used.
             SystemExit: the backup cannot be restored.
         """
-        plan = self._ledger.plan()
-        unfinished = self._ledger.unfinished(self._restoring)
+        plan = self._records.plan()
+        unfinished = self._records.unfinished(self._restoring)
         is_unused = len(unfinished) == len(self._restoring)
         if self._pod not in self._restoring:
             return f"{self._first} has to restore the database; see its log"
@@ -106,7 +106,7 @@ class PodRestore:
             if self._pod != self._first:
                 return f"{self._first} has to choose the point in time to restore; see its log"
             plan = self._choose()
-            self._ledger.save_plan(plan)
+            self._records.save_plan(plan)
         if plan is None or self._pod not in unfinished:
             return (
                 f"no pod has data, and restore.id {self._request.id} was used before; to restore again, choose another "
@@ -120,55 +120,55 @@ class PodRestore:
 
         A member that started earlier would write backups of its own, among which the others might choose.
         """
-        self._neighbours.declare_empty()  # the others still need that to begin
+        self._peers.declare_empty()  # the others still need that to begin
         while True:
             try:
                 if self._pod in self._restoring:
-                    self._ledger.finish(self._pod)
-                unfinished = self._ledger.unfinished(self._restoring)
+                    self._records.finish(self._pod)
+                unfinished = self._records.unfinished(self._restoring)
             except BackupError as error:
-                self._neighbours.pause(str(error))
+                self._peers.pause(str(error))
                 continue
             if not unfinished:
                 break
-            self._neighbours.pause(f"the restore has not ended on {', '.join(unfinished)}")
-        self._save_record()
+            self._peers.pause(f"the restore has not ended on {', '.join(unfinished)}")
+        self._save_marker()
 
     def settle(self) -> None:
         """For a pod that starts with data: finish its restore, or else see to it that it never makes this one."""
-        if self._record.exists() and self._record.read_text() == self._request.id:
+        if self._marker.exists() and self._marker.read_text() == self._request.id:
             return
-        is_in_progress = self._ask_ledger()
+        is_in_progress = self._ask_records()
         if is_in_progress is None:
             log(f"cannot record restore.id {self._request.id} as used; remove that value, because this pod has data")
         elif is_in_progress:
             self.finish()
         else:
             log(f"this pod has data, so nothing is restored, and restore.id {self._request.id} counts as used")
-            self._save_record()
+            self._save_marker()
 
-    def _ask_ledger(self) -> bool | None:
-        """Whether the restore is in progress; if not, it is recorded as used. None if the ledger does not answer."""
+    def _ask_records(self) -> bool | None:
+        """Whether the restore is in progress; if not, it is recorded as used. None if the store does not answer."""
         answers: list[bool] = []
 
         def ask() -> None:
             with suppress(BackupError):
-                plan = self._ledger.plan()
+                plan = self._records.plan()
                 is_ours = plan is not None and plan.values == self._values
-                is_in_progress = is_ours and bool(self._ledger.unfinished(self._restoring))
+                is_in_progress = is_ours and bool(self._records.unfinished(self._restoring))
                 if not is_in_progress:
-                    self._ledger.finish(self._first if self._config.standby else self._pod)
+                    self._records.finish(self._first if self._config.standby else self._pod)
                 answers.append(is_in_progress)
 
         thread = Thread(target=ask, daemon=True)
         thread.start()
-        thread.join(_LEDGER_TIMEOUT_S)
+        thread.join(_RECORDS_TIMEOUT_S)
         return answers[0] if answers else None
 
     def _choose(self) -> RestoreDecision:
-        """Replay the backups, which finds the exact moment, and does not use the ID up if the backup is unusable."""
+        """Replay the backups, which finds the exact restore point. An unusable backup does not use the ID up."""
         request, config = self._request, self._config
-        self._neighbours.report(f"checking the backups in {request.place}")
+        self._peers.report(f"checking the backups in {request.place}")
         try:
             at_ms = int(parse_time(request.at, datetime.now(UTC)).timestamp() * 1000) if request.at else None
             archive = BackupArchive(open_store(request.place), keyring_of(config))
@@ -183,7 +183,7 @@ class PodRestore:
 
     def _restore(self, plan: RestoreDecision) -> None:
         request, config = self._request, self._config
-        self._neighbours.report(f"restoring {request.place} with {' '.join(plan.moment)}")
+        self._peers.report(f"restoring {request.place} with {' '.join(plan.moment)}")
         given_ca = self._given_ca(plan)
         self._authority.uninstall()
         settings: dict[str, object] = {
@@ -240,5 +240,5 @@ class PodRestore:
             )
         return None
 
-    def _save_record(self) -> None:
-        replace_file(self._record, self._request.id.encode())
+    def _save_marker(self) -> None:
+        replace_file(self._marker, self._request.id.encode())

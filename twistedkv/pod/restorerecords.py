@@ -1,6 +1,7 @@
 """Records beside the backups which restores were made, because a record on a volume would be lost with that volume.
 
-Each restore has a *plan*, which names the moment for all pods, and an empty object for each pod that has got its data.
+Each restore has a *plan*, which names the restore point for all pods, and an empty object for each pod that has got its
+data.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ _PLAN: Final = "plan"  # no pod has this name, because theirs end in a number
 
 @dataclass(frozen=True, slots=True)
 class RestoreDecision:
-    """What the first pod has decided."""
+    """The restore point that the first pod has chosen for all pods."""
 
     values: str  # the pods and the request for which it was made
     moment: list[str]  # the options of `tkv snapshot restore` that name it exactly
-    time_ms: int  # of that moment
+    time_ms: int  # of that restore point
     has_authority: bool  # whether the backup has the CA
 
 
@@ -30,32 +31,32 @@ class RestoreRecords:
     """The records of one restore. Methods raise :class:`BackupError`, and may block for ever.
 
     Args:
-        release: tells this cluster from others that share the place.
+        release: tells this cluster from others that share the backup store.
     """
 
     def __init__(self, place: BackupStore, release: str, restore_id: str) -> None:
-        self._place = place
+        self._store = place
         self._prefix = f"{_FOLDER}{release}_{restore_id}_"
 
     def plan(self) -> RestoreDecision | None:
-        """The plan; None if there is none yet."""
+        """The first pod's decision; None if there is none yet."""
         name = self._prefix + _PLAN
-        if self._place.size(name) is None:
+        if self._store.size(name) is None:
             return None
         try:
-            return RestoreDecision(**json.loads(b"".join(self._place.read(name))))
+            return RestoreDecision(**json.loads(b"".join(self._store.read(name))))
         except (ValueError, TypeError) as error:
-            raise BackupError(f"{self._place}/{name} is damaged; choose another restore.id") from error
+            raise BackupError(f"{self._store}/{name} is damaged; choose another restore.id") from error
 
     def save_plan(self, plan: RestoreDecision) -> None:
         """Record the plan. Only the first pod does, and only before any pod has finished."""
-        self._place.write(self._prefix + _PLAN, [json.dumps(asdict(plan)).encode()])
+        self._store.write(self._prefix + _PLAN, [json.dumps(asdict(plan)).encode()])
 
     def finish(self, pod: str) -> None:
         """Record that a pod has data, so that it never makes this restore again."""
         if self.unfinished([pod]):
-            self._place.write(self._prefix + pod, [b""])
+            self._store.write(self._prefix + pod, [b""])
 
     def unfinished(self, pods: Sequence[str]) -> list[str]:
-        """Those of the pods that have not had data."""
-        return [pod for pod in pods if self._place.size(self._prefix + pod) is None]
+        """The given pods that have not had data yet."""
+        return [pod for pod in pods if self._store.size(self._prefix + pod) is None]

@@ -41,7 +41,7 @@ def run() -> NoReturn:
 
 
 class PodStartup:
-    """One start of a pod.
+    """Decides, for one start of a pod, when its member may start and in which cluster.
 
     Args:
         invitation: the file in which an invitation for this pod may appear; None if it cannot be invited.
@@ -60,7 +60,7 @@ class PodStartup:
         self._config = config
         self._invitation = invitation
         self._authority = authority
-        self._neighbours = neighbours
+        self._peers = neighbours
         self._restore = restore
 
     def cluster_options(self) -> list[str]:
@@ -75,7 +75,7 @@ class PodStartup:
                 if self._restore is not None:
                     self._restore.settle()
                 return self._as_listed()
-            self._neighbours.declare_empty()
+            self._peers.declare_empty()
             beginning = self._begin()
             match beginning:
                 case Bootstrap():
@@ -84,14 +84,14 @@ class PodStartup:
                     self._authority.install()
                     return [f"--initial-cluster={members}", "--initial-cluster-state=existing"]
                 case KeepWaiting(reason):
-                    self._neighbours.pause(reason)
+                    self._peers.pause(reason)
                 case _:
                     assert_never(beginning)
 
     def _begin(self) -> Bootstrap | JoinCluster | KeepWaiting:
         """Ask the other pods, and restore this one if that is due."""
         config = self._config
-        answers = {} if config.standby else self._neighbours.ask(self._authority.peer_files())
+        answers = {} if config.standby else self._peers.ask(self._authority.peer_files())
         beginning = decide(config.name, config.initial_cluster, config.initial_cluster_token, answers)
         if self._restore is None or not isinstance(beginning, Bootstrap):
             return beginning
@@ -121,7 +121,7 @@ class PodStartup:
             try:
                 return has_wal(config, WALDirectory(config.wal_directory, Disk(), None))
             except BackendError as error:
-                self._neighbours.pause(str(error))
+                self._peers.pause(str(error))
         # A member may have lost only its WAL. An interrupted restore looks the same, but a restore keeps other data.
         return self._restore is None and recorded_storage(config.data_dir) is not None
 

@@ -39,7 +39,7 @@ class RequestHead(NamedTuple):
 
 
 class RequestRefusedError(Exception):
-    """A request is refused.
+    """An HTTP request is refused.
 
     Args:
         status: the HTTP status of the response.
@@ -74,7 +74,7 @@ class HeaderFields:
 
     @classmethod
     def of(cls, block: bytes) -> HeaderFields:
-        """Create it from encoded fields, each ending with CRLF."""
+        """Create header fields from their encoded lines, each ending with CRLF."""
         made = cls.__new__(cls)
         made.block = block
         return made
@@ -92,7 +92,7 @@ UNBUFFERED: Final = HeaderFields([(b"X-Accel-Buffering", b"no"), (b"Cache-Contro
 
 
 class CompleteResponse(NamedTuple):
-    """A complete response."""
+    """An HTTP response with its whole body."""
 
     status: int
     fields: HeaderFields
@@ -146,7 +146,7 @@ class ResponseWriter(Protocol):
 
 
 class RequestHandler(Protocol):
-    """Handles all requests with the same head."""
+    """Handles all HTTP requests with the same head."""
 
     def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
         """Handle a request, and respond through ``outlet`` now or later.
@@ -173,8 +173,8 @@ class Route(NamedTuple):
     fields: HeaderFields  # added to every response, before its own fields
     limit_bytes: int  # maximum size of the request body
     too_long: Callable[[int], CompleteResponse] | None  # the response to a longer body; None: ignore the body
-    at_head: bool = False  # HTTP/1.1 calls the responder when the head has arrived, without the body
-    # The responder for a head that differs only in its target, which is given as it was sent and is not checked yet;
+    at_head: bool = False  # HTTP/1.1 calls the handler when the head has arrived, without the body
+    # The handler for a head that differs only in its target, which is given as it was sent and is not checked yet;
     # None if that head needs a route of its own.
     for_target: Callable[[bytes], RequestHandler | None] | None = None
     dropped: CompleteResponse | None = (
@@ -210,7 +210,7 @@ class DateField:
         self._text = b""
 
     def value(self) -> bytes:
-        """The value now."""
+        """The field's current value."""
         now_s = int(self._wall_s())
         if now_s != self._second:
             self._second, self._text = now_s, formatdate(now_s, usegmt=True).encode("ascii")

@@ -125,7 +125,7 @@ class HTTP1Server:
         sweep(self._open, lambda connection: connection.check(now_s))
 
     def find(self, block: bytes, secure: bool) -> tuple[RequestHead, Route, RequestHandler]:
-        """Find the route and the responder of a head that is not in :attr:`known`.
+        """Find the route and the handler of a head that is not in :attr:`known`.
 
         The parsed head may be that of an earlier request with another target.
 
@@ -170,7 +170,7 @@ class HTTP1Server:
 
 @implementer(IPushProducer)
 class HTTP1Connection(Protocol):
-    """One connection. It answers one request at a time, and is itself the outlet that responders write to.
+    """One HTTP/1.1 connection. It answers one request at a time, and is itself the handlers' response writer.
 
     Args:
         server: the state shared with other connections.
@@ -506,7 +506,7 @@ class HTTP1Connection(Protocol):
         size: int,
         state: HTTP1State = ANSWERING,
     ) -> None:
-        """Let the responder answer; ``size`` is that of the body as received, which may be too long to be kept."""
+        """Let the handler answer; ``size`` is that of the body as received, which may be too long to be kept."""
         self._state = TRANSITIONS[self._state][state]
         self._head, self._fields, self._body_bytes = head, fields, size
         cancel = responder.serve(body, self._peer, self)

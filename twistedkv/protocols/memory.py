@@ -18,11 +18,11 @@ _log = Logger()
 
 
 class BufferedConnection(Protocol):
-    """The connection of a client."""
+    """A client's connection whose buffers count towards the memory limits of its port."""
 
     @property
     def request_bytes(self) -> int:
-        """The approximate memory of its incomplete requests and open calls."""
+        """The approximate memory of the connection's incomplete requests and open calls."""
 
     @property
     def blocked_bytes(self) -> int:
@@ -59,7 +59,7 @@ class RequestMemory:
             self._make_room()
 
     def forget(self, client: BufferedConnection) -> None:
-        """The connection is closed."""
+        """Stop counting a connection that is closed."""
         self.size_bytes -= self._counted.pop(client, 0)
 
     def _make_room(self) -> None:
@@ -80,7 +80,7 @@ class RequestMemory:
 
 class _Backlog(NamedTuple):
     size_bytes: int
-    sent_bytes: int  # see Client
+    sent_bytes: int  # see BufferedConnection
     stalled_checks: int  # in a row at which nothing more had been sent
 
 

@@ -453,7 +453,7 @@ class HTTPPort:
         return {tls.certificate for tls in self._open if isinstance(tls, TLSTransport) and tls.certificate}
 
     def go_certificates(self) -> set[bytes]:
-        """Those of :meth:`certificates` that Go programs use."""
+        """The certificates of the connected clients that are Go programs."""
         of_go = [transport for transport, connection in self._open.items() if connection.is_of_go]
         return {tls.certificate for tls in of_go if isinstance(tls, TLSTransport) and tls.certificate}
 

@@ -20,7 +20,7 @@ KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
 
 
 class TimedConnection(AbortableConnection, Protocol):
-    """What the timers need of a connection."""
+    """The methods of a connection that the timers of its port call."""
 
     def expire(self, now_s: float) -> bool:
         """Check the deadlines of calls and of closing; returns whether to check again."""

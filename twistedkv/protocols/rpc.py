@@ -57,7 +57,7 @@ class CallPeer(NamedTuple):
 
     @property
     def client(self) -> Client:
-        """Whose turns the requests take, unless they have a user of their own."""
+        """The client under which the requests are scheduled, unless they have a user of their own."""
         return client_of(self.user, self.common_name, self.host)
 
 
@@ -101,7 +101,7 @@ class Call:
 
     @property
     def client(self) -> Client:
-        """Whose turns the work for this call takes."""
+        """The client under which the work for this call is scheduled."""
         peer = self.peer
         return client_of(self.caller.user or peer.user, peer.common_name, peer.host)
 

@@ -18,7 +18,7 @@ class BodySink(Protocol):
 
 
 class BodyReader:
-    """An :class:`BodySink` for a coroutine. While it does not read, the connection is not read either.
+    """A :class:`BodySink` for a coroutine. While it does not read, the connection is not read either.
 
     Args:
         transport: the connection's.

@@ -1,4 +1,4 @@
-"""What one user uses at this member, and whether its limits allow more."""
+"""Counts what one user uses at this member, and checks whether the user's limits allow more."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Use against limit, for the command line and the console.
+"""Reads and sets quotas and reports their use, for the command line and the console.
 
 Each member counts requests and watches by itself, so all members are asked. The use of such a limit is that of the
 member where it is highest, because that member is the first to refuse.
@@ -74,7 +74,7 @@ class QuotaUsage:
 
     @property
     def label(self) -> str:
-        """Such as "bytes" and "writes/s"."""
+        """The name of the limit for people, such as "bytes" and "writes/s"."""
         return "bytes" if self.name == "size_bytes" else f"{self.name}/s" if self.name in RATES else self.name
 
     def amount_text(self, amount: float) -> str:
@@ -99,20 +99,20 @@ class QuotaSubject:
 
     @property
     def text(self) -> str:
-        """Such as ``the prefix "a/"``, in one line."""
+        """The subject in one line, such as ``the prefix "a/"``."""
         if self.kind is QuotaKind.EVERY_USER:
             return "every user"
         return f"the {self.kind.value} {quoted_name(self.name)}"
 
     @property
     def limited(self) -> list[QuotaUsage]:
-        """The meters that have a limit."""
+        """The subject's usage figures that have a limit."""
         return [meter for meter in self.meters if meter.limit is not None]
 
 
 @dataclass(frozen=True, slots=True)
 class QuotaReport:
-    """What the members say about quotas.
+    """The quotas and their use, as the members report them.
 
     Attributes:
         subjects: prefixes in the order of their keys, the default, and users by name, also those without limits.

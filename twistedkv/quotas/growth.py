@@ -1,4 +1,4 @@
-"""How much a write can add to the prefixes that it touches.
+"""Estimates how much a write can add to the prefixes that it touches.
 
 Which branch of a transaction runs is only known when it is applied, so the branch that adds more counts. A key that is
 replaced or deleted makes room, but only once, also if several operations or transactions name it.
@@ -21,21 +21,21 @@ MAX_MEASURED = 256  # pairs of a prefix and a deleted range in one write; each t
 
 
 class PrefixSize(NamedTuple):
-    """An amount of both things that a prefix can limit, or a change of it. The names are those of ``Quota``."""
+    """The bytes and keys below a prefix, or a change of them. The names are those of ``Quota``."""
 
     size_bytes: int = 0
     keys: int = 0
 
     def plus(self, other: PrefixSize) -> PrefixSize:
-        """The sum."""
+        """The sum of two sizes."""
         return PrefixSize(self.size_bytes + other.size_bytes, self.keys + other.keys)
 
     def minus(self, other: PrefixSize) -> PrefixSize:
-        """The difference."""
+        """The difference of two sizes."""
         return PrefixSize(self.size_bytes - other.size_bytes, self.keys - other.keys)
 
     def at_least(self, other: PrefixSize) -> PrefixSize:
-        """The larger amount of each."""
+        """The larger number of bytes, and the larger number of keys."""
         return PrefixSize(max(self.size_bytes, other.size_bytes), max(self.keys, other.keys))
 
 

@@ -1,4 +1,4 @@
-"""The room that this member reserves for writes from their proposal until their answer.
+"""Reserves room in the quotas of prefixes for writes, from their proposal until their answer.
 
 Without it, a thousand writes that arrive together would all find the same room free. Several writes of one key need its
 room only once, so clients that race to create the last key that fits all get their transaction's own answer.

@@ -1,4 +1,4 @@
-"""Which members can keep quotas, and which of them enforce them."""
+"""Finds out which members support quotas, and which of them enforce them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ASK_TIMEOUT_S: Final = 2.0  # below the default timeout of clients, so that they
 
 @dataclass(frozen=True)
 class QuotaPeers:
-    """The members of the cluster, except this one."""
+    """Checks the other members of the cluster for their support of quotas."""
 
     cluster: ClusterParts
 

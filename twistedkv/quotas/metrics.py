@@ -81,7 +81,7 @@ class QuotaMetrics:
         return [*_gauges(await self._ranked(), has_names=True), *self._counters()]
 
     async def for_clients(self) -> list[Metric]:
-        """The same; but while authentication is enabled, only the fullest use of each kind of limit, without a name."""
+        """Like :meth:`for_administrators`; but with authentication, only the fullest use of each limit, unnamed."""
         rankings = await self._ranked()
         return [*_gauges(rankings, has_names=not self.applier.auth.enabled), *self._counters()]
 
@@ -122,7 +122,7 @@ class QuotaMetrics:
             yield "user", user.encode(), row.limits, row.use
 
     def _counters(self) -> Iterator[Metric]:
-        """They have no names, because a series must neither fall nor vanish when a quota is removed or left out."""
+        """The counters have no names: a series must neither fall nor vanish when a quota is removed or left out."""
         totals = {"prefix": self.prefixes.totals, "user": self.users.totals()}
         for outcome, text in _OUTCOMES.items():
             counter = Metric(f"twistedkv_quota_{outcome}_total", text, "counter")

@@ -55,7 +55,7 @@ class _Excess(NamedTuple):
     """A limit that a write would exceed."""
 
     limit: _Limit
-    field: int  # of Size
+    field: int  # of PrefixSize
     reserved: int
     added: int
 

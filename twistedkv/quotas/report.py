@@ -1,4 +1,4 @@
-"""Puts quotas and their use side by side."""
+"""Reports the quotas together with their use at this member."""
 
 from __future__ import annotations
 

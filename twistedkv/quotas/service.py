@@ -30,7 +30,7 @@ MAX_SUBJECT_BYTES: Final = 512  # of a prefix or a user's name, which is part of
 
 @dataclass(kw_only=True, eq=False)
 class QuotaService:
-    """Set and List."""
+    """Implements the Quotas service: Set and List."""
 
     applier: Applier
     has_leader: Callable[[], bool]

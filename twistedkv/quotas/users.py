@@ -1,4 +1,4 @@
-"""What each user uses, and the checks of the users' limits.
+"""Counts what each user uses, and enforces the users' limits.
 
 A request counts as one write or one read, whatever its size. Methods that are not listed here are never refused: those
 that keep or release something, logins, and Status and MemberList. The v2 API has users of its own, so it is neither
@@ -186,7 +186,7 @@ class UserLimits:
         return self._is_of_leased_key(DeleteRangeRequest.FromString(message))
 
     def _resigns(self, txn: TxnRequest) -> bool:
-        """They end a leadership in the same way, but in a transaction."""
+        """etcd's clients resign a leadership as they release a lock (:meth:`_unlocks`), but in a transaction."""
         is_plain = len(txn.compare) <= 1 and len(txn.success) == 1 and not txn.failure
         return is_plain and self._is_of_leased_key(txn.success[0].request_delete_range)
 
@@ -239,7 +239,7 @@ class _Grant(Call):
         self._call.fail(error)
 
     def release(self) -> None:
-        """Stop counting it."""
+        """Stop counting the call as a lease."""
         if not self.done:
             self.done = True
             self._account.grants -= 1

@@ -1,4 +1,4 @@
-"""The single changes of a cluster's members.
+"""Adds, promotes or removes one member of a cluster.
 
 :func:`add`, :func:`promote` and :func:`remove` repeat their request for up to ``timeout_s`` while the cluster is not
 ready for it: after a change or the start of a member, it refuses changes until its members have been connected for 5 s.
@@ -192,10 +192,10 @@ def find_member(members: Sequence[pb.Member], text: str, owner: pb.Member | None
 
 
 def name_of(member: pb.Member) -> str:
-    """Name and ID for messages."""
+    """A member's name and ID, for messages."""
     return f"{member.name or 'the unstarted member'} ({member.ID:x})"
 
 
 def names_of(members: Iterable[pb.Member]) -> str:
-    """Names and IDs for messages."""
+    """The members' names and IDs, for messages."""
     return ", ".join(map(name_of, members))

@@ -49,7 +49,7 @@ _PEERS: Final = "etcd_network_active_peers"
 
 @dataclass(frozen=True, slots=True)
 class ReplacementPlan:
-    """What is left to do."""
+    """The steps of a member's replacement that are left to do."""
 
     old: pb.Member | None  # to be removed; None if it has been removed
     new: pb.Member | None  # replaces the old one; None if it must be added
@@ -118,7 +118,7 @@ def with_defaults(
 
 
 class ReplacementResult(NamedTuple):
-    """The result of a replacement."""
+    """The result of replacing a member."""
 
     response: pb.MemberPromoteResponse | pb.MemberRemoveResponse  # to the last change
     new: pb.Member

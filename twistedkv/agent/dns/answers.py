@@ -36,7 +36,7 @@ _ADDRESS_TYPES: Final = (dns.A, dns.AAAA, dns.CNAME, dns.ALL_RECORDS)
 
 @dataclass(frozen=True, slots=True)
 class ServiceName:
-    """A name in the domain, in lower case.
+    """A DNS name in the served domain, in lower case.
 
     Attributes:
         service: empty for the domain itself.
@@ -52,7 +52,7 @@ class ServiceName:
 
 @dataclass(slots=True)
 class HostDependencies:
-    """The host names of instances that have gone into an answer, so that it depends on more than its service."""
+    """The host names of instances that an answer depends on, besides its service."""
 
     outside: set[str] = field(default_factory=set)
     inside: dict[str, Sequence[Address]] = field(default_factory=dict)
@@ -69,12 +69,12 @@ class _Service:
 
     @cached_property
     def instances(self) -> Sequence[Instance]:
-        """The passing ones."""
+        """The passing instances."""
         return sorted(passing(self.statuses), key=_rank)
 
     @cached_property
     def by_tag(self) -> dict[bytes, list[Instance]]:
-        """The passing ones."""
+        """The passing instances, by tag."""
         found: dict[bytes, list[Instance]] = {}
         for instance in self.instances:
             for tag in set(_tags(instance)):
@@ -94,7 +94,7 @@ class _Service:
 
 
 class ServiceZone:
-    """Makes answers from a catalog.
+    """Builds DNS answers from a catalog of services.
 
     Args:
         domain: in lower case, without a final dot.
@@ -118,15 +118,17 @@ class ServiceZone:
             return ServiceName(text, prefix.removeprefix(b"_").decode("latin-1"), tag, is_srv_style=True)
         return ServiceName(text, last.decode("latin-1"), prefix)
 
-    def answer(self, name: ServiceName, kind: int, trail: HostDependencies) -> DNSAnswer:
-        """The answer, with the addresses of host names as far as they are known. Those names are added to ``trail``."""
+    def answer(self, name: ServiceName, kind: int, dependencies: HostDependencies) -> DNSAnswer:
+        """The answer, with the known addresses of host names. Those names are added to ``dependencies``."""
         own = self._with_label(name)
         instances = own or self._with_tag(name)
         answer = DNSAnswer(wire.AUTHORITATIVE)
         if kind == dns.SRV and not own:
-            answer.targets = [self._target(instance, instance.port, trail) for instance in instances if instance.port]
+            answer.targets = [
+                self._target(instance, instance.port, dependencies) for instance in instances if instance.port
+            ]
         elif kind in _ADDRESS_TYPES:
-            self._add_addresses(answer, name, kind, instances, trail)
+            self._add_addresses(answer, name, kind, instances, dependencies)
         elif kind == dns.SOA and name.text == self._domain:
             answer.records = [self._soa(name)]
         if not (answer.alias or answer.records or answer.targets):
@@ -152,7 +154,7 @@ class ServiceZone:
         return service.by_tag.get(name.prefix, ()) if name.prefix else service.instances
 
     def _with_label(self, name: ServiceName) -> Sequence[Instance]:
-        """An instance keeps its own name while it is sick or leaving, for clients that have just got its SRV record.
+        """An instance keeps its own name while unhealthy or leaving, for clients that have just got its SRV record.
 
         A service without a passing instance is NXDOMAIN, however, and then no name may be below it (RFC 8020).
         """
@@ -170,11 +172,16 @@ class ServiceZone:
         return name.prefix in self._service(name).tag_endings
 
     def _add_addresses(
-        self, answer: DNSAnswer, name: ServiceName, kind: int, instances: Sequence[Instance], trail: HostDependencies
+        self,
+        answer: DNSAnswer,
+        name: ServiceName,
+        kind: int,
+        instances: Sequence[Instance],
+        dependencies: HostDependencies,
     ) -> None:
         weights: dict[Address, int] = {}
         for instance in instances:
-            for address in self._addresses(instance.host, trail):
+            for address in self._addresses(instance.host, dependencies):
                 weights[address] = max(instance.weight, weights.get(address, 0))
         owner = wire.ASKED_NAME
         alias = None if name.is_srv_style else self._alias(instances, has_addresses=bool(weights))
@@ -200,27 +207,27 @@ class ServiceZone:
         first = outside[0]
         return first if not has_addresses or (len(hosts) == 1 and "." in first) else None
 
-    def _target(self, instance: Instance, port: int, trail: HostDependencies) -> SRVTarget:
+    def _target(self, instance: Instance, port: int, dependencies: HostDependencies) -> SRVTarget:
         label = _label(instance.host)
         host = b".".join([label, instance.service.encode(), self._domain]) if label else instance.host.encode()
-        addresses = self._addresses(instance.host, trail)
+        addresses = self._addresses(instance.host, dependencies)
         preferred = [ip for ip in addresses if ip.version == 4] or addresses  # HAProxy takes any one of them
         return SRVTarget.of(host, port, instance.weight, preferred)
 
-    def _addresses(self, host: str, trail: HostDependencies) -> Sequence[Address]:
+    def _addresses(self, host: str, dependencies: HostDependencies) -> Sequence[Address]:
         address = _ip(host)
         if address is not None:
             return [address]
         name = self.parse(host.encode())
         if name is None:
-            trail.outside.add(host)
+            dependencies.outside.add(host)
             return self._hosts.addresses(host)
-        if host not in trail.inside and len(trail.inside) < MAX_NESTED_NAMES:
-            trail.inside[host] = ()  # ends a loop
+        if host not in dependencies.inside and len(dependencies.inside) < MAX_NESTED_NAMES:
+            dependencies.inside[host] = ()  # ends a loop
             instances = self._with_label(name) or self._with_tag(name)
-            found = [address for instance in instances for address in self._addresses(instance.host, trail)]
-            trail.inside[host] = list(dict.fromkeys(found))
-        return trail.inside.get(host, ())
+            found = [address for instance in instances for address in self._addresses(instance.host, dependencies)]
+            dependencies.inside[host] = list(dict.fromkeys(found))
+        return dependencies.inside.get(host, ())
 
     def _soa(self, name: ServiceName) -> bytes:
         domain = wire.pointer(wire.HEADER.size + len(name.text) - len(self._domain))  # the end of the question's name
@@ -242,7 +249,7 @@ def _tags(instance: Instance) -> Iterable[bytes]:
 
 @lru_cache(maxsize=32_768)
 def _ip(host: str) -> Address | None:
-    """None for a host name."""
+    """The host as an IP address; None for a host name."""
     try:
         return ip_address(host)
     except ValueError:

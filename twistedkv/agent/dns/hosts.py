@@ -1,4 +1,4 @@
-"""The addresses of instances that are registered by host name.
+"""Resolves and caches the addresses of instances that are registered by host name.
 
 A CNAME alone is not enough: dnsmasq does not follow it, nor do glibc and HAProxy. The names are looked up as any
 program on this machine would do it, and only when a query needs them.
@@ -22,7 +22,7 @@ MAX_WAITING_QUERIES: Final = 1000
 
 
 class _Host(CachedHost):
-    is_slow = False  # its last look-up took too long, so that queries do not wait for the next one
+    is_slow = False  # its last lookup took too long, so that queries do not wait for the next one
 
 
 class HostResolver:
@@ -36,7 +36,7 @@ class HostResolver:
         self._waiting_queries = 0
 
     def addresses(self, name: str) -> Addresses:
-        """The last known addresses. Starts a look-up if they are old."""
+        """The last known addresses. Starts a lookup if they are old."""
         host = self._hosts.get(name) or _Host(self._clock, name, self._look_up_sorted, self._slots)
         if host.needs_refresh and self._make_room_for(name):
             self._hosts[name] = host
@@ -44,7 +44,7 @@ class HostResolver:
         return host.addresses
 
     def when_known(self, names: Iterable[str]) -> Deferred[object] | None:
-        """Fires when the look-ups of these names have ended, or after ``MAX_WAIT_S``. None means not to wait."""
+        """Fires when the lookups of these names have ended, or after ``MAX_WAIT_S``. None means not to wait."""
         hosts = filter(None, map(self._hosts.get, names))
         awaited = [host for host in hosts if host.is_looking_up and not host.is_slow]
         if not awaited or self._waiting_queries >= MAX_WAITING_QUERIES:
@@ -61,7 +61,7 @@ class HostResolver:
         self._hosts.pop(name, None)
         if len(self._hosts) >= MAX_NAMES:
             oldest = next(iter(self._hosts))
-            if self._hosts[oldest].is_looking_up:  # forgetting it would let the queue of look-ups grow
+            if self._hosts[oldest].is_looking_up:  # forgetting it would let the queue of lookups grow
                 return False
             del self._hosts[oldest]
         return True

@@ -38,7 +38,7 @@ Send = Callable[[bytes], None]
 
 @dataclass(frozen=True, slots=True)
 class _Cached:
-    """An answer.
+    """A cached DNS answer.
 
     Attributes:
         index: of its service, when it was made.
@@ -52,12 +52,12 @@ class _Cached:
 
     @property
     def records(self) -> int:
-        """Its size in records. A target is as large as three, and the entry itself as large as eight."""
+        """The entry's size in records. A target is as large as three, and the entry itself as large as eight."""
         return 8 + len(self.answer.records) + sum(3 + len(target.addresses) for target in self.answer.targets)
 
 
 class DNSResponder:
-    """Answers the queries for one domain.
+    """Answers the DNS queries for one domain.
 
     Args:
         domain: in lower case, without a final dot.
@@ -73,7 +73,7 @@ class DNSResponder:
         self._cached_records = 0
 
     def respond(self, data: bytes, send: Send, *, udp_client: str | None) -> bool:
-        """Send the response at once, or after a look-up. Returns False if the message gets none.
+        """Send the response at once, or after a lookup. Returns False if the message gets none.
 
         Args:
             udp_client: the IP address that the datagram claims to come from; None for TCP.
@@ -116,11 +116,11 @@ class DNSResponder:
         if not self._catalog.is_loaded:
             send(response(query, DNSAnswer(dns.ESERVER)))
             return
-        trail = HostDependencies()
-        answer = self._zone.answer(name, asked.type, trail)
-        known = self._hosts.when_known(trail.outside) if may_wait else None
+        dependencies = HostDependencies()
+        answer = self._zone.answer(name, asked.type, dependencies)
+        known = self._hosts.when_known(dependencies.outside) if may_wait else None
         if known is None:
-            self._keep(name, asked.type, answer, trail)
+            self._keep(name, asked.type, answer, dependencies)
             send(response(query, answer))
         else:
             known.addCallback(lambda _: self._answer(query, asked, send, may_wait=False))
@@ -130,10 +130,10 @@ class DNSResponder:
             return False
         return cached.made_s is None or 0 <= self._clock.seconds() - cached.made_s < TTL_S
 
-    def _keep(self, name: ServiceName, kind: int, answer: DNSAnswer, trail: HostDependencies) -> None:
+    def _keep(self, name: ServiceName, kind: int, answer: DNSAnswer, dependencies: HostDependencies) -> None:
         if self._cached_records > MAX_CACHED_RECORDS:
             self._cache, self._cached_records = {}, 0
-        made_s = self._clock.seconds() if trail.outside or trail.inside else None
+        made_s = self._clock.seconds() if dependencies.outside or dependencies.inside else None
         before = self._cache.get((name.text, kind))
         cached = self._cache[name.text, kind] = _Cached(answer, name.service, self._catalog.index(name.service), made_s)
         self._cached_records += cached.records - (before.records if before else 0)
@@ -193,7 +193,7 @@ class UDPResponder(DatagramProtocol):
         self._responder.respond(datagram, partial(self._send, addr), udp_client=host)
 
     def _send(self, address: Any, message: bytes) -> None:
-        if self.transport is not None:  # the port may have been closed during a look-up
+        if self.transport is not None:  # the port may have been closed during a lookup
             with suppress(OSError):  # the buffer is full; the client asks again
                 self.transport.write(message, address)
 

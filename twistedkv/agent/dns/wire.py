@@ -1,4 +1,4 @@
-"""Encodes responses, and decides what is left out of one that does not fit.
+"""Encodes DNS responses, and decides what is left out of one that does not fit.
 
 twisted.names is not used for this: it encodes each record again for each response, cuts a long response in the middle
 of a record, and compresses names wrongly beyond 16 KiB.
@@ -35,7 +35,7 @@ Address = IPv4Address | IPv6Address
 
 @dataclass(frozen=True, slots=True)
 class DNSQuery:
-    """What a response has to know about its query.
+    """The parts of a DNS query that its response depends on.
 
     Attributes:
         message: the query as it was sent.
@@ -107,7 +107,7 @@ def encoded_name(name: bytes) -> bytes:
 
 
 def pointer(offset: int) -> bytes:
-    """Stands for the name at this offset of the message."""
+    """A compression pointer to the name at this offset of the message."""
     return (0xC000 | offset).to_bytes(_POINTER_BYTES)
 
 
@@ -117,7 +117,7 @@ def nameless(kind: int, data: bytes, ttl_s: int = TTL_S) -> bytes:
 
 
 def address_type(address: Address) -> int:
-    """A or AAAA."""
+    """The record type for an address: A or AAAA."""
     return int(dns.A if address.version == 4 else dns.AAAA)
 
 
@@ -132,12 +132,12 @@ def alias_record(host: bytes) -> bytes:
 
 
 def alias_pointer(asked_name: bytes) -> bytes:
-    """Stands for the name to which :attr:`DNSAnswer.alias` leads."""
+    """A compression pointer to the name to which :attr:`DNSAnswer.alias` leads."""
     return pointer(HEADER.size + len(encoded_name(asked_name)) + struct.calcsize("!HH") + _DATA_AT)
 
 
 def response(query: DNSQuery, answer: DNSAnswer) -> bytes:
-    """The message. If it is too long, additional addresses are left out, and then answers (RFC 2181 §9)."""
+    """Encode a response. If it is too long, additional addresses are left out, and then answers (RFC 2181 §9)."""
     start = HEADER.size + len(query.question)
     room = query.limit_bytes - start - len(query.options) - len(answer.authority)
     if answer.targets:
@@ -235,7 +235,7 @@ class _Names:
         self._offsets: dict[bytes, int] = {}
 
     def add(self, name: bytes, offset: int) -> None:
-        """The name is at this offset, in full or as :meth:`shortest` gave it."""
+        """Record that the name is at this offset, in full or as :meth:`shortest` gave it."""
         parent_at = name[0] + 1
         if offset + parent_at < _POINTER_REACH and name not in self._offsets:
             self._offsets[name] = offset

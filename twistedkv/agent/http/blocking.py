@@ -21,7 +21,7 @@ MAX_WAIT_S: Final = 600.0  # as in Consul
 class _List(Hashable, Protocol):
     @property
     def service(self) -> str:
-        """Empty if the list is about all services."""
+        """The name of the list's service; empty if the list is about all services."""
 
 
 L = TypeVar("L", bound=_List)
@@ -40,7 +40,7 @@ class _Watch:
 
 
 class BlockingQueries(Generic[L]):
-    """All clients of one list share one watch, so a change that leaves the list as it is costs nothing for each.
+    """Lets clients wait for changes of lists. They share one watch per list, so other changes cost nothing per client.
 
     Args:
         version_of: gives a value that changes when a list does.

@@ -30,14 +30,14 @@ _PATHS: Final = "/services, /services/NAME, /instances, /prometheus and /health"
 
 
 def described(instance: Instance) -> dict[str, Any]:
-    """An instance for JSON."""
+    """Describe an instance for JSON."""
     since = instance.since and instance.since.isoformat(timespec="seconds")
     names = ("service", "address", "host", "port", "tags", "meta", "weight")
     return {**{name: getattr(instance, name) for name in names}, "since": since}
 
 
 def described_status(status: Status) -> dict[str, Any]:
-    """An instance in any state for JSON."""
+    """Describe an instance in any state for JSON."""
     checks = [
         {"name": check.name, "passing": check.is_passing, "output": check.output, "since": time_text(check.since)}
         for check in status.checks
@@ -65,7 +65,7 @@ class CatalogSite(Site):
 
 
 class _Bodiless(Request):
-    """Drops the body, which Twisted would keep in a file however large it is, and guards all paths against browsers."""
+    """A request that guards against browsers, and drops its body, which Twisted would keep in a file of any size."""
 
     def render(self, resrc: Any) -> None:
         self.setHeader(b"X-Content-Type-Options", b"nosniff")  # tags and the output of checks may look like HTML
@@ -159,7 +159,7 @@ class _Query:
 
 @dataclass(frozen=True, slots=True)
 class _Encoded:
-    """One state of a selection.
+    """The encoded response for one state of a selection.
 
     Attributes:
         instances: their JSON. A change that leaves it as it is, such as new output of a check, ends no long poll.
@@ -219,7 +219,7 @@ class _Routes(Resource):
         return self._catalog.index(selection.service) if selection.service else self._catalog.latest_index
 
     def _encoded(self, selection: _Selection) -> _Encoded:
-        """All clients that a change wakes up share the result."""
+        """Encode a selection. All clients that a change wakes up share the result."""
         return self._encoded_at(selection, self._index(selection))
 
     def _encode(self, selection: _Selection, index: int) -> _Encoded:
@@ -234,7 +234,7 @@ class _Routes(Resource):
 
 
 def _target(status: Status) -> dict[str, Any]:
-    """The tags have commas at both ends, as Consul's do, so that a rule can match ``.*,v2,.*``."""
+    """A Prometheus target. Its tags have commas at both ends, as Consul's do, so that a rule can match ``.*,v2,.*``."""
     instance = status.instance
     labels = {
         "service": instance.service,

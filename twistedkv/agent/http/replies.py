@@ -62,7 +62,7 @@ async def _send(request: Any, body: bytes, clock: IReactorTime) -> None:
 
 @implementer(IPushProducer)
 class _Flow:
-    """Whether the buffer of a connection is full."""
+    """A producer that tracks whether the buffer of a connection is full."""
 
     def __init__(self) -> None:
         self.is_paused = False
@@ -76,4 +76,4 @@ class _Flow:
         self.resumed.fire(None)
 
     def stopProducing(self) -> None:
-        """The request reports the loss of its connection, too."""
+        """Do nothing: the request reports the loss of its connection, too."""

@@ -1,7 +1,7 @@
 """Supervises the user's program for ``lock``, ``watch``, ``service register``, ``render`` and ``run``.
 
 ``program`` starts and stops a program, ``processtree`` finds its processes, and ``terminal`` handles job control.
-``signals`` forwards signals, ``reaping`` reaps orphans, and ``companions`` has two shells that detect signals to the
+``signals`` forwards signals, ``reaping`` reaps orphans, and ``sentinels`` has two shells that detect signals to the
 process group and the death of tkv. ``readiness`` receives sd_notify messages, and ``restarts`` does rolling restarts.
 """
 

@@ -37,11 +37,11 @@ class Process:
     ignored_mask: int = field(default=0, compare=False)
 
     def ignores(self, number: int) -> bool:
-        """Whether it is known to ignore a signal, as a script's background commands ignore SIGINT."""
+        """Whether the process is known to ignore a signal, as a script's background commands ignore SIGINT."""
         return bool(self.ignored_mask >> (number - 1) & 1)
 
     def is_daemon(self) -> bool:
-        """Whether it has left our session."""
+        """Whether the process has left our session."""
         with suppress(OSError):
             return os.getsid(self.pid) != os.getsid(0)
         return False
@@ -70,16 +70,16 @@ class ProcessTree:
         self._is_awaited = is_awaited
 
     def refresh(self) -> None:
-        """Look which members are running."""
-        self.members = self._find() or self._find()  # one look misses the child of a process that forks and ends
+        """Find out which processes of the tree are running."""
+        self.members = self._find() or self._find()  # one scan misses the child of a process that forks and ends
 
     def roots(self) -> set[Process]:
-        """The members whose parent is not a member."""
+        """The processes of the tree whose parent is not in it."""
         pids = {member.pid for member in self.members}
         return {member for member in self.members if member.parent not in pids}
 
     def group_of(self, root: Process) -> set[Process]:
-        """A member and its descendants in the same process group, except those that another tkv supervises.
+        """A process and its descendants in the same process group, except those that another tkv supervises.
 
         Under a terminal, an inner tkv shares its group with its program, and has to drain before that is stopped.
         """
@@ -105,7 +105,7 @@ class ProcessTree:
         return self.in_group(self.main.pid)
 
     def in_group(self, group: int) -> set[Process]:
-        """The members in a process group."""
+        """The processes of the tree that are in a process group."""
         return {member for member in self.members if member.group == group}
 
     def _find(self) -> set[Process]:
@@ -201,18 +201,18 @@ def _output_of(command: list[str]) -> bytes:
     return b""
 
 
-def _stop_abandoned(family: ProcessTree, timeout_s: float) -> None:
+def _stop_abandoned(tree: ProcessTree, timeout_s: float) -> None:
     """Send SIGTERM to all members, and SIGKILL after ``timeout_s``."""
     kill_s = time.monotonic() + timeout_s
-    family.refresh()
+    tree.refresh()
     if timeout_s:
-        send(family.members, signal.SIGTERM)
-        send(family.members, signal.SIGCONT)
-    while family.members and time.monotonic() < kill_s:
+        send(tree.members, signal.SIGTERM)
+        send(tree.members, signal.SIGCONT)
+    while tree.members and time.monotonic() < kill_s:
         time.sleep(_POLL_S)  # noqa: TID251 - this script has no reactor
-        family.refresh()
-    send(family.members, signal.SIGKILL)
-    family.signal_group(signal.SIGKILL)  # for those that were forked meanwhile
+        tree.refresh()
+    send(tree.members, signal.SIGKILL)
+    tree.signal_group(signal.SIGKILL)  # for those that were forked meanwhile
 
 
 if __name__ == "__main__":

@@ -71,7 +71,7 @@ def _inherited_variables() -> dict[str, str]:
 
 @dataclass(slots=True)
 class _Stop:
-    """The progress of a stop.
+    """The progress of stopping a program.
 
     Attributes:
         limit_s: when all that are left get SIGTERM, unless they have had it. SIGKILL follows ``KILL_AFTER_S`` later.
@@ -134,14 +134,14 @@ class Program:
         path, foreground = find_program(self._name), foreground_group()
         self._has_group = foreground is None
         self._was_in_foreground = foreground == os.getpgrp()
-        self._companions = SentinelProcesses(self._has_group, abandoned_s)
+        self._sentinels = SentinelProcesses(self._has_group, abandoned_s)
         self._process = self._start(path, arguments, {**_inherited_variables(), **environment})
-        self._family = ProcessTree(child_process(self._process.pid), self._has_group, AWAITED.includes)
-        self._companions.guard(self._family.main)
+        self._tree = ProcessTree(child_process(self._process.pid), self._has_group, AWAITED.includes)
+        self._sentinels.guard(self._tree.main)
         Thread(target=self._wait_for_main, name="program", daemon=True).start()
 
     def when_ended(self) -> Deferred[int]:
-        """Fires with the status. May be cancelled."""
+        """Fires with the program's exit status. May be cancelled."""
         if self.status is not None:
             return succeed(self.status)
         return self._waiting.add()
@@ -150,7 +150,7 @@ class Program:
         """The signals that the program has received together with tkv, since the last call. May block briefly."""
         if self._has_group:
             return set()
-        witnessed = self._companions.group_signals()
+        witnessed = self._sentinels.group_signals()
         if witnessed is not None:
             return witnessed
         return set(_TO_THE_FOREGROUND if foreground_group() == os.getpgrp() else _TO_THE_BACKGROUND)  # a good guess
@@ -185,10 +185,10 @@ class Program:
         if self.status is not None:
             if self._is_stopping:
                 return  # nothing is left
-            self._family.refresh()
-            if not self._family.members:
+            self._tree.refresh()
+            if not self._tree.members:
                 return
-            say(f"{self._name} has ended; stopping what it has left running ({_listed(self._family.members)})")
+            say(f"{self._name} has ended; stopping what it has left running ({_listed(self._tree.members)})")
         ended = self._waiting.add()
         if not self._stop.terminated:  # many programs take a second signal as the order to end at once
             self._signal_stop(number, is_delivered=False)
@@ -208,14 +208,14 @@ class Program:
                 # The streams are named, because Python may have opened them as not inheritable.
                 return AWAITED.start(arguments, stdin=0, stdout=1, stderr=2, **options)
         except OSError as error:
-            self._companions.close()
+            self._sentinels.close()
             status = _NOT_FOUND_STATUS if error.errno == errno.ENOENT else _NOT_EXECUTABLE_STATUS
             is_script = error.errno in (errno.ENOENT, errno.ENOEXEC)  # the file itself has been found
             hint = "the first line of a script must name its interpreter, as in #!/bin/sh" if is_script else ""
             raise CommandError(f"cannot start {self._name}: {error.strerror}", status, hint) from None
 
     def _wait_for_main(self) -> None:
-        """Runs in a thread of its own."""
+        """Wait for the main process to end. Runs in a thread of its own."""
         code = self._process.wait()
         AWAITED.forget(self._process)
         self._reactor.callFromThread(self._main_ended, code)
@@ -233,23 +233,23 @@ class Program:
         self._check(_FIRST_POLL_S)
 
     def _send(self, number: int) -> set[Process]:
-        """Returns the receivers."""
+        """Send a signal, and return its receivers."""
         if number in _JOB_CONTROL or (self._signals_group and number in STOP_SIGNALS):
-            return self._family.signal_group(number)
-        self._family.refresh()
+            return self._tree.signal_group(number)
+        self._tree.refresh()
         return send(self._leaders(), number)
 
     def _leaders(self) -> set[Process]:
         """The main process, or those that it has left without a parent."""
         if self._main_status is not None:
-            return self._family.roots()
-        main = self._family.main
-        return {member for member in self._family.members if member == main} or {main}  # a member knows what it ignores
+            return self._tree.roots()
+        main = self._tree.main
+        return {member for member in self._tree.members if member == main} or {main}  # a member knows what it ignores
 
     def _signal_stop(self, number: int, is_delivered: bool) -> None:
         if is_delivered:
-            self._family.refresh()
-            receivers = self._family.in_group(os.getpgrp())
+            self._tree.refresh()
+            receivers = self._tree.in_group(os.getpgrp())
         else:
             receivers = self._send(number)
         self._note_stop(receivers, number)
@@ -271,13 +271,13 @@ class Program:
         self._check(_FIRST_POLL_S)
 
     def _check(self, pause_s: float) -> None:
-        """Look what is left of the program, again after ever longer pauses. Only the main process reports its end."""
+        """Check what is left of the program, again after ever longer pauses. Only the main process reports its end."""
         if self._poll is not None and self._poll.active():
             self._poll.cancel()
         if self._is_stopping:
-            self._family.refresh()
+            self._tree.refresh()
             self._enforce_stop()
-            is_running = bool(self._family.members) and not self._give_up()
+            is_running = bool(self._tree.members) and not self._give_up()
         else:
             is_running = self._waits_for_background and bool(self._background())
         if is_running:
@@ -286,18 +286,18 @@ class Program:
             self._finish(self._main_status)
 
     def _enforce_stop(self) -> None:
-        stop, family, now_s = self._stop, self._family, self._reactor.seconds()
+        stop, tree, now_s = self._stop, self._tree, self._reactor.seconds()
         if now_s >= stop.kill_s:
-            send(family.members, signal.SIGKILL)  # first, because a full pipe for the log blocks the message
-            if family.members and stop.give_up_s == math.inf:
+            send(tree.members, signal.SIGKILL)  # first, because a full pipe for the log blocks the message
+            if tree.members and stop.give_up_s == math.inf:
                 stop.give_up_s = now_s + _GIVE_UP_AFTER_S
-                say(f"{self._name} has not ended in time; sending SIGKILL ({_listed(family.members)})")
+                say(f"{self._name} has not ended in time; sending SIGKILL ({_listed(tree.members)})")
         elif now_s >= stop.limit_s and stop.kill_s == math.inf:
             stop.kill_s = now_s + KILL_AFTER_S
-            self._terminate(family.members)
+            self._terminate(tree.members)
         elif self._signals_group:
-            for orphan in family.roots() - stop.asked:
-                self._terminate(family.group_of(orphan))
+            for orphan in tree.roots() - stop.asked:
+                self._terminate(tree.group_of(orphan))
         else:
             self._terminate(self._leaders() - stop.asked)
 
@@ -305,15 +305,15 @@ class Program:
         """Whether the remaining processes have outlasted SIGKILL for too long. If so, name them, as systemd does."""
         if self._main_status is None or self._reactor.seconds() < self._stop.give_up_s:
             return False
-        say(f"SIGKILL has not ended all of {self._name}; going on without {_listed(self._family.members)}")
+        say(f"SIGKILL has not ended all of {self._name}; going on without {_listed(self._tree.members)}")
         return True
 
     def _background(self) -> set[Process]:
-        self._family.refresh()
-        return {member for member in self._family.members if not member.is_daemon()}
+        self._tree.refresh()
+        return {member for member in self._tree.members if not member.is_daemon()}
 
     def _finish(self, status: int) -> None:
-        self._companions.close()
+        self._sentinels.close()
         if self._was_in_foreground:
             take_back_terminal()
         self.status = status

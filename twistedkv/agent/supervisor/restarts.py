@@ -1,4 +1,4 @@
-"""How ``run --on-change`` keeps a program up to date, and how the instances of a service take turns to restart.
+"""Keeps a program up to date for ``run --on-change``, and lets the instances of a service restart one at a time.
 
 An instance holds its group's lock from before it stops the old program until the new one is ready. If the new program
 fails, the instance goes back to its previous variables first. So a bad setting costs only one instance at a time.
@@ -65,7 +65,7 @@ class RestartTiming:
 
 
 class RestartLock:
-    """This instance's turn to restart.
+    """The lock that lets only one instance of a service restart at a time.
 
     Args:
         spread_s: the longest wait if the cluster refuses the lock, or stays out of reach.
@@ -140,7 +140,7 @@ class RestartLock:
         return now_s - self._outage_began_s < MAX_OUTAGE_S
 
     async def _wait_at_random(self, error: KVError) -> None:
-        """Without a lock, only chance keeps the instances from restarting together."""
+        """Without a lock, only a random delay keeps the instances from restarting together."""
         reason = str(error)
         if isinstance(error, PermissionDeniedError):
             reason = f"grant this user readwrite for the prefix {self._name}/"
@@ -155,7 +155,7 @@ class _Ended(Exception):
 
 
 class _Result(Enum):
-    """What has become of a new program."""
+    """The outcome of starting a new program."""
 
     WORKS = auto()
     ENDED = auto()

@@ -1,4 +1,4 @@
-"""Two idle shells beside a program, which see what tkv cannot see itself.
+"""Two idle shells beside a program: one detects signals to the group, the other stops the program if tkv is killed.
 
 The *witness* is in tkv's process group. If it has received a signal, too, the signal was sent to the whole group, as by
 Ctrl-C, and not to tkv alone. A signal handler in Python is not told the sender.
@@ -50,7 +50,7 @@ read -r line || exec "$@" $program
 
 
 class SentinelProcesses:
-    """Starts the witness and the guard. Create it before the program, and :meth:`close` it afterwards.
+    """Starts the two shells, the witness and the guard. Create it before the program, and :meth:`close` it afterwards.
 
     Args:
         has_group: whether the program will lead a process group.

@@ -54,7 +54,7 @@ def value_of(key: bytes, stored: bytes) -> object:
 
 
 def encoded(text: str) -> bytes:
-    """The bytes of what a template has made."""
+    """Encode a template's output as bytes."""
     return text.encode(errors="surrogateescape")
 
 
@@ -104,7 +104,7 @@ def _as_base64(value: object) -> str:
 
 
 def _from_base64(value: object) -> str:
-    """Also takes line breaks, the alphabet for URLs, and text without padding."""
+    """Decode Base64, also with line breaks, in the alphabet for URLs, or without padding."""
     text = "".join(_text(value, "from_base64").split()).rstrip("=")
     try:
         data = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)

@@ -15,14 +15,14 @@ from twistedkv.client.discovery.instances import Instance, is_service_name
 from twistedkv.keyspace.prefixes import PrefixOverlap, slash_advice
 from twistedkv.keyspace.printable import printable
 
-Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see Reading.read; blocks
+Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see TrackedReads.read; blocks
 Find = Callable[[str], Sequence[Instance]]  # the passing instances of a service, or of all if it is empty; blocks
 
 _REQUIRED: Final = object()
 
 
 class TemplateFunctions:
-    """What a template can call. The sandbox hides attributes that begin with an underscore.
+    """The functions that a template can call. The sandbox hides attributes that begin with an underscore.
 
     The message of a CommandError is shown as it is. That of another error loses what it quotes from values.
 
@@ -50,10 +50,10 @@ class TemplateFunctions:
         """The values of all keys with a prefix, by their names without it."""
         start = str(prefix).encode()
         found = self._read(start, True)
-        neighbours = PrefixOverlap(start)
-        neighbours.add(found)
-        if neighbours.unintended is not None:
-            _warn_once(slash_advice(start, neighbours.unintended))
+        overlap = PrefixOverlap(start)
+        overlap.add(found)
+        if overlap.unintended is not None:
+            _warn_once(slash_advice(start, overlap.unintended))
         return {text_of(key, key[len(start) :]): self._value(key, value) for key, value in found.items()}
 
     def service(self, name: str, tag: str = "") -> list[Instance]:
@@ -99,7 +99,7 @@ class TemplateFunctions:
 
 @lru_cache(maxsize=64)
 def _warn_once(text: str) -> None:
-    """With ``--watch``, a template is rendered again at each change."""
+    """Print a warning only once, because with ``--watch`` a template is rendered again at each change."""
     say(f"Warning: {text}")
 
 

@@ -1,4 +1,4 @@
-"""Makes a line that has only tags vanish, without joining other lines.
+"""Removes the lines of a template that have only tags from its output, without joining other lines.
 
 Jinja2's ``trim_blocks`` drops the line end after every block tag and comment, also if text comes before it on the line.
 So such tags get Jinja2's own sign to keep it, ``+%}``, before the template is compiled. No line changes its number.
@@ -50,7 +50,7 @@ class _Tag:
 
 @dataclass(slots=True)
 class _Line:
-    """What has been seen of a line."""
+    """The text and the tags of a template's line, as far as it has been scanned."""
 
     has_text: bool = False
     tags: list[_Tag] = field(default_factory=list)

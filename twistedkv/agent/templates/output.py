@@ -1,4 +1,4 @@
-"""The file that ``render`` writes.
+"""Writes the output file of ``render``.
 
 A new file is renamed to it, so that a reader never sees half of a change. It is overwritten in place only where that
 cannot be done or would lose something: it is a mount point, its directory is read-only, it has other hard links, or
@@ -35,7 +35,7 @@ _TEMPORARY_DIRECTORIES: Final = ("/tmp", "/dev/shm")  # after $TMPDIR; a read-on
 
 @dataclass(frozen=True, slots=True)
 class _Hidden:
-    """The files of one write. Their names begin with a dot, so that ``include conf.d/*`` does not find them.
+    """The temporary files of one write. Their names begin with a dot, so that ``include conf.d/*`` skips them.
 
     Attributes:
         old: the last file that was accepted, from the replacement until the reload has succeeded.
@@ -53,7 +53,7 @@ class _Hidden:
 
 @dataclass(kw_only=True)
 class OutputFile:
-    """The file, with the commands that check it and make a program read it.
+    """The output file of a template, with the commands that check it and make a program read it.
 
     Attributes:
         mode: None keeps that of the old file. A first file then gets the usual one, by the umask.
@@ -203,7 +203,7 @@ class OutputFile:
 
 @contextmanager
 def _hidden_files(path: Path) -> Iterator[_Hidden]:
-    """They are beside the output, or in a private directory if that of the output is read-only."""
+    """The temporary files: beside the output, or in a private directory if that of the output is read-only."""
     if os.access(path.parent, os.W_OK):
         yield _Hidden.inside(path.parent, path.name)
         return
@@ -218,7 +218,7 @@ def _hidden_files(path: Path) -> Iterator[_Hidden]:
 
 
 def _private_directory(path: Path) -> Path:
-    """Its name follows from the output, so that the next start finds it."""
+    """A private directory whose name follows from the output, so that the next start finds it."""
     name = f"tkv-render-{os.geteuid()}-{hashlib.sha256(bytes(path)).hexdigest()[:16]}"
     for parent in filter(None, (os.environ.get("TMPDIR"), *_TEMPORARY_DIRECTORIES)):
         directory = Path(parent, name).absolute()
@@ -231,7 +231,7 @@ def _private_directory(path: Path) -> Path:
 
 
 def _create(path: Path, content: bytes, access: FilePermissions) -> None:
-    """Nobody can open the file for reading before it has its access rules."""
+    """Create a file that nobody can open for reading before it has its access rules."""
     path.unlink(missing_ok=True)
     with creating(path, stat.S_IWUSR) as file:
         file.write(content)
@@ -243,7 +243,7 @@ def _mode_of(path: Path) -> int:
 
 
 def _may_change_mode(path: Path) -> bool:
-    """Tries it, because root may lack the capability, or the owner may be outside of its container."""
+    """Try to change the mode, because root may lack the capability, or the owner may be outside of its container."""
     try:
         path.chmod(_mode_of(path))
     except PermissionError:

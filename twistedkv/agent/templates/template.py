@@ -74,7 +74,7 @@ class Template:
             raise CommandError(f"{error.filename or error.name}:{error.lineno}: {error.message}") from None
         except Exception as error:  # whatever the template has caused
             reason = _reason(error, "\n".join(files.sources.values()), functions.values)
-            raise CommandError(f"{files.place_of(error)}: {reason}") from None
+            raise CommandError(f"{files.location_of(error)}: {reason}") from None
 
     async def until_edited(self, reactor: Reactor) -> None:
         """Wait until a file that the last render used or missed has changed since then.
@@ -92,7 +92,7 @@ class Template:
 
 @dataclass(frozen=True, slots=True)
 class _Stamp:
-    """Differs after a file was written, replaced, or made readable."""
+    """A file's metadata, which differs after the file was written, replaced, or made readable."""
 
     changed_ns: int
     size_bytes: int
@@ -109,7 +109,7 @@ class _Stamp:
 
 class _Environment(SandboxedEnvironment):
     def join_path(self, template: str, parent: str) -> str:
-        """A name is relative to the file that has it."""
+        """Resolve a template's name relative to the file that refers to it."""
         return os.path.normpath(os.path.join(os.path.dirname(parent), str(template)))
 
 
@@ -129,7 +129,7 @@ class _Files(BaseLoader):
         return with_whole_lines(self.read(path), str(path)), str(path), None
 
     def read(self, path: Path) -> str:
-        """Raises TemplateNotFound, which a template can ignore, or CommandError."""
+        """Read a file. Raises TemplateNotFound, which a template can ignore, or CommandError."""
         if str(path) not in self.sources:
             self.stamps.setdefault(path, _Stamp.of(path))  # before reading, so that no edit is missed
             try:
@@ -144,13 +144,13 @@ class _Files(BaseLoader):
                 raise CommandError(f"cannot read {path}: it is not text in UTF-8") from None
         return self.sources[str(path)]
 
-    def place_of(self, error: Exception) -> str:
+    def location_of(self, error: Exception) -> str:
         """The file and the line at which a template has raised an error."""
-        place = next(iter(self.sources))
+        location = next(iter(self.sources))
         for frame, line in traceback.walk_tb(error.__traceback__):
             if frame.f_code.co_filename in self.sources:
-                place = f"{frame.f_code.co_filename}:{line}"
-        return place
+                location = f"{frame.f_code.co_filename}:{line}"
+        return location
 
 
 def _reason(error: Exception, own_words: str, values: Iterable[str]) -> str:

@@ -101,7 +101,7 @@ class JSONGateway:
         self.max_body_bytes = 2 * self.max_message_bytes + BODY_SLACK_BYTES
 
     def find(self, http_method: str, path: str, fields: tuple[tuple[str, str], ...]) -> RequestHandler:
-        """Find the responder for a request head. It is :class:`FixedHandler` if the request is refused."""
+        """Find the handler for a request head. It is :class:`FixedHandler` if the request is refused."""
         method = self.methods.get(path)
         if method is None:
             return FixedHandler(NOT_FOUND)
@@ -171,7 +171,7 @@ class JSONGateway:
 
 
 class GatewayMethod(NamedTuple):
-    """Answers requests that have the same method and metadata."""
+    """Answers the JSON gateway's requests that have the same method and metadata."""
 
     gateway: JSONGateway
     method: ServerMethod

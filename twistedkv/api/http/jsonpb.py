@@ -89,7 +89,7 @@ def next_from_json(text: str, message_type: type[M], start: int = 0) -> tuple[M,
 
 
 class MessageCodec:
-    """The tables of one message type. Created empty and completed later, because types can refer to each other."""
+    """Converts one message type to JSON and back. It is completed after its creation, as types can be recursive."""
 
     def __init__(self) -> None:
         self.fields: dict[str, FieldDescriptor] = {}  # by declared name, and in lowerCamelCase
@@ -152,7 +152,7 @@ _codecs: dict[type[Message], MessageCodec] = {}
 
 
 def codec_of(message_type: type[Message]) -> MessageCodec:
-    """The tables of a message type."""
+    """The codec of a message type."""
     codec = _codecs.get(message_type)
     if codec is None:
         codec = _codecs[message_type] = MessageCodec()  # registered first, because its fields may refer to it

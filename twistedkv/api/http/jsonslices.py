@@ -142,7 +142,7 @@ def _whole_fields(data: bytes) -> int:
 
 
 def _fill(message: Message, members: object, depth: int, items: int) -> Steps[None]:
-    """Like ``Codec.fill``, but yields after each member."""
+    """Like ``MessageCodec.fill``, but yields after each member."""
     codec = codec_of(type(message))
     yield
     if type(members) is not dict or depth > MAX_NESTING:

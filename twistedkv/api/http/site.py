@@ -170,7 +170,7 @@ class HTTPSite:
 
 
 class _Endpoint(NamedTuple):
-    """Requests for health, version and metrics."""
+    """Handles requests for health, version and metrics."""
 
     endpoints: PlainEndpoints
     method: str

@@ -20,13 +20,13 @@ _ELEMENT: Final = re.compile(r'[ \t]*+(?:(?:W/)?"(?P<tag>[^"]*+)"|(?P<bare>[^\s"
 
 
 class Preconditions(NamedTuple):
-    """The tags of each field, without quotes; None if the request does not have the field."""
+    """The entity tags of ``If-Match`` and ``If-None-Match``, without quotes; None if the request lacks the field."""
 
     match: tuple[str, ...] | None = None
     none_match: tuple[str, ...] | None = None
 
     def check_match(self, tag: str) -> None:
-        """Raise a Problem unless the state with this tag passes ``If-Match``."""
+        """Raise a ProblemError unless the state with this tag passes ``If-Match``."""
         if self.match is None:
             return
         if not self.match and tag != ABSENT:
@@ -37,7 +37,7 @@ class Preconditions(NamedTuple):
             raise precondition_failed(tag)
 
     def check_change(self, tag: str) -> None:
-        """Raise a Problem unless the state with this tag may be changed."""
+        """Raise a ProblemError unless the state with this tag may be changed."""
         self.check_match(tag)
         if tag != ABSENT and self.is_known(tag):
             raise precondition_failed(tag)
@@ -58,7 +58,7 @@ NO_CONDITIONS: Final = Preconditions()
 
 
 def parse_conditions(match: str | None, none_match: str | None) -> Preconditions:
-    """Parse the values of the two fields. Raises a Problem if one is malformed."""
+    """Parse ``If-Match`` and ``If-None-Match``. Raises a ProblemError if one is malformed."""
     if match is None and none_match is None:
         return NO_CONDITIONS
     return Preconditions(

@@ -132,10 +132,10 @@ def prefix_warning(store: Store, prefix: bytes) -> Document:
     """
     if not may_lack_slash(prefix):
         return {}
-    neighbours = PrefixOverlap(prefix)
+    overlap = PrefixOverlap(prefix)
     for start, end in sample_ranges(prefix):
-        neighbours.add(key for chunk in store.index.span(start, end, 1) for key in chunk.keys)
-    if neighbours.unintended is None:
+        overlap.add(key for chunk in store.index.span(start, end, 1) for key in chunk.keys)
+    if overlap.unintended is None:
         return {}
     folder = quoted(prefix + b"/")
     return {"warning": f"The prefix {quoted(prefix)} has no final slash, so it also deleted keys outside {folder}."}

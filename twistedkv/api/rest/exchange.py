@@ -62,7 +62,7 @@ class Representation(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RestServices:
-    """What all exchanges of a member share."""
+    """The services that all requests to a member's HTTP API share."""
 
     table: MethodTable
     observer: CallObserver
@@ -72,7 +72,7 @@ class RestServices:
 
 
 class RestExchange:
-    """One request, from its arrival until its response.
+    """One request to the HTTP API, from its arrival until its response.
 
     Args:
         name: the key or the prefix that the request is about, for messages; empty if there is none.
@@ -125,12 +125,12 @@ class RestExchange:
 
     @property
     def client(self) -> Client:
-        """Whose turns the work for this request takes. Its user is known after its first call."""
+        """The client under which this request's work is scheduled. Its user is known after its first call."""
         return client_of(self._caller.user or self.peer.user, self.peer.common_name, self.peer.host)
 
     @property
     def user(self) -> str:
-        """Whom the first call has identified; empty while authentication is disabled."""
+        """The user that the first call has identified; empty while authentication is disabled."""
         return self._caller.user
 
     def stay_logged_in(self) -> VerifiedLogin | None:
@@ -174,7 +174,7 @@ class RestExchange:
             self.outlet.respond(answer)
 
     def cancel(self) -> None:
-        """The client has disconnected."""
+        """End the exchange, because the client has disconnected. A read is cancelled, but a change goes on."""
         self.is_over = True
         on_cancel, self.on_cancel = self.on_cancel, None
         if on_cancel is not None and not self._is_change:
@@ -284,7 +284,7 @@ class RestExchange:
 
 
 class ServiceCall(Call):
-    """A call that an exchange makes, with one request and one response.
+    """A call to a gRPC service on behalf of an HTTP request, with one request message and one response.
 
     Attributes:
         parts: the response, when the call has succeeded.

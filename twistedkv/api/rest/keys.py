@@ -38,7 +38,7 @@ class _Outcome(NamedTuple):
     revision: int
 
     def check(self) -> None:
-        """Raise a Problem if the conditions did not hold."""
+        """Raise a ProblemError if the conditions did not hold."""
         if not self.succeeded:
             raise precondition_failed(_tag_of(self.before))
 
@@ -239,7 +239,7 @@ def _not_found(key: bytes, fields: list[tuple[bytes, bytes]]) -> ProblemError:
 
 
 def _slash_advice(key: bytes) -> str:
-    """It does not say whether the other key exists, because long polls of different users share a response."""
+    """Advice on a slash. It hides whether the other key exists, as long polls of different users share a response."""
     if key.startswith(b"/"):
         return ""
     return f" If its name begins with a slash, the path is {quoted(f'{KEYS_PATH}//{quote(key[:_SHOWN_BYTES])}')}."

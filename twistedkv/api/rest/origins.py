@@ -53,7 +53,7 @@ class AllowedOrigins:
         self.admit = lru_cache(256)(self._admit)  # clients send the same fields with each request
 
     def _admit(self, host: str, fields: tuple[tuple[str, str], ...]) -> HeaderFields:
-        """The header fields for each response to a request. Raises a Problem if it comes from a foreign page."""
+        """The header fields for each response to a request. Raises a ProblemError if it comes from a foreign page."""
         origin, site = field_of(fields, "origin"), field_of(fields, "sec-fetch-site")
         if origin in self._fields:
             return self._fields[origin]

@@ -53,7 +53,7 @@ class ProblemKind(Enum):
 
 
 class ProblemError(Exception):
-    """A request fails.
+    """A failed request to the HTTP API, which is answered with problem details.
 
     Args:
         detail: the cause, and what the client can do.
@@ -74,7 +74,7 @@ class ProblemError(Exception):
         return json.dumps({**details, "detail": self.detail}, separators=(",", ":")).encode()
 
     def answer(self) -> CompleteResponse:
-        """The response."""
+        """The HTTP response for this problem."""
         pairs = [(b"Content-Type", b"application/problem+json"), *self.fields]
         if self.kind.passes:
             pairs.append((b"Retry-After", b"%d" % RETRY_AFTER_S))

@@ -1,4 +1,4 @@
-"""Parses the target and the header fields of a request. No I/O.
+"""Parses the target and the header fields of a request to the HTTP API. No I/O.
 
 The path after ``/kv/`` is decoded once, and is never cleaned. A path that ends with a slash is a directory, and any
 other is a key. Some keys cannot be in a path, because clients and proxies clean or refuse it, so the parameters ``key``
@@ -41,7 +41,7 @@ _SWITCHES: Final = {"": True, "true": True, "1": True, "false": False, "0": Fals
 
 
 class RestHeaders(NamedTuple):
-    """What the API needs of a request's header fields."""
+    """The header fields of a request that the HTTP API uses."""
 
     conditions: Preconditions
     login: BasicCredentials | None  # from ``Authorization: Basic``
@@ -74,13 +74,13 @@ class RestRequest(NamedTuple):
 
     @property
     def is_past(self) -> bool:
-        """Whether the request is for a given revision or moment."""
+        """Whether the request is for a given revision or point in time."""
         return bool(self.revision or self.moment)
 
 
 @lru_cache(256)  # clients send the same fields with each request
 def parse_headers(fields: tuple[tuple[str, str], ...]) -> RestHeaders:
-    """Parse the header fields, whose names are in lower case. Raises a Problem if one is malformed."""
+    """Parse the header fields, whose names are in lower case. Raises a ProblemError if one is malformed."""
     values: dict[str, str] = {}
     for name, value in fields:
         values[name] = f"{values[name]}, {value}" if name in values else value  # RFC 9110 §5.3
@@ -101,7 +101,7 @@ def parse_headers(fields: tuple[tuple[str, str], ...]) -> RestHeaders:
 
 
 def parse_request(path: str, query: str, allowed: Collection[str], conditions: Preconditions) -> RestRequest:
-    """Parse a target below :data:`KEYS_PATH`. Raises a Problem if it is malformed.
+    """Parse a target below :data:`KEYS_PATH`. Raises a ProblemError if it is malformed.
 
     Args:
         allowed: the names of the parameters that this request may have, besides those that name its keys.
@@ -145,7 +145,7 @@ def plain_key(target: bytes) -> bytes | None:
 
 
 def parse_parameters(query: str, allowed: Collection[str]) -> dict[str, bytes]:
-    """The parameters of a query, in which ``+`` is a space. Raises a Problem if one is unknown or repeated."""
+    """The parameters of a query, in which ``+`` is a space. Raises a ProblemError if one is unknown or repeated."""
     parameters: dict[str, bytes] = {}
     for part in filter(None, query.replace("+", " ").split("&")):
         encoded_name, _, value = part.partition("=")

@@ -22,7 +22,7 @@ _SPACE_FOR_PLUS: Final = re.compile(r"(?<=[0-9]) (?=[0-9]{2}(?::?[0-9]{2})?$)")
 
 @dataclass(frozen=True, slots=True)
 class RevisionResolver:
-    """Turns moments into revisions, by the times that this member has recorded.
+    """Turns points in time into revisions, by the times that this member has recorded.
 
     Args:
         wall_s: returns the wall-clock time in seconds since 1970.

@@ -85,12 +85,12 @@ class _Resources(Protocol):
     """Finds the route of a request whose origin and method are allowed."""
 
     def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
-        """The route; ``fields`` belong to each response. Raises a Problem if the request is refused."""
+        """The route; ``fields`` belong to each response. Raises a ProblemError if the request is refused."""
 
 
 @dataclass(frozen=True, slots=True)
 class RestSite:
-    """The paths for which :func:`is_api_path` holds."""
+    """Routes the requests to the HTTP API, which are those for which :func:`is_api_path` holds."""
 
     origins: AllowedOrigins
     resources: _Resources
@@ -125,7 +125,7 @@ class NoHandlers:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class RestHandlers:
-    """The keys, directories and transactions of a member."""
+    """Routes requests to a member's handlers for keys, directories and transactions."""
 
     services: RestServices
     keys: KeyHandler
@@ -193,7 +193,7 @@ class _Responder:
     is_change: bool
 
     def for_target(self, target: bytes) -> _Responder | None:
-        """The same for another key. Parsing and caching a head for each key would cost more than the read itself."""
+        """A copy for another key. Parsing and caching a head for each key would cost more than the read itself."""
         key = plain_key(target)
         if key is None:
             return None

@@ -64,7 +64,7 @@ class TransactionHandler:
             raise results_lost(error.text.removeprefix("twistedkv: ")) from None
 
     def _warning(self, operations: Sequence[pb.RequestOp]) -> Document:
-        """About the first prefix that lacks its slash."""
+        """The warning about the first deleted prefix that lacks its slash."""
         prefixes = (op.request_delete_range.key for op in operations if op.request_delete_range.range_end)
         return next(filter(None, (prefix_warning(self.store, prefix) for prefix in prefixes)), {})
 
@@ -106,7 +106,7 @@ def results_lost(cause: str) -> ProblemError:
 
 
 def parse_transaction(body: bytes, max_ops: int) -> pb.TxnRequest:
-    """Parse the body of a request. Raises a Problem that names the place if it is malformed, or TooManyOpsError."""
+    """Parse the body of a request. Raises a ProblemError that says where it is malformed, or TooManyOpsError."""
     members = _Members(_parse_json(body, max_ops), "The body")
     compares, success, failure = (members.items(name) for name in _LISTS)
     members.finish(_LISTS)

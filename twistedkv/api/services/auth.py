@@ -50,7 +50,7 @@ class DeleteUser(Protocol):
 
 @dataclass(kw_only=True, eq=False)
 class AuthService:
-    """All methods of the service."""
+    """Implements the Auth service."""
 
     applier: Applier
     delete_user: DeleteUser
@@ -106,7 +106,7 @@ class AuthService:
     async def _authenticate(self, call: Call) -> bytes:
         """Check the password, and have all members learn the new token."""
         request = pb.AuthenticateRequest.FromString(call.message)
-        call.caller = Caller(request.name, 0)  # for the audit trail
+        call.caller = Caller(request.name, 0)  # for the audit log
         call.message = b""  # do not keep the password in memory; CVE-2021-28235
         await self.until_readable()
         while True:

@@ -1,4 +1,4 @@
-"""Builds the services, and gives each of them the parts of the member that it needs."""
+"""Builds the gRPC services, and gives each of them the parts of the member that it needs."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ OnDenied = Callable[[Call, bytes, bytes], None]  # see WatchService
 
 
 def response_headers(member: Member) -> ResponseHeaders:
-    """Encodes the headers of this member's responses."""
+    """Build the encoder of this member's response headers."""
     return ResponseHeaders(member.cluster.header, member.state.applier.store, member.wal.node)
 
 
 def reader_of(member: Member, identify: Identify) -> ReadRunner:
-    """Runs the reads of clients. All readers of a member share its memory for reads."""
+    """Build the runner for the reads of clients. All runners of a member share its memory for reads."""
     return ReadRunner(
         applier=member.state.applier,
         database=member.state.database,

@@ -19,7 +19,7 @@ from twistedkv.state.cluster.members import MemberInfo, Membership
 
 @dataclass(kw_only=True, eq=False)
 class ClusterService:
-    """All methods of the service."""
+    """Implements the Cluster service."""
 
     headers: ResponseHeaders
     membership: Membership

@@ -17,12 +17,12 @@ from twistedkv.storage.keyring import Keyring
 
 @dataclass(kw_only=True, eq=False)
 class DiagnosisService:
-    """The methods Inspect and Rehearse.
+    """Implements the Diagnosis service: Inspect and Rehearse.
 
     Args:
         peer_urls: those in the member's options.
         keyring: None without encryption.
-        rehearsals: None without ``--backup-dir``.
+        verifier: None without ``--backup-dir``.
     """
 
     headers: ResponseHeaders

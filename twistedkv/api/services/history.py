@@ -1,4 +1,4 @@
-"""The History service, which only twistedkv has: when revisions were reached and by whom, and the revision at a moment.
+"""The History service, which only twistedkv has: the times and authors of revisions, and the revision at a time.
 
 Each member answers from its own database and audit log, and members need not agree on the times.
 """
@@ -36,7 +36,7 @@ FindAuthors = Callable[[Mapping[int, int]], Deferred[dict[int, str]]]
 
 @dataclass(kw_only=True, eq=False)
 class HistoryService:
-    """The method Times."""
+    """Implements History.Times, which maps revisions to times and back."""
 
     store: Store
     database: MemberDatabase
@@ -66,7 +66,7 @@ class HistoryService:
 
 @dataclass(kw_only=True, eq=False)
 class AuthorsService:
-    """The method Authors.
+    """Implements History.Authors, which finds the users who made revisions.
 
     Args:
         find: None if this member has no audit log.

@@ -55,7 +55,7 @@ _LARGE_TXN_BYTES = 32 << 10  # a larger one may have so many operations that dec
 
 @dataclass(kw_only=True, eq=False)
 class KVService:
-    """Range, Put, DeleteRange, Txn and Compact."""
+    """Implements the KV service: Range, Put, DeleteRange, Txn and Compact."""
 
     applier: Applier
     header: HeaderEncoder

@@ -49,7 +49,7 @@ _TINY_BYTES: Final = 16 << 10  # a list that needs no more reserves no memory
 
 @dataclass(kw_only=True, eq=False)
 class LeaseService:
-    """LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive and LeaseLeases."""
+    """Implements the Lease service: LeaseGrant, LeaseRevoke, LeaseKeepAlive, LeaseTimeToLive and LeaseLeases."""
 
     applier: Applier
     clock: LeaseClock

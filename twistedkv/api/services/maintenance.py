@@ -68,7 +68,7 @@ def alarm_text(member_id: int, kind: int) -> str:
 
 @dataclass(kw_only=True, eq=False)
 class MaintenanceService:
-    """All methods of the service."""
+    """Implements the Maintenance service."""
 
     applier: Applier
     clock: IReactorTime

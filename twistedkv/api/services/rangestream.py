@@ -43,7 +43,7 @@ MAX_PART_BYTES: Final = 128 << 10
 
 @dataclass(eq=False)
 class _Stream:
-    """How far a stream has come."""
+    """The progress of one RangeStream call."""
 
     call: Call
     request: RangeRequest  # for the next part

@@ -6,7 +6,7 @@
 - **It ends, whatever is compacted meanwhile**, because the sweeper waits for it. So a read must never wait for its
   client: a stream makes a read for each part.
 - **A missing row is never blamed on the wrong cause.** As no compaction has deleted it, either a snapshot has replaced
-  the database, or the database is damaged.
+  the database, or the database is corrupt.
 """
 
 from __future__ import annotations
@@ -230,7 +230,7 @@ def _snapshot_after(backend: Backend, applied_index: int) -> int:
     """The index of the snapshot that explains a missing row. Blocks.
 
     Raises:
-        DamagedError: there is none. On the storage thread, this error starts the healing.
+        DamagedError: there is none. On the storage thread, this error starts the repair.
     """
     installed = installed_in(backend)
     if installed <= applied_index:

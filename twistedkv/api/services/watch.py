@@ -31,7 +31,7 @@ HELD_S: Final = 1.0  # a further request waits this long, and is then checked ag
 
 @dataclass(eq=False)
 class WatchService:
-    """Watch."""
+    """Implements the Watch service."""
 
     hub: WatchHub
     auth: AuthStore

@@ -45,7 +45,7 @@ class BasicCredentials(NamedTuple):
 
 
 class AccessGrant(NamedTuple):
-    """Who was allowed to use which key."""
+    """Records which client was allowed to use which v2 key."""
 
     key: str  # see V2AccessControl.may_use_key
     recursive: bool = False
@@ -93,7 +93,7 @@ class V2AccessControl:
         return not is_enabled(self._store)
 
     async def may_use_key(self, request: V2Request, key: str, recursive: bool) -> AccessGrant | None:
-        """The permit for the client to read ``key`` (GET and HEAD) or to write it (other methods); None if it may not.
+        """The grant for the client to read ``key`` (GET and HEAD) or to write it (other methods); None if it may not.
 
         Only to be called if :meth:`open_to_all` is false. Guests need no extra permission for recursive access.
 
@@ -120,7 +120,7 @@ class V2AccessControl:
         return None
 
     def is_still_valid(self, permit: AccessGrant) -> bool:
-        """Whether the holder of a permit may use its key in the current state."""
+        """Whether the holder of a grant may use its key in the current state."""
         if self._checked_index != self._store.index:
             self._checked_index = self._store.index
             self._verdicts.clear()

@@ -1,7 +1,7 @@
 """Answers the most frequent requests for keys with less work than :class:`~twistedkv.api.v2.keys.KeysEndpoint`.
 
 Many requests have the same head: polls for a key, and updates of it by values of the same length. Connections cache
-each parsed head with its responder, so a responder can keep what it has derived from the head. It passes all requests
+each parsed head with its handler, so a handler can keep what it has derived from the head. It passes all requests
 that are not as simple as these, or need a permission, on to ``others``.
 """
 
@@ -23,7 +23,7 @@ from twistedkv.state.v2.requests import ValueSet
 def responder_for(
     method: str, path: str, query: str, fields: tuple[tuple[str, str], ...], keys: KeysEndpoint, others: RequestHandler
 ) -> RequestHandler:
-    """Return what answers the requests for a key with this head, whose parts are those of a ``V2Request``."""
+    """Return the handler of the requests for a key with this head, whose parts are those of a ``V2Request``."""
     if method in READS:
         try:
             return _Reads(keys, parse(method, path, query, fields, b""), guest_permit(method, path), others)
@@ -36,7 +36,7 @@ def responder_for(
 
 
 class _Reads(NamedTuple):
-    """Reads of a key, or watches."""
+    """Handles reads and watches of one key."""
 
     keys: KeysEndpoint
     params: KeyRequest
@@ -51,7 +51,7 @@ class _Reads(NamedTuple):
 
 
 class _Sets(NamedTuple):
-    """Writes to a key. Most of them only set its value."""
+    """Handles writes to one key. Most of them only set its value."""
 
     keys: KeysEndpoint
     path: str

@@ -32,8 +32,8 @@ class V2Request(NamedTuple):
 V2Endpoint = Callable[[V2Request], Coroutine[Any, Any, CompleteResponse]]
 """Answers the requests to some of the paths, except for keys.
 
-The coroutine may raise Refusal, V2AuthError or V2Error, which the client gets. Other exceptions are logged, and
-answered with 500. As in etcd, it runs to its end even if the client disconnects.
+The coroutine may raise RequestRefusedError, V2AuthError or V2Error, which the client gets. Other exceptions are logged,
+and answered with 500. As in etcd, it runs to its end even if the client disconnects.
 """
 
 

@@ -71,7 +71,7 @@ _log = Logger()
 
 @dataclass(kw_only=True, eq=False)
 class KeysEndpoint:
-    """Answers requests for keys."""
+    """Answers the requests to ``/v2/keys``."""
 
     access: V2AccessControl
     cluster_id: int
@@ -315,7 +315,7 @@ def parse(method: str, path: str, query: str, fields: tuple[tuple[str, str], ...
 
 
 def guest_permit(method: str, path: str) -> AccessGrant:
-    """The permit for such a request while auth is off. Its client counts as a guest if auth is turned on."""
+    """The grant for a request while auth is off. Its client counts as a guest if auth is turned on."""
     return AccessGrant(path[len(_PREFIX) :], write=method not in READS)
 
 
@@ -330,7 +330,7 @@ def start_of_request(method: str, path: str) -> bytes:
 
 
 def value_field(value: bytes) -> bytes:
-    """The next field: the value of a key, in UTF-8."""
+    """The field after :func:`start_of_request`: the value of a key, in UTF-8."""
     return prefixed(_VAL, value)
 
 

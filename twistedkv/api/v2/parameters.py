@@ -1,4 +1,4 @@
-"""Parses the parameters of a request for keys, and checks them in the same order as etcd.
+"""Parses the parameters of a request to ``/v2/keys``, and checks them in the same order as etcd.
 
 All parameters are checked for all methods, so a GET with an invalid ``ttl`` fails. An empty value is an error for
 booleans and indexes; an empty ``ttl`` means no TTL.

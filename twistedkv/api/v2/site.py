@@ -134,7 +134,7 @@ class V2Site:
 
 
 class _Requests(NamedTuple):
-    """All requests with the same head."""
+    """Handles all v2 requests with the same head."""
 
     site: V2Site
     method: str

@@ -19,7 +19,7 @@ _log = Logger()
 
 
 def founding_from_database(config: Config, loaded: LoadedState, location: WALLocation) -> BootstrapPlan | None:
-    """How the new WAL of a member begins that has lost its WAL; None if the member is new.
+    """The plan for a new WAL of a member that has lost its WAL; None if the member is new.
 
     Raises:
         BackendError: the member is not new, and may not continue without its WAL.

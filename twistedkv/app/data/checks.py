@@ -80,7 +80,7 @@ def _how_to_copy(config: Config, before: str, *, is_empty: bool) -> str:
 
 
 def check_owner(config: Config, meta: Meta, wal: RecoveredLog, location: WALLocation) -> None:
-    """Check that both belong to one member, and were created together. Otherwise, a replay would corrupt the data."""
+    """Check that database and WAL belong to one member, and were created together, or a replay would corrupt data."""
     storage, identity = without_password(config.storage), Metadata.FromString(wal.metadata)
     owner, cluster = meta.get(META_MEMBER), meta.get(META_CLUSTER)
     if owner is not None and (owner, cluster) != (b"%x" % identity.NodeID, b"%x" % identity.ClusterID):

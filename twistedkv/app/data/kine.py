@@ -155,7 +155,7 @@ class _LiveKey(NamedTuple):
 
 
 class KineTable:
-    """The table in one transaction; a :class:`~twistedkv.server.snapshot.memberdata.MemberDataSource`.
+    """Reads kine's table in one transaction; a :class:`~twistedkv.server.snapshot.memberdata.MemberDataSource`.
 
     Needs memory for the names of all live keys, but not for their values.
 

@@ -1,4 +1,4 @@
-"""Notices that a database with the WAL has lost writes, through a restore or a failover.
+"""Detects that a database that also stores the WAL has lost writes, through a restore or a failover.
 
 The database itself cannot show that, so the member records its applied index in the data directory.
 """

@@ -60,7 +60,7 @@ def import_member(config: Config, source: Path, wal_dir: Path | None, progress: 
         wal_dir: the directory of its write-ahead log, if that is elsewhere.
 
     Raises:
-        SnapshotDamagedError: its files are damaged, or it is running.
+        SnapshotDamagedError: its files are corrupt, or it is running.
         DataDirectoryError, BackendError: ``source`` has no such member, there is data already, or it cannot be written.
         OSError, WALError: a file cannot be read, or the WAL not written.
     """
@@ -76,9 +76,9 @@ def import_member(config: Config, source: Path, wal_dir: Path | None, progress: 
             raise SnapshotDamagedError(f"etcd is running in {source}; stop it first") from None
         path = Path(database.name)
         with open_etcd_file(path) as file:
-            founding, cluster = read_member(member / "snap", wal_dir or member / "wal", file)
+            plan, cluster = read_member(member / "snap", wal_dir or member / "wal", file)
             keyring = keyring_of(config)
-            create_member(config, config.wal_directory, hash_of(path), file, cluster, founding, 0, progress, keyring)
+            create_member(config, config.wal_directory, hash_of(path), file, cluster, plan, 0, progress, keyring)
 
 
 def import_kine(config: Config, endpoint: str, wal_dir: Path | None, progress: OnProgress) -> int:
@@ -96,11 +96,11 @@ def import_kine(config: Config, endpoint: str, wal_dir: Path | None, progress: O
     """
     url = storage_url(endpoint)
     check_other_file(url, config.storage)
-    founding, wal_path = plan_cluster(config, wal_dir)
+    plan, wal_path = plan_cluster(config, wal_dir)
     with open_kine(url) as table:
-        founding, cluster = begin_anew(founding, table, 0)
+        plan, cluster = begin_anew(plan, table, 0)
         digest, keyring = hashlib.sha256(table.identity), keyring_of(config)
-        create_member(config, wal_path, digest, table, cluster, founding, 0, progress, keyring, link=True)
+        create_member(config, wal_path, digest, table, cluster, plan, 0, progress, keyring, link=True)
     return table.revision
 
 
@@ -127,10 +127,10 @@ def plan_cluster(config: Config, wal_dir: Path | None) -> tuple[BootstrapPlan, P
     """Check that a member of a new cluster can be created. Returns its identity, and the directory of its WAL."""
     check_named(config.initial_cluster, config.name)
     check_advertised(config.initial_cluster, config.name, config.initial_advertise_peer_urls)
-    founding = new_cluster(config.initial_cluster, config.name, config.initial_cluster_token)
+    plan = new_cluster(config.initial_cluster, config.name, config.initial_cluster_token)
     wal_path = wal_dir / "wal" if wal_dir else config.data_dir / "wal"
     _check_empty(config, wal_path)
-    return founding, wal_path
+    return plan, wal_path
 
 
 def hash_of(path: Path) -> hashlib._Hash:
@@ -146,7 +146,7 @@ def create_member(
     digest: hashlib._Hash,
     file: MemberDataSource,
     cluster: ClusterPart,
-    founding: BootstrapPlan,
+    plan: BootstrapPlan,
     bump_revision: int,
     progress: OnProgress,
     keyring: Keyring | None,
@@ -163,7 +163,7 @@ def create_member(
         pki: installs the member's certificates, and removes them if writing the data fails.
     """
     _check_no_other_wal(config, wal_path)
-    digest.update(b"%x %d" % (founding.cluster_id, bump_revision))
+    digest.update(b"%x %d" % (plan.cluster_id, bump_revision))
     origin = b"%d %b" % (cluster.meta.index, digest.hexdigest().encode())  # see META_ORIGIN
     with (
         kept_if_complete(config.data_dir, is_ours),
@@ -171,13 +171,13 @@ def create_member(
         locked_database(config, keyring) as backend,
     ):
         meta = backend.records(Bucket.META)
-        _check_no_other_member(config, meta, founding)
+        _check_no_other_member(config, meta, plan)
         directory = WALDirectory(wal_path, Disk(), keyring)
         location = choose_location(config, backend, directory)
         existing = find_wal(location, directory)
         if existing is not None:
             is_earlier_attempt = existing is location and meta.get(META_ORIGIN) == origin
-            if not (is_earlier_attempt and _is_initial(location, founding)):
+            if not (is_earlier_attempt and _is_initial(location, plan)):
                 raise BackendError(f"{existing} already has the write-ahead log of a member")
             backend.sync()
         record_storage(config.data_dir, config.storage)
@@ -187,7 +187,7 @@ def create_member(
             if existing is None:
                 if isinstance(backend, EncryptedBackend) and not meta:
                     backend.note_unused()
-                write_member(file, cluster, founding, backend, location, bump_revision, origin, progress)
+                write_member(file, cluster, plan, backend, location, bump_revision, origin, progress)
 
 
 def _check_no_other_wal(config: Config, wal_path: Path) -> None:
@@ -199,11 +199,11 @@ def _check_no_other_wal(config: Config, wal_path: Path) -> None:
             raise DataDirectoryError(f"{path} already has the write-ahead log of a member")
 
 
-def _check_no_other_member(config: Config, meta: Mapping[bytes, bytes], founding: BootstrapPlan) -> None:
+def _check_no_other_member(config: Config, meta: Mapping[bytes, bytes], plan: BootstrapPlan) -> None:
     """Refuse a database with data, unless an earlier attempt has written it for the same member."""
     if META_APPLIED_INDEX not in meta:
         return
-    if not _is_unused(meta) or meta[META_MEMBER] != b"%x" % founding.member_id:
+    if not _is_unused(meta) or meta[META_MEMBER] != b"%x" % plan.member_id:
         raise BackendError(f"{without_password(config.storage)} already has the data of a member")
 
 
@@ -227,10 +227,10 @@ def _may_be_unused(config: Config) -> bool:
         return False
 
 
-def _is_initial(location: WALLocation, founding: BootstrapPlan) -> bool:
+def _is_initial(location: WALLocation, plan: BootstrapPlan) -> bool:
     """Whether no member has written to this WAL. A member that ran briefly may have written only to the WAL."""
     contents = read_wal(location, str(location))
-    return (contents.hard_state, contents.entries) == (founding.hard_state, list(founding.entries))
+    return (contents.hard_state, contents.entries) == (plan.hard_state, list(plan.entries))
 
 
 def _names_of(wal_path: Path) -> tuple[str, str]:

@@ -80,7 +80,7 @@ class StorageService(Service):
         self.remotes = {}
         self._config = config
         self._platform = platform
-        self._healing = healing
+        self._repair = healing
         self._reactor = platform.reactor
         self._server_tls, self._client_tls = server_tls, client_tls
         self._preloader = preloader
@@ -91,9 +91,10 @@ class StorageService(Service):
         self._give_up: IDelayedCall | None = None  # while the member stops
 
     def startService(self) -> Deferred[None]:
-        """Open both. If there is no WAL, first create a cluster or join one.
+        """Open the database and the WAL. If there is no WAL, first bootstrap a cluster or join one.
 
-        A damaged database is healed first. Apart from that, nothing is written to the WAL until all checks have passed.
+        A corrupt database is repaired first. Apart from that, nothing is written to the WAL until all checks have
+        passed.
         """
         super().startService()
         self.worker.start()
@@ -135,14 +136,14 @@ class StorageService(Service):
         place = await self.wal_worker.run(find_wal, location, directory)
         if place is None:
             loaded = await self._load(backend)
-            log = await self._found(loaded, location)
+            log = await self._bootstrap(loaded, location)
         else:
             # Before the database, because this ends the session of a suspended process, which still locks it.
             log = await self._open_wal(place)
             if self._is_own_database(log, location):
-                healer = self._healer(backend, keyring, log)
-                loaded = await healer.load(self._preloader)
-                log = log._replace(recovered=healer.recovered)
+                repairer = self._repairer(backend, keyring, log)
+                loaded = await repairer.load(self._preloader)
+                log = log._replace(recovered=repairer.recovered)
             else:
                 loaded = await self._load(backend)
         self._check(loaded, log)
@@ -162,37 +163,37 @@ class StorageService(Service):
         return _OpenWAL(place, wal, recovered)
 
     async def _load(self, backend: Backend) -> LoadedState:
-        """Load a database that the member must not heal."""
+        """Load a database that the member must not repair."""
         await self.worker.run(backend.open)
         keys = await self._preloader.finish() if self._preloader else None
         with self._while_loading():
             return await self.worker.run(load_state, backend, self._config, keys)
 
-    # --- founding --------------------------------------------------------------------------------------
+    # --- bootstrap -------------------------------------------------------------------------------------
 
-    async def _found(self, loaded: LoadedState, location: WALLocation) -> _OpenWAL:
+    async def _bootstrap(self, loaded: LoadedState, location: WALLocation) -> _OpenWAL:
         """Create the WAL of a member that has none."""
-        founding = founding_from_database(self._config, loaded, location)
-        self._check_ports()  # before founding, because the next start would ignore new options for the cluster
-        if founding is None:
-            founding = await self._platform.found_or_join(self._config, self._client_tls)
-            founding = founding._replace(history=new_history())
-        self.remotes = founding.remotes
-        await self.wal_worker.run(create_wal, location, founding, loaded.applied_meta)
+        plan = founding_from_database(self._config, loaded, location)
+        self._check_ports()  # before the bootstrap, because the next start would ignore new options for the cluster
+        if plan is None:
+            plan = await self._platform.found_or_join(self._config, self._client_tls)
+            plan = plan._replace(history=new_history())
+        self.remotes = plan.remotes
+        await self.wal_worker.run(create_wal, location, plan, loaded.applied_meta)
         return await self._open_wal(location)
 
-    # --- healing ---------------------------------------------------------------------------------------
+    # --- repair ----------------------------------------------------------------------------------------
 
     def _is_own_database(self, log: _OpenWAL, location: WALLocation) -> bool:
         """Whether the member has run with this ``--storage`` before. Otherwise the data may be somebody else's."""
         config = self._config
-        if self._healing.was_running:
+        if self._repair.was_running:
             return True
         has_the_wal = config.log_in_storage and log.place is location
         is_known = has_the_wal or recorded_storage(config.data_dir) is not None
         return is_known and former_storage(config.data_dir, config.storage) is None
 
-    def _healer(self, backend: Backend, keyring: Keyring | None, log: _OpenWAL) -> DatabaseRepairer:
+    def _repairer(self, backend: Backend, keyring: Keyring | None, log: _OpenWAL) -> DatabaseRepairer:
         def new_fetcher(recovered: RecoveredLog) -> StateFetcher:
             return StateFetcher(
                 config=self._config,
@@ -212,7 +213,7 @@ class StorageService(Service):
         return DatabaseRepairer(
             config=self._config,
             platform=self._platform,
-            healing=self._healing,
+            healing=self._repair,
             examiner=examiner,
             worker=self.worker,
             wal_worker=self.wal_worker,
@@ -263,7 +264,7 @@ class StorageService(Service):
 
 
 def _with_fitting_times(backend: Backend, loaded: LoadedState) -> LoadedState:
-    """Repair the times of revisions if they are from another moment than the rest of the database. Blocks."""
+    """Repair the times of revisions if they are inconsistent with the rest of the database. Blocks."""
     replace_times = Capabilities.of(backend).replace_times
     if replace_times is None or not isinstance(backend, TimedBackend):
         return loaded

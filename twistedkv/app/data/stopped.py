@@ -1,4 +1,4 @@
-"""What the commands for a stopped member share: its locks, and cleaning up after an error. Everything here blocks."""
+"""Locks and cleanup after an error, for the commands that work on a stopped member. Everything here blocks."""
 
 from __future__ import annotations
 

@@ -38,14 +38,14 @@ class StorageLocation(NamedTuple):
 
 
 class CopyResult(NamedTuple):
-    """The result of a copy."""
+    """The result of copying a database."""
 
     sha256: str  # of the data, in hexadecimal digits
     is_wal_in_target: bool
 
 
 class _Database(NamedTuple):
-    """The source or the target."""
+    """The source or the target database of a copy."""
 
     name: str  # for messages
     backend: Backend
@@ -168,7 +168,7 @@ def _check_source(old: _Database, wal: _WALCopy | None, keyring: Keyring | None)
 
 
 def _check_state(copy: _Database) -> None:
-    """Check that the data is of one moment. This reads the copy, because only its index by key is certainly right."""
+    """Check that the data is consistent. This reads the copy, because only its index by key is certainly right."""
     is_encrypted = META_ENCRYPTION in copy.backend.records(Bucket.META)
     check_store(copy.backend, load(copy.backend, limit_bytes=0), returns_ciphertext=is_encrypted)
 

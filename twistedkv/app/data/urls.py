@@ -64,7 +64,7 @@ def open_backend(url: str, password_command: str = "") -> Backend:
 
 
 def _find_plugin(scheme: str) -> IStoragePlugin | None:
-    """Find the plugin for a scheme. The first of these places that has it counts.
+    """Find the storage plugin for a scheme. The first of these sources that has it counts.
 
     1. Our own plugins, as a fixed list, because searching the metadata of all packages takes long.
     2. The entry points of other packages.

@@ -1,4 +1,4 @@
-"""Where a member has its WAL: on its own disk, or with ``--log-in-storage`` in the database of ``--storage``.
+"""Locates a member's WAL: on its own disk, or with ``--log-in-storage`` in the database of ``--storage``.
 
 A WAL on disk is moved into the database at the first start with that option. It is copied in one transaction, and then
 deleted. As soon as there is a WAL in the database, the WAL on disk is never used again.

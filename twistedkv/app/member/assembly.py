@@ -126,7 +126,7 @@ class _Assembly:
         self._tree = tree
         self._config = config
         self._platform = platform
-        self._healing = healing
+        self._repair = healing
         self._reactor = platform.reactor
         self._write_batch = WriteBatch(self._reactor, platform.new_slicer())
         self._metrics = Metrics(extensive=config.metrics == EXTENSIVE)
@@ -151,7 +151,7 @@ class _Assembly:
         return standby.preloader
 
     def load_key_files(self) -> None:
-        """Check the key files before a cluster is founded, because the next start would ignore the cluster options."""
+        """Check the key files before the bootstrap, because the next start would ignore the cluster options."""
         config, platform = self._config, self._platform
         self._tokens = open_tokens(config.auth_token, config.auth_token_ttl_s, platform.monotonic_s, platform.wall_s)
         self._peer_server_tls, self._peer_client_tls = _peer_contexts(config, self._reactor)
@@ -164,13 +164,13 @@ class _Assembly:
     ) -> None:
         """Open the database and the WAL."""
         server_tls, client_tls = self._peer_server_tls, self._peer_client_tls
-        # The storage checks that the ports are free, but a healing opens the metrics port before that.
+        # The storage checks that the ports are free, but a repair opens the metrics port before that.
         config = replace(self._config, listen_metrics_urls=())
         if self._config.listen_metrics_urls and preloader is None:  # a standby listens already
             only_metrics = replace(self._config, listen_peer_urls=(), listen_client_urls=(), listen_client_http_urls=())
             self._platform.check_ports(only_metrics)
         self._storage = StorageService(
-            config, self._platform, self._healing, server_tls, client_tls, preloader, while_loading
+            config, self._platform, self._repair, server_tls, client_tls, preloader, while_loading
         )
         with self._answering_probes():
             self._tree.add("storage", self._storage)
@@ -240,10 +240,10 @@ class _Assembly:
         await tasks.become_ready()
         await address.settle()
         remember_address(config)
-        self._healing.caught_up(applier.store.revision)
+        self._repair.caught_up(applier.store.revision)
 
     async def register_certificates(self) -> None:
-        """Start the register of certificates. A member that has joined by invitation then becomes a voter."""
+        """Start the certificate reconciler. A member that has joined by invitation then becomes a voter."""
         self._tree.add("certificate-register", self._managed.keeper)
         await self._tree.start_children()
         if asks_for_vote(self._config):
@@ -268,7 +268,7 @@ class _Assembly:
         self._add_data_task("shipping", shipping)  # before the ports, so that it stops after the last write
         if trust is not None:
             tree.add("trust-backup", trust)
-        rehearsals = self._add_rehearsals() if config.backup_dir else None
+        rehearsals = self._add_backup_verifier() if config.backup_dir else None
         clients = ClientPortsService(
             member,
             platform,
@@ -289,10 +289,10 @@ class _Assembly:
         await self._storage.worker.run(record_storage, config.data_dir, config.storage)  # not if the first start fails
 
     def _answering_probes(self) -> AbstractContextManager[None]:
-        """If a healing begins before the end of the block, probes are answered until the member serves."""
+        """If a repair begins before the end of the block, probes are answered until the member serves."""
         if not self._config.listen_metrics_urls:
             return nullcontext()
-        probes = ProbesService(self._healing, self._ports, self._metrics)
+        probes = ProbesService(self._repair, self._ports, self._metrics)
         self._tree.add("probes", probes)
         return PeriodicCall(self._reactor, CHECK_INTERVAL_S, probes.open_if_healing)
 
@@ -301,7 +301,7 @@ class _Assembly:
         return [context for context in contexts if context is not None]
 
     def _create_peers(self, receiver: PeerReceiver) -> Peers:
-        """Called while the member is built, because the member and its peers need each other."""
+        """Create the peer connections. Called while the member is built, because each needs the other."""
         self._peers = self._platform.peers(
             self._config,
             member_id=self._storage.contents.member_id,
@@ -320,7 +320,7 @@ class _Assembly:
         audit = AuditRecorder(self._metrics, self._member.state.applier, audit_log.write, wall_s)
         return audit, partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_s())
 
-    def _add_rehearsals(self) -> BackupVerifier:
+    def _add_backup_verifier(self) -> BackupVerifier:
         rehearsals = BackupVerifier(
             config=self._config,
             applier=self._member.state.applier,

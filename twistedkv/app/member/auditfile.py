@@ -1,4 +1,4 @@
-"""The file of the audit trail. A thread writes it, so a file or pipe that hangs does not stop the member."""
+"""Writes the audit log. A thread does so, so a file or pipe that hangs does not stop the member."""
 
 from __future__ import annotations
 

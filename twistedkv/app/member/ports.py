@@ -38,13 +38,13 @@ _log = Logger()
 
 
 class CertificateRequiredError(KVError):
-    """Without ``--enable-ui``, the TLS handshake would have failed."""
+    """A client has no certificate. Without ``--enable-ui``, the TLS handshake would have failed."""
 
     code, text = Code.UNAUTHENTICATED, "a client certificate is required"
 
 
 class OnlyInvitedError(KVError):
-    """The certificate of an invitation is for a single call."""
+    """A client has only the certificate of an invitation, which is valid for a single call."""
 
     code, text = Code.PERMISSION_DENIED, "twistedkv: an invitation is only for `twistedkv --join` or `tkv login`"
 
@@ -139,7 +139,7 @@ class ClientPorts:
 
         Args:
             user: the identity of its calls when authentication is enabled.
-            host, number: the address of the browser that it serves, for the audit trail.
+            host, number: the address of the browser that it serves, for the audit log.
 
         Raises:
             twisted.internet.error.ConnectionRefusedError: the ports are not open.
@@ -154,7 +154,7 @@ class ClientPorts:
         return set().union(*(port.certificates() for port in self._ports.values()))
 
     def go_certificates(self) -> set[bytes]:
-        """Those of :meth:`certificates` that Go programs use."""
+        """The certificates of the connected clients that are Go programs."""
         return set().union(*(port.go_certificates() for port in self._ports.values()))
 
     def stop(self) -> Deferred[Any]:

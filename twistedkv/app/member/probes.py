@@ -1,4 +1,4 @@
-"""Answers probes while a member heals, so that nobody takes it for dead and interrupts the healing.
+"""Answers probes while a member repairs its database, so that nobody takes it for dead and interrupts the repair.
 
 Only the metrics URLs are opened. Clients move on if a port is closed, but etcd's clients do not repeat a write that is
 refused with a reason; see :class:`twistedkv.errors.NotServingError`.
@@ -20,22 +20,22 @@ from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.repair.state import RepairState, RepairTracker
 from twistedkv.protocols.rpc import CallObserver
 
-CHECK_INTERVAL_S: Final = 0.25  # between two looks at the state of healing, while the storage is opened
+CHECK_INTERVAL_S: Final = 0.25  # between two checks of the state of the repair, while the storage is opened
 
 _log = Logger()
 
 
 class ProbesService(Service):
-    """Opens the metrics URLs early if the member heals. When it serves again, its own endpoints take their place."""
+    """Opens the metrics URLs early during a repair. When the member serves again, its own endpoints take over."""
 
     def __init__(self, healing: RepairTracker, ports: ClientPorts, observer: CallObserver) -> None:
-        self._healing = healing
+        self._repair = healing
         self._ports = ports
         self._observer = observer
         self._has_tried = False
 
     def startService(self) -> None:
-        """Open the ports at once if the member has stopped in order to heal."""
+        """Open the ports at once if the member has stopped for a repair."""
         super().startService()
         self.open_if_healing()
 
@@ -45,8 +45,8 @@ class ProbesService(Service):
         return self._ports.stop()
 
     def open_if_healing(self) -> None:
-        """Open the ports if healing has begun. It goes on if they cannot be opened."""
-        if not self.running or self._has_tried or self._healing.state is RepairState.SOUND:
+        """Open the ports if a repair has begun. The repair goes on if they cannot be opened."""
+        if not self.running or self._has_tried or self._repair.state is RepairState.SOUND:
             return
         self._has_tried = True
         try:

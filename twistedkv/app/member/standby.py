@@ -43,13 +43,13 @@ from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 
 CHECK_INTERVAL_S: Final = 0.5
 RECONNECT_CHECKS: Final = 6  # a process that still runs, but has lost its sessions, has locked the WAL again by then
-_AUTHORITY_S: Final = 10.0  # between two looks at the CA in the database
+_AUTHORITY_S: Final = 10.0  # between two checks of the CA in the database
 
 _log = Logger()
 
 
 class StandbyService(Service):
-    """Its start lasts while another process serves the member. Meanwhile, it refuses clients and loads the keys.
+    """Delays the start while another process serves the member. Meanwhile, it refuses clients and loads the keys.
 
     Args:
         on_waiting: called once, if this process has to wait.

@@ -29,9 +29,11 @@ if TYPE_CHECKING:  # slow to import
 
 T = TypeVar("T")
 
-INTERVAL_S: Final = 0.5  # between two looks at the clocks. After a jump of the wall clock, certificates may be invalid.
+INTERVAL_S: Final = (
+    0.5  # between two checks of the clocks. After a jump of the wall clock, certificates may be invalid.
+)
 
-_RENEWAL_S: Final = 3600  # between two looks at the files
+_RENEWAL_S: Final = 3600  # between two checks of the files
 _RETRY_S: Final = 1.0  # until the database can be reached
 
 _log = Logger()

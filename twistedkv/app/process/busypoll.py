@@ -1,4 +1,4 @@
-"""Lets the reactor look for events for a moment before it sleeps, as long as they follow each other closely.
+"""Lets the reactor poll for events briefly before it sleeps, as long as they follow each other closely.
 
 Waking a sleeping process takes longer than a small request does, especially in a virtual machine. A linearizable read
 in a cluster needs four such wake-ups in a row. Go's runtime and Linux's driver for idle virtual CPUs also poll first.
@@ -54,7 +54,7 @@ class BusyPoller:
         self._paused_until_s = -inf
 
     def start(self) -> None:
-        """Call it on the reactor's thread. Does nothing if the limit is 0, or if the reactor does not use epoll."""
+        """Start polling, on the reactor's thread. Does nothing if the limit is 0, or the reactor does not use epoll."""
         if self._is_lowered:
             _log.warn("--busy-poll is lowered to {limit:g}ms, because it delays timers", limit=MAX_LIMIT_S * 1000)
         if self._limit_s > 0 and isinstance(getattr(self._reactor, "_poller", None), getattr(select, "epoll", ())):

@@ -117,7 +117,7 @@ class StackSampler:
         signal.signal(_SIGNAL, signal.SIG_DFL)
 
     def _request_samples(self, timer: KernelTimer) -> None:
-        """All that the helper thread does."""
+        """The main loop of the helper thread."""
         while self._timer is timer:
             timer.wait()
             interrupt_main(_SIGNAL)

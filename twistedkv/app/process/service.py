@@ -47,7 +47,7 @@ class MemberProcess(MultiService):
         super().__init__()
         self._member = member
         self._reactor = reactor
-        self._launch = launch
+        self._startup = launch
         self._log_output = log
         self._has_started = False
         self._systemd = ServiceManager(os.environ, reactor)
@@ -68,14 +68,14 @@ class MemberProcess(MultiService):
 
     def startService(self) -> None:
         """Start the member."""
-        self._reactor.callWhenRunning(self._launch.end_on_sigterm, self._reactor)
+        self._reactor.callWhenRunning(self._startup.end_on_sigterm, self._reactor)
         if self._log_output is not None:
             self._log_output.watch(self._reactor)
         self._member.when_waiting().addCallback(self._started, "standby", "standby: another process serves this member")
         ready = self._member.when_ready()
         ready.addCallbacks(self._started, lambda _: None, ("member", "serving clients"))  # _failed handles failures
         self._member.when_failed().addCallback(self._failed)
-        with self._launch.end_on_sigint():
+        with self._startup.end_on_sigint():
             super().startService()
 
     def stopService(self) -> Deferred[None]:
@@ -96,7 +96,7 @@ class MemberProcess(MultiService):
     def _started(self, _: None, role: str, status: str) -> None:
         self._has_started = True
         _log.info("the {role} has started; process id {pid}", role=role, pid=os.getpid())
-        self._launch.started()
+        self._startup.started()
         self._systemd.ready(status)
 
     def _failed(self, error: BaseException) -> None:
@@ -104,7 +104,7 @@ class MemberProcess(MultiService):
             status = REMOVED_STATUS
         else:
             status = HALTED_STATUS if self._has_started else START_FAILED_STATUS
-        self._launch.ended(status, explain(error))
+        self._startup.ended(status, explain(error))
         self._reactor.callWhenRunning(stop_once, self._reactor)  # the reactor may not be running yet
 
 

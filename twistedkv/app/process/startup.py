@@ -28,7 +28,7 @@ _ENDED_EARLY = b"twistedkv: the process ended before the member had started; see
 
 
 class StartupReporter:
-    """The start of one process, in the foreground or as a daemon."""
+    """Reports the start and the end of one process, in the foreground or as a daemon."""
 
     def __init__(self) -> None:
         self._reader: int | None = None

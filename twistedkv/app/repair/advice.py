@@ -1,4 +1,4 @@
-"""Who else may have the data of a member, and what the operator can do if nobody has."""
+"""Finds out who else may have the data of a member under repair, and advises the operator if nobody has."""
 
 from __future__ import annotations
 
@@ -73,14 +73,14 @@ async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | 
 def _cluster_options(config: Config, wal: RecoveredLog) -> str:
     """Without these, each restored member becomes a cluster of its own, and accepts writes."""
     members, voters = _ALL_MEMBERS, _last_configuration(wal).all_voters
-    if len(config.initial_cluster) == len(voters):  # the list of members itself is in the damaged database
+    if len(config.initial_cluster) == len(voters):  # the list of members itself is in the corrupt database
         members = str(config.initial_cluster)
     own = ",".join(map(str, config.initial_advertise_peer_urls))
     return f"--initial-cluster={members} --initial-advertise-peer-urls={own}"
 
 
 async def _list_backups(config: Config, platform: Platform, keyring: Keyring | None) -> list[Backup]:
-    """Empty if the place fails or hangs. It may be on the same storage as the database, and healing has to go on."""
+    """The backups; empty if their store fails or hangs. It may share the database's disk, and the repair must go on."""
     worker = platform.new_worker("backup")
     worker.start()
     try:

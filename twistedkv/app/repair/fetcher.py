@@ -34,7 +34,7 @@ _log = Logger()
 
 @dataclass(kw_only=True, eq=False)
 class StateFetcher:
-    """Takes the member's place in the cluster; a :class:`~twistedkv.protocols.peer.receiver.PeerReceiver`.
+    """Stands in for a member to fetch its data; a :class:`~twistedkv.protocols.peer.receiver.PeerReceiver`.
 
     It drives a :class:`~twistedkv.raft.recovery.RecoveringNode` on the member's WAL, and does not touch the database.
 
@@ -130,11 +130,11 @@ class StateFetcher:
         await self._driving
 
     def delete_snapshot(self) -> None:
-        """Free the room of a received snapshot."""
+        """Delete a received snapshot, to free its disk space."""
         if isinstance(self._outcome, ReceivedSnapshot):
             self._incoming.delete(self._outcome.path)
 
-    # --- see Receiver ----------------------------------------------------------------------------------
+    # --- see PeerReceiver ------------------------------------------------------------------------------
 
     def received_all(self, messages: Sequence[Message]) -> None:
         for message in messages:
@@ -166,7 +166,7 @@ class StateFetcher:
         self._node.report_unreachable(member_id)
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
-        """It sends none."""
+        """Do nothing: a fetcher sends no snapshots."""
 
     def members_json(self) -> bytes:
         return b"[]"

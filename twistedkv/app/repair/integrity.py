@@ -40,7 +40,7 @@ REFUSALS: Final = (checks.MismatchError, MissingKeyError, DatabaseInUseError, Mu
 
 
 class IntegrityStatus(Enum):
-    """The outcome of one examination."""
+    """The outcome of one integrity check."""
 
     SOUND = "sound"
     DAMAGED = "damaged"  # it returns something other than was written
@@ -51,7 +51,7 @@ class IntegrityStatus(Enum):
 
 @dataclass(frozen=True, slots=True)
 class IntegrityResult:
-    """A verdict, with the state if it is SOUND, and otherwise with the error."""
+    """The status of a database, with its loaded state if it is healthy, and otherwise with the error."""
 
     verdict: IntegrityStatus
     loaded: LoadedState | None = None
@@ -65,7 +65,7 @@ class IntegrityResult:
 
 @dataclass(kw_only=True, eq=False)
 class IntegrityChecker:
-    """Examines databases. Each must be closed before, and is left open only if it is sound.
+    """Checks the integrity of databases. Each must be closed before, and is left open only if it is intact.
 
     Args:
         while_loading: returns a context manager that is active while all keys are loaded.
@@ -94,7 +94,7 @@ class IntegrityChecker:
         except BackendError as error:
             await self.worker.run(backend.close)
             if isinstance(error, DamagedError):
-                return await self._damaged_or_unreadable(backend, error)
+                return await self._corrupt_or_unreadable(backend, error)
             if isinstance(error, checks.TooOldError):
                 return IntegrityResult(IntegrityStatus.LOST, error=error)
             if isinstance(error, REFUSALS):
@@ -103,7 +103,7 @@ class IntegrityChecker:
                 return IntegrityResult(IntegrityStatus.UNREADABLE, error=error)
             return IntegrityResult(IntegrityStatus.UNAVAILABLE, error=error)
 
-    async def _damaged_or_unreadable(self, backend: Backend, error: DamagedError) -> IntegrityResult:
+    async def _corrupt_or_unreadable(self, backend: Backend, error: DamagedError) -> IntegrityResult:
         """SQLite reports a failed read as corruption, so ask the disk itself."""
         files = Capabilities.of(backend).files
         if files is not None:
@@ -119,7 +119,7 @@ class IntegrityChecker:
         except DamagedError:
             await self._check_remains(wal)
             raise
-        # First, so that a database of somebody else is refused even if it is damaged.
+        # First, so that a database of somebody else is refused even if it is corrupt.
         meta = await self.worker.run(backend.records, Bucket.META)
         checks.check_owner(self.config, meta, wal, self.wal_location)
         if not int(meta.get(META_APPLIED_INDEX, b"0")) and await self.worker.run(_has_rows, backend):
@@ -130,7 +130,7 @@ class IntegrityChecker:
             return await self.worker.run(load_state, backend, self.config, keys)
 
     async def _check_remains(self, wal: RecoveredLog) -> None:
-        """Refuse a log in a database that is only partly restored, if the log was cut, too. It must heal nothing."""
+        """Refuse a log in a database that is only partly restored, if the log was cut, too. It must repair nothing."""
         from twistedkv.storage.sql.checks.tables import remaining_meta  # slow to import, so only when needed
         from twistedkv.storage.sql.log.table import WALDatabase
 

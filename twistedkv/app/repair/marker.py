@@ -1,7 +1,7 @@
-"""A file in the data directory that makes the next start examine the whole database. All functions block.
+"""A marker file in the data directory that makes the next start check the whole database. All functions block.
 
-An ordinary start reads only a part of the database, so without the note a restarted member could serve until it finds
-the same damage again. The note says nothing about the outcome, and healing works without it if the disk is full.
+An ordinary start reads only a part of the database, so without the marker a restarted member could serve until it finds
+the same corruption again. The marker says nothing about the outcome, and a repair works without it if the disk is full.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ def write_note(data_dir: Path, stamp: str, reason: str) -> None:
 
 
 def read_note(data_dir: Path) -> str | None:
-    """Why the database was suspected; None if there is no note."""
+    """Why the database was suspected; None if there is no marker."""
     try:
         text = (data_dir / NOTE_NAME).read_text(errors="replace")
     except FileNotFoundError:
         return None
     _, _, reason = text.partition(" ")
-    return reason or "an earlier healing was not finished"  # earlier releases empty the note half-way
+    return reason or "an earlier healing was not finished"  # earlier releases empty the file half-way
 
 
 def delete_note(data_dir: Path) -> None:
-    """Delete the note. If it stays or comes back after a power cut, that only costs another examination."""
+    """Delete the marker. If it stays or comes back after a power cut, that only costs another integrity check."""
     try:
         (data_dir / NOTE_NAME).unlink(missing_ok=True)
     except OSError as error:

@@ -1,12 +1,12 @@
-"""Loads a member's own database, and heals it first if it is damaged or lost.
+"""Loads a member's own database, and repairs it first if it is corrupt or lost.
 
-1. One failed read proves nothing. The whole database is examined, several times, before the damage is believed.
+1. One failed read proves nothing. The whole database is checked, several times, before the corruption is believed.
 2. The data comes from the member's own log, from the leader, from a learner if there is no leader, or from a file that
-   an earlier healing has set aside. While the member waits for it, the database stays in place and is examined again
+   an earlier repair has set aside. While the member waits for it, the database stays in place and is checked again
    and again.
-3. When all the data is here, and a last examination agrees, the database is replaced. The new one is examined, too.
+3. When all the data is here, and a last integrity check agrees, the database is replaced. The new one is checked, too.
 
-As soon as an examination finds the database sound, the member runs with it.
+As soon as an integrity check finds the database intact, the member runs with it.
 """
 
 from __future__ import annotations
@@ -58,9 +58,9 @@ from twistedkv.storage.wal.format import RecoveredLog, WALError
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader
 
-CONFIRMING_CHECKS = 3  # in a row must find damage
+CONFIRMING_CHECKS = 3  # in a row must find corruption
 PAUSE_S = 0.5  # before each of them
-WAITING_PAUSE_S = 2.0  # between later examinations, unless one takes longer
+WAITING_PAUSE_S = 2.0  # between later integrity checks, unless one takes longer
 MAX_RETRY_S = 60.0  # after a replacement has failed; the pause doubles up to this
 # For how long an error may last and still pass. After that, an unreadable database is replaced, and a member that was
 # running stops if nobody has its data.
@@ -76,7 +76,7 @@ _log = Logger()
 
 @dataclass(kw_only=True, eq=False)
 class DatabaseRepairer:
-    """Serves one start of the member.
+    """Loads the database for one start of the member, and repairs it if necessary.
 
     Args:
         backend: not open.
@@ -101,36 +101,36 @@ class DatabaseRepairer:
     def __post_init__(self) -> None:
         self._files = Capabilities.of(self.plain).files
         self._now_s = self.platform.monotonic_s
-        self._finding = IntegrityResult(IntegrityStatus.SOUND)  # of the last examination
-        self._examination_s = 0.0  # how long it took
+        self._finding = IntegrityResult(IntegrityStatus.SOUND)  # of the last integrity check
+        self._check_s = 0.0  # how long it took
         self._unreadable_since_s: float | None = None
         self._distrusts_until_s: float | None = None  # only if the error is recurring
         self._advice_due_s = 0.0
         self._obstacle = RepeatedError()
 
     async def load(self, preloader: KeyPreloader | None) -> LoadedState:
-        """Open the database and load its state, which the log continues. Waits for as long as healing takes.
+        """Open the database and load its state, which the log continues. Waits for as long as a repair takes.
 
         Raises:
-            BackendError: the database is not this member's, cannot be opened, or is damaged and cannot be healed.
+            BackendError: the database is not this member's, cannot be opened, or is corrupt and cannot be repaired.
             RemovedError: this member is no longer in the cluster.
         """
-        noted = await self.worker.run(read_note, self.config.data_dir)
-        if self.healing.state in (RepairState.SOUND, RepairState.CATCHING_UP) and noted is None:
+        marked = await self.worker.run(read_note, self.config.data_dir)
+        if self.healing.state in (RepairState.SOUND, RepairState.CATCHING_UP) and marked is None:
             finding = await self.examiner.load(self.backend, self.recovered, preloader)
             if finding.loaded is not None:
                 return finding.loaded
             self._raise_if_start_fails(finding)
             self.healing.suspect(finding.reason)
         else:
-            self.healing.suspect(self.healing.reason or noted or "")
+            self.healing.suspect(self.healing.reason or marked or "")
         if preloader is not None:
-            await preloader.finish()  # its keys may be from damaged rows
+            await preloader.finish()  # its keys may be from corrupt rows
         _log.warn("healing: {reason}; examining the whole database", reason=without_advice(self.healing.reason))
         await self.worker.run(write_note, self.config.data_dir, self._stamp(), self.healing.reason)
         try:
             with self._keeping_the_log():
-                loaded = await self._heal()
+                loaded = await self._repair()
         except checks.MismatchError:
             await self.worker.run(delete_note, self.config.data_dir)
             raise
@@ -138,21 +138,21 @@ class DatabaseRepairer:
         return loaded
 
     def _keeping_the_log(self) -> AbstractContextManager[None]:
-        """A server gives the log of a silent member to a standby, and one examination can take longer than it waits."""
+        """A server gives the log of a silent member to a standby, and one check can take longer than it waits."""
         if not self.wal.is_remote:
             return nullcontext()
         return PeriodicCall(self.platform.reactor, CONFIRM_S, self._try_to_confirm_owner)
 
     async def _try_to_confirm_owner(self) -> None:
-        with suppress(WALError, MustStopError):  # if the error lasts, the next step of the healing raises it
+        with suppress(WALError, MustStopError):  # if the error lasts, the next step of the repair raises it
             await self.wal_worker.run(self.wal.confirm_owner)
 
-    async def _heal(self) -> LoadedState:
+    async def _repair(self) -> LoadedState:
         if self.healing.is_recurring:
             await self._begin_distrust()
         backoff = Backoff(WAITING_PAUSE_S, MAX_RETRY_S)
         while True:
-            await self._examine_until_sure()
+            await self._check_until_sure()
             if self._finding.loaded is None:
                 self._check_allowance()
                 self.healing.move_to(RepairState.WAITING)
@@ -173,10 +173,10 @@ class DatabaseRepairer:
             self.healing.move_to(RepairState.CATCHING_UP)
         return loaded
 
-    # --- examining -------------------------------------------------------------------------------------
+    # --- checking --------------------------------------------------------------------------------------
 
-    async def _examine_until_sure(self) -> None:
-        """Return when the database is sound, or several examinations in a row have found that it is not."""
+    async def _check_until_sure(self) -> None:
+        """Return when the database is intact, or several integrity checks in a row have found that it is not."""
         count = 0
         while count < CONFIRMING_CHECKS:
             await self._pause(PAUSE_S if self._obstacle.text is None else self._waiting_pause_s)
@@ -192,7 +192,7 @@ class DatabaseRepairer:
             self._finding = IntegrityResult(IntegrityStatus.DAMAGED, error=DamagedError(self.healing.reason))
             return
         finding = self._finding = await self.examiner.examine(self.backend, self.recovered)
-        self._examination_s = self._now_s() - began_s
+        self._check_s = self._now_s() - began_s
         self._raise_if_start_fails(finding)
         if finding.verdict is not IntegrityStatus.UNREADABLE:
             self._unreadable_since_s = None
@@ -205,14 +205,14 @@ class DatabaseRepairer:
 
     @property
     def _is_beyond_use(self) -> bool:
-        """Whether the last examination speaks for a replacement."""
+        """Whether the last integrity check calls for a replacement."""
         if self._unreadable_since_s is not None:
             return self._now_s() - self._unreadable_since_s >= TIMEOUT_S
         return self._finding.verdict in (IntegrityStatus.DAMAGED, IntegrityStatus.LOST)
 
     @property
     def _is_proven(self) -> bool:
-        """Whether the last examination has read data that is wrong or too old."""
+        """Whether the last integrity check has read data that is wrong or too old."""
         return self._distrusts_until_s is None and self._finding.verdict in (
             IntegrityStatus.DAMAGED,
             IntegrityStatus.LOST,
@@ -220,10 +220,10 @@ class DatabaseRepairer:
 
     @property
     def _waiting_pause_s(self) -> float:
-        return max(WAITING_PAUSE_S, self._examination_s)  # so that the disk is idle half of the time
+        return max(WAITING_PAUSE_S, self._check_s)  # so that the disk is idle half of the time
 
     def _raise_if_start_fails(self, finding: IntegrityResult) -> None:
-        """An error that has nothing to do with damage, such as a wrong password, ends a start as it always does."""
+        """An error that is unrelated to corruption, such as a wrong password, ends a start as it always does."""
         if finding.verdict is not IntegrityStatus.UNAVAILABLE or finding.error is None or self.healing.was_running:
             return
         is_outage = isinstance(finding.error, DatabaseUnavailableError)
@@ -238,7 +238,7 @@ class DatabaseRepairer:
             )
 
     async def _begin_distrust(self) -> None:
-        """Believe the error and not the examinations, but only for as long as the data can be had elsewhere."""
+        """Believe the error and not the integrity checks, but only for as long as the data can be had elsewhere."""
         if self._has_whole_log or self._can_fetch:
             _log.warn("healing: this error keeps coming back, although the database seems sound; replacing it")
             self._distrusts_until_s = self._now_s() + DISTRUST_S
@@ -256,7 +256,7 @@ class DatabaseRepairer:
         return not self.config.force_new_cluster and has_other_voters(self.recovered)
 
     async def _wait_and_replace(self) -> None:
-        """Make one attempt to get a sound database. The last finding tells whether it has succeeded."""
+        """Make one attempt to get an intact database. The last check's result tells whether it has succeeded."""
         if self._has_whole_log:
             await self._replace(OwnLog())
         elif self._can_fetch:
@@ -287,7 +287,7 @@ class DatabaseRepairer:
             fetcher.delete_snapshot()
 
     async def _wait_for_leader(self, fetcher: StateFetcher) -> ReplacementData | None:
-        """The leader's data; None if the member has a sound database again without it."""
+        """The leader's data; None if the member has an intact database again without it."""
         self._advice_due_s = self._now_s() + ADVICE_AFTER_S
         while True:
             replacement = await fetcher.wait(self._waiting_pause_s)
@@ -297,7 +297,7 @@ class DatabaseRepairer:
                 return replacement
             await self._examine()
             if self._finding.loaded is None and not fetcher.has_leader:
-                await self._put_back_sound_copy()
+                await self._put_back_intact_copy()
             if self._finding.loaded is not None:
                 return None
             if not fetcher.has_leader and self._is_advice_due():
@@ -318,7 +318,7 @@ class DatabaseRepairer:
         end_s = self._now_s() + (TIMEOUT_S if was_running else START_TIMEOUT_S)
         promises = None
         while True:
-            await self._put_back_sound_copy()
+            await self._put_back_intact_copy()
             if self._finding.loaded is not None:
                 return None
             if fetcher is not None and fetcher.promises != promises:
@@ -355,8 +355,10 @@ class DatabaseRepairer:
     # --- replacing -------------------------------------------------------------------------------------
 
     async def _replace(self, replacement: ReplacementData) -> None:
-        """Fill the database and examine it. If either fails, put the former file back."""
-        await self.wal_worker.run(self.wal.confirm_owner)  # a standby may have taken over during the last examination
+        """Fill the database and check it. If either fails, put the former file back."""
+        await self.wal_worker.run(
+            self.wal.confirm_owner
+        )  # a standby may have taken over during the last integrity check
         former, was_damaged = self._finding, self._is_proven
         identity = Metadata.FromString(self.recovered.metadata)
         marks = owner_records(identity.NodeID, identity.ClusterID, identity.History)
@@ -391,8 +393,8 @@ class DatabaseRepairer:
             return None
         return await self.worker.run(files.set_aside, self._stamp())
 
-    async def _put_back_sound_copy(self) -> None:
-        """Use the newest file that was set aside, is sound, and is continued by the log, if there is one.
+    async def _put_back_intact_copy(self) -> None:
+        """Use the newest file that was set aside, is intact, and is continued by the log, if there is one.
 
         A crash may have interrupted a replacement, and earlier releases set the file aside after a single failed read.
         """
@@ -400,7 +402,7 @@ class DatabaseRepairer:
         if files is None or self._distrusts_until_s is not None or not self._is_beyond_use:
             return
         for name in await self.worker.run(files.kept):
-            if await self._is_sound_copy(files.url_of(name)):
+            if await self._is_intact_copy(files.url_of(name)):
                 _log.warn("healing: {name} is sound; putting it back in place of the database", name=name)
                 await self._set_aside(files)
                 await self.worker.run(files.put_back, name)
@@ -409,7 +411,7 @@ class DatabaseRepairer:
                     self.healing.move_to(RepairState.CATCHING_UP)
                 return
 
-    async def _is_sound_copy(self, url: str) -> bool:
+    async def _is_intact_copy(self, url: str) -> bool:
         copy = encrypted(self.platform.database(replace(self.config, storage=url)), self.keyring)
         began_s = self._now_s()
         try:
@@ -418,7 +420,7 @@ class DatabaseRepairer:
             return False
         finally:
             await self.worker.run(copy.close)
-            self._examination_s += self._now_s() - began_s
+            self._check_s += self._now_s() - began_s
         return finding.verdict is IntegrityStatus.SOUND
 
     def _stamp(self) -> str:

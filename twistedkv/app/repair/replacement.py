@@ -1,8 +1,8 @@
-"""The data that can replace a damaged database, and how it takes that database's place. Everything here blocks.
+"""The data that can replace a corrupt database, and how it is written. Everything here blocks.
 
-Tables on a server are replaced in one transaction. Only if their damage prevents that are they emptied or created again
-first. A file is set aside under another name, and put back if the new one cannot be written or read. A crash in
-between leaves an empty database and the file that was set aside; the next start examines both.
+Tables on a server are replaced in one transaction. Only if their corruption prevents that are they emptied or created
+again first. A file is set aside under another name, and put back if the new one cannot be written or read. A crash in
+between leaves an empty database and the file that was set aside; the next start checks both.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class ReplacementData(Protocol):
 
 
 class OwnLog:
-    """The member's log begins with the first entry, so it continues an empty database."""
+    """Replacement data for a member whose log begins with the first entry, and so continues an empty database."""
 
     def __str__(self) -> str:
         return "this member's log"
@@ -87,7 +87,7 @@ def fill(backend: Backend, plain: Backend, replacement: ReplacementData, config:
 
     Args:
         plain: the same database without encryption. It is opened in place of ``backend``, whose check of the keys
-            would read the damaged data.
+            would read the corrupt data.
     """
 
     def attempt() -> None:

@@ -1,4 +1,4 @@
-"""How far a member is with healing, and what it remembers from one start of its services to the next."""
+"""Tracks the repair of a member's database, from one start of its services to the next."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from twistedkv.storage.wal.base import WALFailedError, WALUnavailableError
 
 WINDOW_S = 600.0  # for the following two limits
 MAX_REPAIRS = 3  # of a running member; after that, its disk is not to be trusted
-MAX_FALSE_ALARMS = 5  # with the same reason; after that, the damage may be of a kind that an examination misses
+MAX_FALSE_ALARMS = 5  # with the same reason; after that, the corruption may be of a kind that an integrity check misses
 
 _log = Logger()
 
@@ -27,13 +27,13 @@ class RepairState(Enum):
     """What is known of the database, and what the member does about it."""
 
     SOUND = "sound"  # as far as is known
-    SUSPECTED = "suspected"  # a read has failed; the member serves nobody, and examines the database
-    WAITING = "waiting"  # the damage is confirmed; the member waits for the data, and keeps examining
+    SUSPECTED = "suspected"  # a read has failed; the member serves nobody, and checks the database
+    WAITING = "waiting"  # the corruption is confirmed; the member waits for the data, and keeps checking
     REPLACING = "replacing"  # the data is here; the member writes it, and reads it back
-    CATCHING_UP = "catching up"  # the database is sound, and gets the later changes from the log
+    CATCHING_UP = "catching up"  # the database is intact, and gets the later changes from the log
 
 
-# Every state leads to SUSPECTED, because a start can fail at any point, and then begins with an examination.
+# Every state leads to SUSPECTED, because a start can fail at any point, and then begins with an integrity check.
 TRANSITIONS: Final = {
     RepairState.SOUND: Transitions(RepairState.SUSPECTED),
     RepairState.SUSPECTED: Transitions(
@@ -53,7 +53,7 @@ class _FalseAlarm(NamedTuple):
 
 
 class RepairTracker:
-    """The state of healing of one member.
+    """The state of one member's database repair, and its recent repairs and false alarms.
 
     Args:
         now_s: a monotonic clock.
@@ -68,13 +68,13 @@ class RepairTracker:
         self.reason = ""
         self.was_running = False
         self._now_s = now_s
-        self._healed_s: list[float] = []
+        self._repaired_s: list[float] = []
         self._false_alarms: list[_FalseAlarm] = []
 
     # --- for the member's service --------------------------------------------------------------------
 
     def takes_over(self, error: BaseException) -> bool:
-        """Whether the member has to start again, because the error that has stopped it may be damage."""
+        """Whether the member has to start again, because the error that has stopped it may be corruption."""
         if isinstance(error, RowsGoneError):  # while an entry is applied, no compaction can have deleted them
             error = DamagedError("the database is damaged: the row of a key is missing")
         if not isinstance(error, DamagedError):
@@ -87,7 +87,7 @@ class RepairTracker:
         """Whether a start that has failed with this error is worth repeating.
 
         A disk that fails to read the database also fails to read the log and the keys. And a member that has only
-        stopped for an examination must outlast an outage of its database server or of the source of its encryption
+        stopped for an integrity check must outlast an outage of its database server or of the source of its encryption
         keys, as it would have done while running.
         """
         if isinstance(error, MustStopError | WALFailedError):
@@ -109,17 +109,17 @@ class RepairTracker:
             self.move_to(RepairState.SOUND)
             _log.warn("healed: the database is complete again, at revision {revision}", revision=revision)
 
-    # --- for the healer ------------------------------------------------------------------------------
+    # --- for the repairer ----------------------------------------------------------------------------
 
     @property
     def is_allowed(self) -> bool:
         """Whether the database may be replaced once more."""
         since_s = self._now_s() - WINDOW_S
-        return sum(time_s > since_s for time_s in self._healed_s) < MAX_REPAIRS
+        return sum(time_s > since_s for time_s in self._repaired_s) < MAX_REPAIRS
 
     @property
     def is_recurring(self) -> bool:
-        """Whether the same error keeps stopping the member, although each examination finds the database sound."""
+        """Whether the same error keeps stopping the member, although each integrity check finds the database intact."""
         since_s = self._now_s() - WINDOW_S
         same = [alarm for alarm in self._false_alarms if alarm.time_s > since_s and alarm.reason == self.reason]
         return len(same) >= MAX_FALSE_ALARMS
@@ -133,24 +133,24 @@ class RepairTracker:
         self.state = TRANSITIONS[self.state][state]
 
     def suspect(self, reason: str) -> None:
-        """The database must be examined before the member uses it again."""
+        """Record that the database must be checked before the member uses it again."""
         self.reason = reason
         self.move_to(RepairState.SUSPECTED)
 
     def false_alarm(self) -> None:
-        """The database has turned out to be sound."""
+        """Record that the database has turned out to be intact."""
         now_s = self._now_s()
         recent = [alarm for alarm in self._false_alarms if alarm.time_s > now_s - WINDOW_S]
         self._false_alarms = [] if self.is_recurring else [*recent, _FalseAlarm(now_s, self.reason)]
         self.move_to(RepairState.SOUND)
 
     def replaced(self, *, was_damaged: bool) -> None:
-        """Another database is in place, and has passed its examination.
+        """Record that another database is in place, and has passed its integrity check.
 
         Args:
-            was_damaged: the former one was proven to be damaged, so this counts towards :data:`MAX_REPAIRS`.
+            was_corrupt: the former one was proven to be corrupt, so this counts towards :data:`MAX_REPAIRS`.
         """
         if was_damaged and self.was_running:
-            self._healed_s = [*self._healed_s, self._now_s()][-MAX_REPAIRS:]
+            self._repaired_s = [*self._repaired_s, self._now_s()][-MAX_REPAIRS:]
         self._false_alarms = []
         self.move_to(RepairState.CATCHING_UP)

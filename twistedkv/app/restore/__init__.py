@@ -2,8 +2,8 @@
 
 ``tkv snapshot``, the Helm chart's pods and ``tkv doctor`` call them. A restore has these steps:
 
-1. ``server.backup.restoreplan`` chooses the series, the snapshot and the pieces of the log for the point in time.
-2. ``server.backup.replay`` applies the pieces to the snapshot in a temporary database, and saves a new snapshot.
+1. ``server.backup.restoreplan`` chooses the series, the snapshot and the log segments for the point in time.
+2. ``server.backup.replay`` applies the segments to the snapshot in a temporary database, and saves a new snapshot.
 3. ``trustsources`` reads the latest CA and all revocations, whichever point in time is restored.
 4. ``trustplan`` merges them, and revokes the keys of the old members.
 5. ``newmember`` creates a member of a new cluster from that snapshot and that trust.

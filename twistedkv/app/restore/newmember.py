@@ -45,14 +45,14 @@ def restore_member(
             the member also finds the WAL without that option.
         bump_revision: see :meth:`~twistedkv.server.etcdfiles.database.EtcdFile.batches`.
     """
-    founding, wal_path = plan_cluster(config, wal_dir)
+    plan, wal_path = plan_cluster(config, wal_dir)
     digest = hash_of(snapshot)
     digest.update(trust.digest.encode())
     with open_etcd_file(snapshot) as file:
-        founding, cluster = begin_anew(founding, file, bump_revision)
+        plan, cluster = begin_anew(plan, file, bump_revision)
         data, pki = WithRecords(file, trust.records), _installed(config, trust.files, keyring)
         create_member(
-            config, wal_path, digest, data, cluster, founding, bump_revision, progress, keyring, link=True, pki=pki
+            config, wal_path, digest, data, cluster, plan, bump_revision, progress, keyring, link=True, pki=pki
         )
 
 

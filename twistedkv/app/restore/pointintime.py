@@ -70,7 +70,7 @@ class RestoreResult:
     config: Config
     restored: RestoredState | None  # None for a single snapshot
     trust: RestoredTrust
-    highest_revision: int  # of all series in the place
+    highest_revision: int  # of all series in the backup store
     newest_s: float  # the last time that the restored series can bring back; 0 for a single snapshot
 
 
@@ -92,7 +92,7 @@ def restore(request: RestoreRequest, progress: ProgressDisplay = _no_display) ->
 
     Raises:
         AmbiguousError: several series or points in time could be meant. Nothing has been fetched yet.
-        BackupError, SnapshotDamagedError: the backup is incomplete or damaged, or cannot be read.
+        BackupError, SnapshotDamagedError: the backup is incomplete or corrupt, or cannot be read.
         CertificateFileError: the CA cannot be used.
         ConfigError, BootstrapError: the options are invalid.
         DataDirectoryError, BackendError, WALError, OSError: there is data already, or it cannot be written.
@@ -131,7 +131,7 @@ def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certi
     config = load_config(options, {})
     token = config.initial_cluster_token
     restored = origin = None
-    spans: list[RecoveryWindow] = []
+    windows: list[RecoveryWindow] = []
     snapshot: FetchedSnapshot | RebuiltSnapshot
     with ExitStack() as opened:
         if archive := source.archive:
@@ -143,9 +143,10 @@ def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certi
             origin = SnapshotOrigin(
                 archive, restored.series, is_newest, may_have_own_series=not request.has_none_started
             )
-            # Members that were restored to different moments get different cluster IDs, and so refuse each other.
+            # Members that were restored to different points in time get different cluster IDs, and so refuse each
+            # other.
             token += f"-{restored.series}-{restored.moment.last or restored.moment.time_ms}"
-            spans = recovery_windows(archive)
+            windows = recovery_windows(archive)
         else:
             snapshot = opened.enter_context(open_snapshot(source.name, source.location, source.stream, source.keyring))
         report = opened.enter_context(progress("Restoring"))
@@ -159,6 +160,8 @@ def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certi
         restore_member(
             config, snapshot.path, wal_dir, source.keyring, bump_revision=bump, progress=report, trust=written
         )
-    ends_ms = [span.end.time_ms for span in spans if span.snapshots and restored and span.series == restored.series]
-    highest_revision = max((span.end.revision for span in spans), default=0)
+    ends_ms = [
+        window.end.time_ms for window in windows if window.snapshots and restored and window.series == restored.series
+    ]
+    highest_revision = max((window.end.revision for window in windows), default=0)
     return RestoreResult(config, restored, trust, highest_revision, max(ends_ms, default=0) / 1000)

@@ -63,7 +63,7 @@ def outcome_lines(source: BackupSource, result: RestoreResult, *, is_test: bool)
     """Which point in time the data has, what has become of the CA, and what will not work."""
     trust = result.trust
     if result.restored is not None:
-        yield from _moment_lines(result.restored)
+        yield from _restore_point_lines(result.restored)
     yield _OUTCOMES[trust.outcome].format(
         was="can be" if is_test else "was",
         names=names_of(trust.authorities) or "of its data directory",
@@ -86,8 +86,8 @@ def root_login_lines(result: RestoreResult) -> Iterator[str]:
         yield f"  {shlex.join(command)}"
 
 
-def _moment_lines(restored: RestoredState) -> Iterator[str]:
-    """Which moment was restored, how far that is from the requested one, and what else the place has."""
+def _restore_point_lines(restored: RestoredState) -> Iterator[str]:
+    """Which point in time was restored, how far that is from the requested one, and what else the store has."""
     same = f"--series {restored.series} {restored.moment.option}"
     yield f"The data is as of {restored.moment}, {_distance(restored)}. For other members, use: {same}"
     if restored.requested_ms is not None:
@@ -99,7 +99,7 @@ def _moment_lines(restored: RestoredState) -> Iterator[str]:
 
 
 def _what_follows(restored: RestoredState) -> str:
-    """Whether anything may have happened between the restored moment and the requested time."""
+    """Whether anything may have happened between the restore point and the requested time."""
     if restored.next_ms is None:
         return "The backups end there: either nothing was changed later, or the changes have not arrived."
     if restored.is_vague:

@@ -4,7 +4,7 @@ The sources are copies of the trust (:mod:`twistedkv.server.backup.trust`): the 
 its series and of the clusters that were restored from it, and directories with certificates. The result has the latest
 CA of them all, each key of that CA, and every revocation.
 
-All members of a new cluster must begin with the same register. So if several are restored one by one, their register
+All members of a new cluster must begin with the same registry. So if several are restored one by one, their registry
 depends only on what is the same for all: neither on the files in a data directory, nor on later series, one of which
 may be their own. The operator can rule that out by starting none before all are restored.
 """
@@ -53,7 +53,7 @@ _OF_MEMBERS: Final = (Issued.SERVER, Issued.PEER)  # a member's client.crt stays
 
 
 class CAOutcome(Enum):
-    """What has become of the CA."""
+    """What a restore has done with the cluster's CA."""
 
     RESTORED = auto()  # the member has the CA and its key
     UNCHECKED = auto()  # the member has a CA and its key, but the backup does not name that CA
@@ -65,18 +65,18 @@ class CAOutcome(Enum):
 
 @dataclass(slots=True)
 class TrustSources:
-    """The copies of the trust in a backup."""
+    """The copies of the CAs and the revocations in a backup."""
 
     snapshot: TrustCopy  # of the state that is restored
     later: list[TrustCopy] = field(default_factory=list)  # the latest of its series; none for a single file
-    other_series: dict[str, list[TrustCopy]] = field(default_factory=dict)  # in the same place, of any cluster
+    other_series: dict[str, list[TrustCopy]] = field(default_factory=dict)  # in the same store, of any cluster
     may_have_own_series: bool = True  # whether other members of the new cluster may have started already
     warnings: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True, repr=False)
 class RestoredTrust:
-    """What a restore has to write, and to tell."""
+    """The registry records and certificate files that a restore has to write, and what it has to report."""
 
     outcome: CAOutcome = CAOutcome.UNKNOWN
     authorities: Sequence[x509.Certificate] = ()  # the cluster's current CAs, the old one first
@@ -87,7 +87,7 @@ class RestoredTrust:
 
     @property
     def digest(self) -> str:
-        """Tells different :attr:`records` apart; empty if there are none."""
+        """A hash that tells different :attr:`records` apart; empty if there are none."""
         return hashlib.sha256(repr(sorted(self.records.items())).encode()).hexdigest() if self.records else ""
 
     @property
@@ -101,7 +101,7 @@ class _Current:
     """The CAs that some copies of the trust agree on."""
 
     authorities: Sequence[x509.Certificate] = ()  # the old one first
-    record: Record | None = None  # of the register, if that is about these CAs
+    record: Record | None = None  # of the registry, if that is about these CAs
 
     def replaces(self, other: _Current) -> bool:
         """Whether this would be a later step in the replacement of ``other``, if both are of one cluster."""
@@ -138,7 +138,7 @@ class _Current:
 def plan_trust(
     config: Config, sources: TrustSources, ca: Path | None, *, has_users: bool, now: datetime
 ) -> RestoredTrust:
-    """Decide on the register and the ``pki`` directory of a restored member. Writes nothing.
+    """Decide on the registry and the ``pki`` directory of a restored member. Writes nothing.
 
     Args:
         ca: a directory with the CA and its key, such as the ``pki`` of an old member.
@@ -157,12 +157,12 @@ def plan_trust(
 
 
 def names_of(authorities: Iterable[x509.Certificate]) -> str:
-    """What messages call CAs. The first CAs of all clusters have the same name."""
+    """The names of CAs for messages, with their key IDs. The first CAs of all clusters have the same name."""
     return " and ".join(f'"{common_name(ca)}" (key {id_of(ca)[:8]})' for ca in authorities)
 
 
 class _Planner:
-    """Collects the copies that count, and then merges them. Call its methods once each, in their order."""
+    """Collects the copies of the trust that count, and merges them. Call its methods once each, in their order."""
 
     def __init__(self, sources: TrustSources, *, is_alone: bool) -> None:
         self._sources = sources
@@ -264,7 +264,7 @@ class _Planner:
             self._current = _Current(found.authorities, _record_for(found.authorities, self._current.record))
 
     def finish(self, *, has_users: bool, now: datetime) -> RestoredTrust:
-        """The result."""
+        """Merge the collected copies, and return the result."""
         issuers = self._issuers()
         # Without the CA's key, or as with etcdutl, the operator may yet bring the files of the old members.
         records = self._merged_records(retires_members=bool(issuers) and not self._is_like_etcdutl)
@@ -306,7 +306,7 @@ class _Planner:
                 "from it need new invitations, unless you restore again with --ca and a later copy of pki"
             )
 
-    # --- the register --------------------------------------------------------------------------------
+    # --- the registry --------------------------------------------------------------------------------
 
     def _merged_records(self, *, retires_members: bool) -> dict[bytes, Record]:
         records: dict[bytes, Record] = {}
@@ -339,7 +339,7 @@ class _Planner:
             if record != snapshot.records.get(key):
                 changes[key] = record.SerializeToString(deterministic=True)
         level = max(copy.feature_level for copy in self._copies)
-        if records and level > snapshot.feature_level:  # or the register could not change
+        if records and level > snapshot.feature_level:  # or the registry could not change
             changes[FEATURE_LEVEL] = b"%d" % check_known(level)
         return changes
 
@@ -390,7 +390,7 @@ def _current_in(copies: Sequence[TrustCopy]) -> _Current:
     """The latest CAs in copies of one series, which are in the order of their age.
 
     Raises:
-        CertificateFileError: a certificate is damaged.
+        CertificateFileError: a certificate is corrupt.
     """
     records = [record for copy in copies for record in copy.records.values() if record.HasField("authority")]
     with_files = [copy for copy in copies if AUTHORITY_CERTIFICATES in copy.files]
@@ -425,7 +425,7 @@ def _record_for(authorities: Sequence[x509.Certificate], before: Record | None) 
 
 
 def _issuers(authorities: Sequence[x509.Certificate], copies: Iterable[TrustCopy]) -> list[Issuer]:
-    """Those of the CAs whose key is in one of the copies."""
+    """The given CAs whose key is in one of the copies."""
     keys = []
     for copy in copies:
         if AUTHORITY_KEY in copy.files:
@@ -450,12 +450,12 @@ def _all_issued(copies: Iterable[TrustCopy]) -> list[Issued]:
 def _member_certificates(copy: TrustCopy) -> Iterator[tuple[Issued, str]]:
     """The certificates of server and peer among the files, each with the name of its file."""
     for name in MEMBER_CERTIFICATES:
-        with suppress(KeyError, ValueError):  # a member replaces a damaged one
+        with suppress(KeyError, ValueError):  # a member replaces a corrupt one
             yield described(x509.load_pem_x509_certificate(copy.files[name].encode("latin-1"))), name
 
 
 def _of_members(copies: Sequence[TrustCopy]) -> list[Issued]:
-    """The certificates of servers and peers. A cluster without a register has them only in its files."""
+    """The certificates of servers and peers. A cluster without a registry has them only in its files."""
     recorded = [issued for issued in _all_issued(copies) if issued.use in _OF_MEMBERS]
     return recorded + [issued for copy in copies for issued, _ in _member_certificates(copy)]
 

@@ -22,11 +22,11 @@ from twistedkv.state.auth.store import ENABLED
 
 
 class SnapshotOrigin(NamedTuple):
-    """The place from which a snapshot was rebuilt."""
+    """The backup archive and series from which a snapshot was rebuilt."""
 
     archive: BackupArchive
     series: str
-    is_newest: bool  # whether the snapshot has the newest moment of the series
+    is_newest: bool  # whether the snapshot has the newest restore point of the series
     may_have_own_series: bool = True  # see :class:`TrustSources`
 
 
@@ -42,7 +42,7 @@ def trust_for(
 
     Raises:
         BackupError: the latest trust of the series cannot be read.
-        SnapshotDamagedError: the snapshot is damaged.
+        SnapshotDamagedError: the snapshot is corrupt.
     """
     with open_etcd_file(snapshot) as file:
         sources = TrustSources(TrustCopy.in_snapshot(file, authority))
@@ -53,7 +53,7 @@ def trust_for(
         if not sources.later and ca is None:
             _warn_of_missing_files(sources, origin)
         if not sources.later and not origin.is_newest:
-            _add_newest_moment(sources, origin, config)
+            _add_newest_restore_point(sources, origin, config)
         _add_other_series(sources, origin)
     return plan_trust(config, sources, ca, has_users=has_users, now=datetime.now(UTC))
 
@@ -67,8 +67,8 @@ def _warn_of_missing_files(sources: TrustSources, origin: SnapshotOrigin) -> Non
         )
 
 
-def _add_newest_moment(sources: TrustSources, origin: SnapshotOrigin, config: Config) -> None:
-    """Take the trust from the newest moment, for the backups of a release that has written no trust files."""
+def _add_newest_restore_point(sources: TrustSources, origin: SnapshotOrigin, config: Config) -> None:
+    """Take the trust from the newest restore point, for the backups of a release that has written no trust files."""
     archive = origin.archive
     try:
         with rebuilt(archive, RestoreTarget(), origin.series, config, no_progress) as newest:
@@ -91,7 +91,7 @@ def _add_other_series(sources: TrustSources, origin: SnapshotOrigin) -> None:
     for series in sorted({backup.series for backup in origin.archive.backups()} - {"", origin.series}):
         try:
             sources.other_series[series] = latest_trust(origin.archive, series)
-        except BackupError as error:  # for example, another cluster with another key shares the place
+        except BackupError as error:  # for example, another cluster with another key shares the backup store
             reason = error.__cause__ or error
             sources.warnings.append(
                 f"if the series {series} has continued this one, its revocations and its CA are missing: {reason}"

@@ -46,7 +46,7 @@ from twistedkv.storage.wal.files import SEGMENT_BYTES
 from twistedkv.storage.wal.format import WALError
 
 _COPIES: Final = 3  # of the database at one time: the snapshot, the temporary database, and the journal of that
-_GUARD_S: Final = 0.1  # between two looks at the free space and memory
+_GUARD_S: Final = 0.1  # between two checks of the free space and memory
 _NICENESS: Final = 5  # more would keep it from ever ending on a busy machine
 _JOB_NAME: Final = "job.json"  # not an argument, because the command for the keys may have a secret
 # The process must find the same modules as the member, which may be embedded in a program with paths of its own.
@@ -54,7 +54,7 @@ _START: Final = f"import sys; sys.path[:] = sys.argv[2:]; from {__name__} import
 
 
 def run_verify_worker(job: VerifyJob, interrupted: Event) -> Rehearsal:
-    """Start the process, and block until it has ended. Another thread may set ``interrupted`` to kill it."""
+    """Start the worker process, and block until it has ended. Another thread may set ``interrupted`` to kill it."""
     directory = Path(job.directory)
     shutil.rmtree(directory, ignore_errors=True)
     try:

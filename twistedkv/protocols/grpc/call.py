@@ -35,7 +35,7 @@ _OK_START: Final = HEAD.pack(len(_OK_BLOCK) << 8 | frames.HEADERS, END_HEADERS |
 
 
 class CallConnection(ServerConnection[GrpcRequest]):
-    """What the calls of one connection share.
+    """The state that the gRPC calls of one connection share.
 
     Args:
         max_message_bytes: limit for a request message.

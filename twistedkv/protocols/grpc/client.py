@@ -53,7 +53,7 @@ _CODE_OF_RESET: Final = {
 
 
 class _ClientStream(HTTP2Stream):
-    """The common part of both kinds of calls."""
+    """The base class of unary and streaming calls."""
 
     stream_id = 0  # until it is opened
     connection: GrpcClientConnection

@@ -27,7 +27,7 @@ class InvalidDataError(Exception):
 
 
 class BodyDecoder(Protocol):
-    """Decodes one body."""
+    """Decodes the body of one HTTP/1.1 message."""
 
     done: bool  # whether the body is complete
     rest: bytes  # data after the body, once it is complete

@@ -1,4 +1,4 @@
-"""The states of a server's HTTP/1.1 connection, and the moves between them. No I/O."""
+"""The states of a server's HTTP/1.1 connection, and the transitions between them. No I/O."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class HTTP1State(IntEnum):
 
     IDLE = 0  # between requests, or the head of the next one is incomplete
     RECEIVING = 1  # the body of a request is incomplete
-    UPLOADING = 2  # like RECEIVING, but the responder gets the body in pieces and may respond before its end
+    UPLOADING = 2  # like RECEIVING, but the handler gets the body in pieces and may respond before its end
     ANSWERING = 3  # a request is complete, and its response has not begun
     STREAMING = 4  # the response is sent in pieces
     UPGRADED = 5  # the connection uses another protocol

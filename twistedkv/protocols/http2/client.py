@@ -16,7 +16,7 @@ H = TypeVar("H")  # parsed headers; defined by the subclass
 
 
 class ClientConnection(HTTP2Connection[H]):
-    """The client side: we open streams, and the peer responds."""
+    """The client side of an HTTP/2 connection: we open streams, and the peer responds."""
 
     def __init__(self, limits: HTTP2Limits) -> None:
         super().__init__(limits)

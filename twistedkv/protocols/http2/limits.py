@@ -24,7 +24,7 @@ CALL_BYTES: Final = 2048  # approximate memory of an open call, without its requ
 
 @dataclass(frozen=True, slots=True)
 class HTTP2Limits:
-    """The limits of each single connection."""
+    """The limits of a single HTTP/2 connection."""
 
     concurrent_streams: int = 4096  # announced to the peer; further streams are refused
     header_list_bytes: int = 65536  # announced to the peer; for both the encoded size and that by RFC 9113 §6.5.2

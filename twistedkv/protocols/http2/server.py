@@ -25,7 +25,7 @@ _DRAIN_TIMEOUT_S: Final = 1.0  # how long to wait for the answer to the ping in 
 
 
 class ServerConnection(HTTP2Connection[H]):
-    """The server side: the peer opens streams, and we respond.
+    """The server side of an HTTP/2 connection: the peer opens streams, and we respond.
 
     To estimate the bandwidth, grpc-go sends a ping whenever it receives data and its last ping is answered. A prompt
     answer would double the reads and writes of both sides for small requests. So it follows the next output instead.

@@ -24,13 +24,13 @@ class HTTP2Stream:
     queue: list[Part] | None = None  # data waiting for a flow control window or the transport; never empty
     queued_bytes: int = 0  # size of ``queue``
     tail: bytes | None = None  # trailers to send after the queue; b"": end the stream without trailers
-    in_turn: bool = False  # is in Outflow.turns
+    in_turn: bool = False  # is in SendQueue.turns
     stuffed: bool = False  # the queue is longer than the send buffer
 
     def data_received(self, data: bytes) -> None:
         """Handle the content of a DATA frame; ``remote_closed`` is true if it is the last one.
 
-        The peer gets flow control credit only when ``Connection.credit`` is called.
+        The peer gets flow control credit only when ``HTTP2Connection.credit`` is called.
         """
         raise NotImplementedError
 

@@ -52,7 +52,7 @@ class ConnectionListener(Protocol):
 
 
 class PeerClient(TwistedProtocol):
-    """One connection. It closes if the listener raises an InvalidDataError."""
+    """One HTTP/1.1 connection to a peer. It closes if the listener raises an InvalidDataError."""
 
     transport: Any  # a DirectTransport
 

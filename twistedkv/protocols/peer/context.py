@@ -1,4 +1,4 @@
-"""What all connections between this member and the others share."""
+"""The state that all connections between this member and the others share."""
 
 from __future__ import annotations
 

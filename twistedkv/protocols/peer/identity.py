@@ -30,7 +30,7 @@ CRC_FIELD: Final = "X-Twistedkv-Crc32c"  # of a snapshot's database, 8 hexadecim
 HASHES_FIELD: Final = "X-Twistedkv-Ignores-Compaction-Hashes"  # 1 or 0; etcd and release 0.1 do not send it
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
-HOW_TO_JOIN: Final = (  # for a member that has founded its own cluster by mistake
+HOW_TO_JOIN: Final = (  # for a member that has bootstrapped its own cluster by mistake
     "stop it, remove its data directory, and start it with --initial-cluster-state=existing"
 )
 
@@ -46,7 +46,7 @@ class PeerIdentity:
     cluster_id: int
     version: str  # see WAL_VERSION in twistedkv.state.cluster.versions
     urls: tuple[str, ...]  # peer URLs by which others reach it
-    ignores_hashes: bool = False  # see Version
+    ignores_hashes: bool = False  # see PeerVersion
 
     def fields(self) -> str:
         """The header fields for every request."""

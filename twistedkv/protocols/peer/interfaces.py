@@ -1,4 +1,4 @@
-"""What a member needs from its connections to the other members.
+"""The interface through which a member uses its connections to the other members.
 
 :class:`twistedkv.protocols.peer.peers.Peers` implements it with sockets; tests have an implementation without.
 """

@@ -142,7 +142,7 @@ class Peers:
         """Whether any peer reaches this member at the URLs that the cluster has recorded."""
         return any(link.is_dialled for link in self.links.values())
 
-    # --- see Transport -----------------------------------------------------------------------------------------------
+    # --- see PeerTransport -------------------------------------------------------------------------------------------
 
     def set_peer(self, member_id: int, urls: Sequence[str]) -> None:
         parsed = _parse_urls(urls)

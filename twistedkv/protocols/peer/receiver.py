@@ -25,7 +25,7 @@ class SnapshotSink(Protocol):
 
 
 class PeerReceiver(Protocol):
-    """The member. Called on the reactor's thread."""
+    """The member, as the receiver of its peers' messages. Called on the reactor's thread."""
 
     def received(self, message: Message) -> None:
         """Handle a message to us, from a current member of this cluster."""
@@ -60,7 +60,7 @@ class PeerReceiver(Protocol):
 
 
 class PeerObserver:
-    """Collects statistics; this one ignores all events."""
+    """Collects statistics of the peer connections. This base class ignores all events."""
 
     clock_s: Callable[[], float] = float  # monotonic, or 0.0 if nobody needs to know how long appends take
 

@@ -257,7 +257,7 @@ _Handler = Callable[["_Requests", bytes, CallPeer, ResponseWriter], Callable[[],
 
 
 class _Requests(NamedTuple):
-    """Requests with the same head."""
+    """Handles the requests to the peer port that have the same head."""
 
     handler: _Handler
     method: str

@@ -67,7 +67,7 @@ class _PortPair:
         return gatherResults([maybeDeferred(port.stopListening) for port in self._ports])
 
     def getHost(self) -> IAddress:
-        """The address of the first one."""
+        """The address of the first port."""
         host: IAddress = self._ports[0].getHost()
         return host
 

@@ -31,7 +31,7 @@ class RevokedKeyError(ssl.SSLCertVerificationError):
 
 
 class CertificateRules:
-    """What the other side's certificates must comply with.
+    """The rules that the certificates of a TLS peer must comply with.
 
     Args:
         common_names: one of them must be its common name; empty allows all.
@@ -115,7 +115,7 @@ def _check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
 def _check_issued_directly(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
     """Refuse a client from an intermediate CA below a CA of twistedkv.
 
-    Our CAs allow intermediate ones only to cross-sign for servers. The register would not list the clients of one that
+    Our CAs allow intermediate ones only to cross-sign for servers. The registry would not list the clients of one that
     somebody has made with a stolen key.
     """
     if sys.version_info >= (3, 13):

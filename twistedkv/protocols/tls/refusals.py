@@ -1,4 +1,4 @@
-"""How a server gets rid of the holder of a revoked key: what it tells them, and when it closes their connections.
+"""Refuses the holders of revoked keys: what a server tells them, and when it closes their connections.
 
 Python's ``ssl`` cannot send the alert ``certificate_revoked``. So the server finishes the handshake, sends a fixed
 message, and closes the connection without reading from it. The other side has verified the server by then, so nobody

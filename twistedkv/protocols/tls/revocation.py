@@ -75,7 +75,7 @@ class RevocationWatch(PeriodicTask):
         _check_issuer(self._context.config)
 
     def _enforce(self, rules: CertificateRules) -> Steps[bool]:
-        """Returns whether a connection was spared."""
+        """Close the connections that the rules refuse. Returns whether one was spared."""
         has_spared = False
         for connection in self._connections():
             try:

@@ -25,7 +25,7 @@ _CHECKSUMS: Final = 1 << 20  # JavaScript's numbers hold such an index for eight
 
 
 class ListKind(Enum):
-    """The lists."""
+    """The kinds of lists that Consul's API returns."""
 
     SERVICES = auto()
     CATALOG = auto()  # this and the next one are about one service
@@ -38,7 +38,7 @@ class ListKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ListKey:
-    """One list, which has one index."""
+    """Identifies one list of Consul's API. Each list has its own index."""
 
     kind: ListKind
     service: str = ""
@@ -55,7 +55,7 @@ class ListFilter:
 
 
 class ListState:
-    """One state of a list."""
+    """The content and the index of a list at one time."""
 
     def __init__(self, kind: ListKind, parts: Sequence[EncodedElement], count: int) -> None:
         self.parts = parts
@@ -82,7 +82,7 @@ class ListState:
 
 
 def indented(body: bytes) -> bytes:
-    """JSON for people."""
+    """Indent JSON for people."""
     return orjson.dumps(orjson.loads(body), option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE)
 
 
@@ -97,7 +97,7 @@ class _Service:
         self._checks: dict[ListKind, list[EncodedElement]] = {}
 
     def checks(self, kind: ListKind) -> list[EncodedElement]:
-        """The checks of its instances that belong in a list."""
+        """The checks of the service's instances that belong in a list."""
         if kind not in self._checks:
             checks = [check for record in self.records.values() for check in record.in_state]
             is_passing = kind is ListKind.PASSING_CHECKS
@@ -114,7 +114,7 @@ class _Kept:
 
 
 class ListCache:
-    """The current answer for each topic. It does no work for a change until somebody asks."""
+    """Keeps the current state of each list. It does no work for a change until somebody asks."""
 
     def __init__(self, catalog: Catalog, datacenter: str) -> None:
         self._catalog = catalog
@@ -127,7 +127,7 @@ class ListCache:
         self._kept: dict[ListKey, _Kept] = {}
 
     def get(self, topic: ListKey) -> ListState:
-        """The answer. Its index is above 0, and grows when its list changes."""
+        """The current state of a list. Its index is above 0, and grows when the list changes."""
         self._catch_up()
         if topic.service and not self._catalog.statuses(topic.service):  # clients choose the names, so keep nothing
             return ListState(topic.kind, (), max(self._catalog.index(topic.service), self._first_count))

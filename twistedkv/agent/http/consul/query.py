@@ -1,4 +1,4 @@
-"""What a request to Consul's API asks for.
+"""Parses the parameters of a request to Consul's API.
 
 A parameter that would change Consul's answer either works or is refused. Tokens are ignored, as they are by a Consul
 without ACLs, and so are parameters that Consul does not know.
@@ -52,7 +52,7 @@ class ConsulRequestError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ConsulQuery:
-    """The parameters of a request.
+    """The parameters of a request to Consul's API.
 
     Attributes:
         index: that of the answer which the client has; 0 if it has none.
@@ -73,7 +73,7 @@ class ConsulQuery:
 
     @classmethod
     def parse(cls, text: str, cache_control: str) -> ConsulQuery:
-        """Parse what follows the ``?`` of a URL, and the header field ``Cache-Control``. Raises Refusal."""
+        """Parse what follows the ``?`` of a URL, and the header field ``Cache-Control``. Raises ConsulRequestError."""
         parameters = parse_qs(text, keep_blank_values=True)  # Twisted's request.args lacks bare flags such as ?passing
         for name, unsupported in _UNSUPPORTED.items():
             if any(value not in unsupported.harmless for value in parameters.get(name, ())):

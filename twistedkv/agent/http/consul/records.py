@@ -55,7 +55,7 @@ class InstanceRecord:
 
     @cached_property
     def in_health(self) -> EncodedElement:
-        """Its element of ``/v1/health/service/NAME``."""
+        """The instance's element of ``/v1/health/service/NAME``."""
         node = self._node() | {"Meta": {}} | _NODE_INDEXES
         service = self._service() | {"Service": self._instance.service} | self._indexes(self._modified_index)
         checks = [_node_check(self._instance.host), *self._checks()]
@@ -63,19 +63,19 @@ class InstanceRecord:
 
     @cached_property
     def in_catalog(self) -> EncodedElement:
-        """Its element of ``/v1/catalog/service/NAME``, which says nothing about its health."""
+        """The instance's element of ``/v1/catalog/service/NAME``, which says nothing about its health."""
         service = self._service() | {"Name": self._instance.service, "Kind": ""}
         prefixed = {f"Service{name}": value for name, value in service.items()}
         return self._part(self._node() | {"NodeMeta": {}} | prefixed | self._indexes(self._modified_index), True)
 
     @cached_property
     def in_state(self) -> Sequence[EncodedElement]:
-        """Its elements of ``/v1/health/state/any``."""
+        """The instance's elements of ``/v1/health/state/any``."""
         return [self._part(check, check["Status"] == "passing") for check in self._checks()]
 
     @property
     def _id(self) -> str:
-        """Unique in the cluster, and made of characters that HAProxy allows in the name of a server."""
+        """An ID that is unique in the cluster, and made of characters that HAProxy allows in a server's name."""
         return f"{self._instance.service}:{self._instance.host}:{self._instance.port or 0}"
 
     def _part(self, fields: _Fields, is_passing: bool) -> EncodedElement:
@@ -176,7 +176,7 @@ def _check(host: str, check_id: str, name: str, is_passing: bool) -> _Fields:
 
 
 def _node_check(host: str) -> _Fields:
-    """It always passes: the instances of a dead machine leave with their leases."""
+    """The node's check, which always passes: the instances of a dead machine leave with their leases."""
     return _check(host, "serfHealth", "Serf Health Status", True) | _NODE_INDEXES
 
 

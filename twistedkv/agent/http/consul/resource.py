@@ -125,7 +125,7 @@ class ConsulAPI(Resource):
         return answer.body(self._selection(topic, query))
 
     def _checked_age_s(self, query: ConsulQuery) -> float:
-        """How long the catalog has not followed the cluster. Raises Refusal if that is too long."""
+        """How long the catalog has not followed the cluster. Raises ConsulRequestError if that is too long."""
         if self._catalog.is_current:
             return 0.0
         age_s = max(self._catalog.age_s, 0.001)
@@ -161,7 +161,7 @@ class ConsulAPI(Resource):
 
 
 def _topic(path: Sequence[str]) -> ListKey:
-    """The list at a path below ``/v1/``. Raises Refusal."""
+    """The list at a path below ``/v1/``. Raises ConsulRequestError."""
     match path:
         case ["catalog", "services"]:
             return ListKey(ListKind.SERVICES)

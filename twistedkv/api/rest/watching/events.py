@@ -29,14 +29,14 @@ _POSITION: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?")
 
 
 class StreamPosition(NamedTuple):
-    """How far a stream has come."""
+    """The position in a stream of events, which is sent as an event's ID."""
 
     revision: int
     sent: int = 0  # changes of that revision; 0 if all were sent
 
     @classmethod
     def parse(cls, event_id: str) -> StreamPosition:
-        """The position of an event's ID. Raises a Problem if it is none."""
+        """The position of an event's ID. Raises a ProblemError if it is none."""
         match = _POSITION.fullmatch(event_id)
         if match is None:
             raise invalid(f"Last-Event-ID must be the id of an event, such as 7 or 7.2, not {quoted(event_id)}.")
@@ -61,7 +61,7 @@ class EncodingState(NamedTuple):
 
 
 class EncodedEvents(NamedTuple):
-    """A response of the watch, for the client."""
+    """A response of a watch, encoded as server-sent events."""
 
     parts: list[bytes]
     cursor: EncodingState  # for the next response

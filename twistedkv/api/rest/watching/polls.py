@@ -44,7 +44,7 @@ _ITEMS_PER_POLL: Final = 10  # of a slice, to answer it
 
 
 class PollableResource(Protocol):
-    """Keys, or directories."""
+    """The handler of a resource that long polls can wait for: keys, or directories."""
 
     def current_tag(self, request: RestRequest) -> str:
         """The entity tag on this member now."""
@@ -180,7 +180,7 @@ class LongPolls:
         return await poll.resource.read(poll.exchange, poll.request)
 
     def _read_in_turn(self, poll: _Poll, others: Sequence[_Poll]) -> Steps[None]:
-        """Begin to read for a poll that was woken. ``others`` are equal, and get its reading."""
+        """Begin to read for a poll that was woken. ``others`` are equal, and get its result."""
         yield self._turns.acquire(poll.queue)
         poll.exchange.run(self._read_for_all(poll, others))
 
@@ -197,7 +197,7 @@ class LongPolls:
         return None if self._wait(poll, reading) else await self._read(poll)
 
     def _share(self, reading: Representation | None, polls: Sequence[_Poll]) -> Steps[None]:
-        """Give polls the reading of an equal one. Each reads for itself if there is none, or if it cannot use it."""
+        """Give polls the result of an equal one. Each reads for itself if there is none, or if it cannot use it."""
         for some in in_slices(polls, max(self.slicer.size.items // _ITEMS_PER_POLL, 1)):
             for poll in some:
                 if not (poll.exchange.is_over or (reading is not None and self._use(poll, reading))):
@@ -205,7 +205,7 @@ class LongPolls:
             yield
 
     def _use(self, poll: _Poll, reading: Representation) -> bool:
-        """Answer a poll with another one's reading, or let it wait again. Returns False if it has to read."""
+        """Answer a poll with another one's result, or let it wait again. Returns False if it has to read."""
         if poll.auth_changes != self._auth_changes:
             return False
         if self._is_answered(poll, reading):
@@ -226,7 +226,7 @@ class LongPolls:
         """Let a poll wait for the next change. Returns False if it has to read again first.
 
         Raises:
-            Problem, QuotaExceededError, StoppedError: it cannot wait.
+            ProblemError, QuotaExceededError, StoppedError: it cannot wait.
         """
         request = poll.request
         if poll.exchange.is_over:

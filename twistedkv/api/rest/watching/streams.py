@@ -42,7 +42,7 @@ _MISSED: Final = (
 
 @dataclass(kw_only=True, eq=False)
 class EventStreams:
-    """Opens streams, and encodes each large response only once for all of them."""
+    """Opens streams of server-sent events, and encodes each large response only once for all of them."""
 
     store: Store
     past: RevisionResolver

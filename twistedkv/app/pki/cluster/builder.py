@@ -1,4 +1,4 @@
-"""Builds the parts of this package from a member. No other module here knows the whole member."""
+"""Builds a member's certificate management. No other module in this package knows the whole member."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from twistedkv.server.membership.reconfiguration import Reconfiguration
 
 @dataclass(frozen=True, slots=True)
 class ManagedCertificates:
-    """What the caller has to start, serve and call."""
+    """The parts of a member's certificate management that the caller has to start, serve and call."""
 
     keeper: CertificateReconciler  # to be started when the member has caught up with the log
     others: CertificatePeers  # answers on the peer port

@@ -1,4 +1,4 @@
-"""The certificates with which clients have connected. That is how the register learns which ones are in use."""
+"""Tracks the certificates with which clients have connected, so that the registry learns which ones are in use."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from twistedkv.state.cluster.certificates import CertificateRegistry
 
 MAX_SEEN: Final = 10_000  # certificates that wait, and about as many settled ones; ours have less than 500 bytes
 
-_SETTLED_S: Final = 3600  # the register forgets certificates, so a settled one is compared with it again each hour
+_SETTLED_S: Final = 3600  # the registry forgets certificates, so a settled one is compared with it again each hour
 
 
 class SeenClients:
-    """A certificate *waits* from a connection until it is found to need no record. Then it is *settled*.
+    """The certificates that clients have used. Each *waits* until it is found to need no record; then it is *settled*.
 
     Args:
-        is_enabled: False for a member that will never follow the register, and so would keep them in vain.
+        is_enabled: False for a member that will never follow the registry, and so would keep them in vain.
     """
 
     def __init__(self, *, is_enabled: bool) -> None:
@@ -40,13 +40,13 @@ class SeenClients:
 
     @property
     def are_waiting(self) -> bool:
-        """Whether :meth:`unrecorded` has certificates to look at."""
+        """Whether :meth:`unrecorded` has certificates to check."""
         return bool(self._waiting)
 
     def unrecorded(
         self, register: CertificateRegistry, newest_authority: x509.Certificate, now: datetime
     ) -> list[Issued]:
-        """The records that the register lacks for the first waiting certificates; at most one entry's worth.
+        """The records that the registry lacks for the first waiting certificates; at most one entry's worth.
 
         Those certificates keep waiting, because the records may not get written. The others are settled.
         """

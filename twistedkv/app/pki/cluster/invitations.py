@@ -1,6 +1,6 @@
 """Issues invitations, and exchanges them for the certificates of a user or a new member.
 
-An invitation is a certificate that is valid for an hour, and for a single call. Its record in the register has the name
+An invitation is a certificate that is valid for an hour, and for a single call. Its record in the registry has the name
 that its holder gets. The first redemption binds it to the holder's keys. The same keys can redeem it again, in case the
 response was lost.
 """
@@ -43,12 +43,12 @@ _USED: Final = "this invitation was already used; ask for a new one"
 
 
 class InvitationIssuer:
-    """Both ends of an invitation, on a member. The service has checked who the caller is.
+    """Issues and redeems invitations on a member. The service has checked who the caller is.
 
     Args:
         client_urls, peer_urls: those that this member advertises.
         until_readable: waits until this member has applied all changes that were acknowledged before.
-        span: returns what the time may be.
+        clock_range: returns the range of the true time.
     """
 
     def __init__(
@@ -71,12 +71,12 @@ class InvitationIssuer:
         self._membership = membership
         self._reconfiguration = reconfiguration
         self._until_readable = until_readable
-        self._register = register
+        self._registry = register
         self._writer = writer
         self._trust = trust
         self._others = others
-        self._keeper = keeper
-        self._span = span
+        self._reconciler = keeper
+        self._clock_range = span
         self._names = InvitedNames(membership=membership, register=register)
 
     # --- inviting ------------------------------------------------------------------------------------
@@ -88,16 +88,16 @@ class InvitationIssuer:
             raise invalid("an invitation needs an Ed25519 key")
         if request.is_member:
             await self._prepare_for_member(request)
-        await self._keeper.begin()
+        await self._reconciler.begin()
         await self._others.check(self._others.outsiders())  # etcd would take the invitation for a client's certificate
 
         public_key = Ed25519PublicKey.from_public_bytes(request.public_key)
         # By the clock alone: an invitation that allowed for a wrong clock could be a valid secret for years.
-        certificate = self._trust.issuer(for_client=True).invite(public_key, self._span().now, INVITATION_LIFE)
+        certificate = self._trust.issuer(for_client=True).invite(public_key, self._clock_range().now, INVITATION_LIFE)
         issued = described(certificate)
         issued.name, issued.promotes = request.name, request.promotes
         issued.use = pb.Issued.MEMBER_INVITATION if request.is_member else pb.Issued.USER_INVITATION
-        if self._register.issued(issued.key) is not None:
+        if self._registry.issued(issued.key) is not None:
             raise invalid("an invitation needs a new key")
         await self._writer.propose([pb.Record(issued=issued), *self._names.supersede(issued)])
         return pb.Invitation(
@@ -166,19 +166,19 @@ class InvitationIssuer:
 
     def _open_invitation(self, presented: x509.Certificate) -> pb.Issued:
         """The record of an invitation that is neither revoked nor expired."""
-        invitation = self._register.issued(id_of(presented))
+        invitation = self._registry.issued(id_of(presented))
         if invitation is None or invitation.is_revoked or invitation.use not in INVITATIONS:
             raise refusal("this invitation was revoked, or is for another cluster; ask for a new one")
-        if invitation.expires <= self._span().now.timestamp():
+        if invitation.expires <= self._clock_range().now.timestamp():
             raise refusal("this invitation has expired; ask for a new one")
         return invitation
 
     def _check_not_revoked(self, key_ids: Iterable[str]) -> None:
-        if not self._register.revoked.isdisjoint(key_ids):
+        if not self._registry.revoked.isdisjoint(key_ids):
             raise refusal(_USED)
 
     def _for_user(self, key: CertificatePublicKeyTypes, name: str) -> x509.Certificate:
-        return self._trust.issuer(for_client=True).issue(subject_of(name, INVITED), key, self._span())
+        return self._trust.issuer(for_client=True).issue(subject_of(name, INVITED), key, self._clock_range())
 
     def _for_member(
         self, keys: Sequence[CertificatePublicKeyTypes], request: pb.RedeemRequest
@@ -193,24 +193,28 @@ class InvitationIssuer:
         for name, key in zip(_MEMBER_NAMES, keys, strict=True):
             is_client = name == CLIENT_NAME
             issuer = self._trust.issuer(for_client=is_client)
-            certificates.append(issuer.issue(subject_of(name), key, self._span(), hosts=() if is_client else hosts))
+            certificates.append(
+                issuer.issue(subject_of(name), key, self._clock_range(), hosts=() if is_client else hosts)
+            )
         return certificates
 
     async def _bind(self, invitation: pb.Issued, key_ids: Sequence[str], peer_urls: Sequence[str]) -> None:
         """Reserve the invitation for these keys. Of several callers at the same time, only one succeeds."""
         are_distinct = len(set(key_ids)) == len(key_ids)
-        are_unknown = all(self._register.issued(key) is None for key in key_ids)
+        are_unknown = all(self._registry.issued(key) is None for key in key_ids)
         if not (are_distinct and are_unknown):  # the caller would take over the record of somebody else
             raise invalid("an invitation needs new keys")
         bound = pb.Record(issued=invitation)
         bound.issued.redeemed_by = " ".join(key_ids)
-        await self._writer.propose([bound, *self._names.claim(invitation, peer_urls, self._span().now.timestamp())])
+        await self._writer.propose(
+            [bound, *self._names.claim(invitation, peer_urls, self._clock_range().now.timestamp())]
+        )
 
     async def _add_member(self, peer_urls: Iterable[str], server_key_id: str, name: str) -> MemberInfo:
         """Add a learner, unless an earlier attempt with the same keys has done so."""
         urls = parse_peer_urls(peer_urls)
         with_same_urls = [member for member in self._membership.listed() if set(member.peer_urls) == set(urls)]
-        recorded = self._register.issued(server_key_id)
+        recorded = self._registry.issued(server_key_id)
         if recorded is not None:  # an earlier attempt has lost only its response
             member = self._membership.members.get(recorded.member)
         else:  # an earlier attempt may have ended between adding the learner and recording its keys
@@ -230,7 +234,7 @@ class InvitationIssuer:
     ) -> None:
         issued = [described(certificate, member) for certificate in certificates]
         # A revocation cannot know the new keys yet. With the invitation's record, this entry fails if one comes first.
-        invitation = self._register.issued(invitation_key)
+        invitation = self._registry.issued(invitation_key)
         if invitation is not None:
             issued.insert(0, invitation)
         await self._writer.propose([pb.Record(issued=record) for record in issued])

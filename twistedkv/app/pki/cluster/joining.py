@@ -1,4 +1,4 @@
-"""``--join``: gets a new member its certificates and its place in the cluster, and later its vote.
+"""``--join``: gets a new member its certificates, adds it to the cluster, and later has it promoted to a voter.
 
 Each step can be repeated. The keys are saved first, because the cluster accepts the invitation again only for the same
 keys. The file that says that the member has joined is saved last.
@@ -142,7 +142,7 @@ async def become_voter(
 
 
 def _replica_file(config: Config) -> Path:
-    """An empty file. It is no field of Joined, because earlier releases could not read that."""
+    """An empty file that marks a replica. It is no field of JoinRecord, as earlier releases could not read that."""
     return config.own_certificates_directory / "replica"
 
 

@@ -1,4 +1,4 @@
-"""What every member does to follow the register: it changes its files, refuses revoked keys, and reports back."""
+"""Makes a member follow the certificate registry: it changes its files, refuses revoked keys, and reports back."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _log = Logger()
 
 
 class CAKeyStatus(Enum):
-    """Whether a member has the keys of the register's CAs."""
+    """Whether a member has the keys of the registry's CAs."""
 
     COMPLETE = auto()
     AWAITED = auto()  # another member may still send the missing key
@@ -38,7 +38,7 @@ class CAKeyStatus(Enum):
 
 
 class OwnCertificates:
-    """Keeps a member's files, and the TLS contexts that read them, as the register says.
+    """Keeps a member's files, and the TLS contexts that read them, as the registry says.
 
     Args:
         contexts: all of the member's TLS contexts.
@@ -60,7 +60,7 @@ class OwnCertificates:
         share: Callable[[], Awaitable[None]],
         span: Callable[[], ClockRange],
     ) -> None:
-        self._register = register
+        self._registry = register
         self._files = files
         self._trust = trust
         self._others = others
@@ -68,13 +68,13 @@ class OwnCertificates:
         self._is_member = is_member
         self._renew = renew
         self._share = share
-        self._span = span
+        self._clock_range = span
         self._refused_count = 0  # of the revoked keys that the contexts have
         self._shared: list[x509.Certificate] = []  # the CAs that the standby's database has
 
     def refuse_revoked(self) -> None:
         """Let the TLS contexts refuse all revoked keys, which waits for nothing and needs no disk. Then save that."""
-        revoked = self._register.revoked
+        revoked = self._registry.revoked
         if len(revoked) == self._refused_count:
             return
         self._refused_count = len(revoked)
@@ -92,22 +92,22 @@ class OwnCertificates:
         if not self._trust.is_managed or not self._is_member():  # a removal has to lock the administrator out
             return
         *_, client = self._files.certificates()
-        if id_of(client) in self._register.revoked:
-            self._files.replace_client_key(self._trust.issuer(for_client=True), self._span())
+        if id_of(client) in self._registry.revoked:
+            self._files.replace_client_key(self._trust.issuer(for_client=True), self._clock_range())
             _log.warn("this member's client.crt was revoked; it has created a new client.crt and client.key")
 
     async def update(self, authority: Authority) -> CAKeyStatus:
         """Fetch missing keys, trust the record's CAs, and get certificates from those that its stage prescribes.
 
         Raises:
-            RegisterChangedError: the register's CAs or its stage have changed while the keys were fetched.
+            RegistryChangedError: the registry's CAs or its stage have changed while the keys were fetched.
         """
         authorities = authorities_of(authority)
         all_answered = await self._others.fetch_keys(authorities)
-        current = self._register.authority
+        current = self._registry.authority
         if current.certificates != authority.certificates or current.stage != authority.stage:
             raise RegistryChangedError  # following the outdated record could delete the key of a newer CA
-        self._files.follow(authority, self._span())
+        self._files.follow(authority, self._clock_range())
         if self._files.can_renew:
             self._renew()  # the key may have just arrived, and the report that follows should have the new dates
         for context in self._contexts:
@@ -130,14 +130,14 @@ class OwnCertificates:
         if self._files.issuer(authorities[0]) is None:
             return CAKeyStatus.AWAITED
         # The new CA's creator is gone, or a restore has lost its key.
-        authority = self._register.authority
+        authority = self._registry.authority
         has_signed_nothing = authority.stage == TRUSTING
         is_forced = authority.stage == CLIENTS and authority.is_forced
         return CAKeyStatus.NEW_ONE_LOST if all_answered or has_signed_nothing or is_forced else CAKeyStatus.AWAITED
 
 
 class ProgressReporter:
-    """Records in the register what this member has done, and which certificates it and its clients use.
+    """Records in the registry what this member has done, and which certificates it and its clients use.
 
     Args:
         connected_clients: returns the certificates of the open connections, in DER.
@@ -161,7 +161,7 @@ class ProgressReporter:
     ) -> None:
         self._member_id = member_id
         self._membership = membership
-        self._register = register
+        self._registry = register
         self._writer = writer
         self._files = files
         self._trust = trust
@@ -177,20 +177,20 @@ class ProgressReporter:
         return self._seen.are_waiting
 
     async def report(self, authority: Authority) -> None:
-        """Propose the records that differ from the register's, if there are any.
+        """Propose the records that differ from the registry's, if there are any.
 
         Args:
-            authority: the record that this member has carried out. The register may have a later one by now.
+            authority: the record that this member has carried out. The registry may have a later one by now.
         """
         records = [Record(issued=issued) for issued in self.unrecorded()]
         progress = self._progress(authority)
-        if progress != self._register.progress(self._member_id):
+        if progress != self._registry.progress(self._member_id):
             records.append(Record(progress=progress))
         if records and self._member_id in self._membership.members:  # a removed member must not leave records behind
             await self._writer.propose(records)
 
     def unrecorded(self) -> list[Issued]:
-        """The certificates of this member and its clients that are later than what the register has."""
+        """The certificates of this member and its clients that are later than what the registry has."""
         me = self._membership.members.get(self._member_id)
         found: dict[str, Issued] = {}  # by key
         for certificate in self._files.certificates():
@@ -198,12 +198,12 @@ class ProgressReporter:
             if self._needs_record(own):
                 found[own.key] = own
         newest_authority = self._trust.authorities()[-1]
-        for client in self._seen.unrecorded(self._register, newest_authority, self._now()):
+        for client in self._seen.unrecorded(self._registry, newest_authority, self._now()):
             found.setdefault(client.key, client)  # a client may have used this member's client.crt
         return list(found.values())
 
     def _needs_record(self, own: Issued) -> bool:
-        known = self._register.issued(own.key)
+        known = self._registry.issued(own.key)
         if known is None:
             return True
         # Members with copies of one key would overwrite each other's record forever.
@@ -219,7 +219,7 @@ class ProgressReporter:
             stage=authority.stage,
             keys=[id_of(certificate) for certificate in self._files.certificates()],
             connected=self._connected_by_old(newest) if authority.stage == CLIENTS else (),
-            go_programs=go_programs(self._register, self._member_id, self._go_clients()),
+            go_programs=go_programs(self._registry, self._member_id, self._go_clients()),
             sends_cross_certificates=True,
         )
 

@@ -1,4 +1,4 @@
-"""The files in a member's ``pki`` directory, as the register of certificates wants them. All methods block briefly."""
+"""Updates the files in a member's ``pki`` directory to match the certificate registry. All methods block briefly."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class OwnFiles:
         """Save more keys of CAs."""
         self._write_keys([*self.keys(), *keys])
 
-    # --- following the register ----------------------------------------------------------------------
+    # --- following the registry ----------------------------------------------------------------------
 
     def follow(self, authority: Authority, span: ClockRange) -> None:
         """Of the CAs of twistedkv, trust exactly the record's, and get certificates as its stage prescribes."""

@@ -1,4 +1,4 @@
-"""What members ask each other on the peer port: whether they can follow the register, and for the keys of the CAs."""
+"""Requests between members: whether they can follow the certificate registry, and for the keys of the CAs."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ _KEYS_TIMEOUT_S: Final = 2.0
 class _Status:
     """The answer at :data:`STATUS_PATH`, as JSON. Other releases read it by these names."""
 
-    obstacle: str  # why the member cannot follow the register; empty if it can
+    obstacle: str  # why the member cannot follow the registry; empty if it can
     authorities: list[str]  # the IDs of the keys of the CAs that it trusts
     has_key: bool  # of each of them
 
 
 class CertificatePeers:
-    """Asks the other members, answers them, and knows what they have reported to the register."""
+    """Exchanges certificate status and CA keys with the other members, and knows their reports to the registry."""
 
     def __init__(
         self,
@@ -53,12 +53,12 @@ class CertificatePeers:
         self._member_id = member_id
         self._membership = membership
         self._peers = peers
-        self._register = register
+        self._registry = register
         self._files = files
         self._trust = trust
 
     def serve(self, site: PeerSite) -> None:
-        """Answer the other members."""
+        """Answer the other members' requests for the status and the CA keys."""
         site.add("GET", STATUS_PATH, self._answer_status)
         site.add("GET", KEYS_PATH, self._answer_keys)
 
@@ -71,17 +71,17 @@ class CertificatePeers:
         }
 
     def outsiders(self) -> list[MemberInfo]:
-        """The members that have been started, but have never reported to the register."""
+        """The members that have been started, but have never reported to the registry."""
         started = [member for member in self._membership.listed() if member.name]
-        return [member for member in started if not self._register.has_reported(member.id)]
+        return [member for member in started if not self._registry.has_reported(member.id)]
 
     def use_key_of(self, issued: Issued) -> bool:
         """Whether this record is of another member that still uses the key. Members may have copies of one key."""
         is_of_another = issued.member != self._member_id and issued.member in self._membership.members
-        return is_of_another and issued.key in self._register.progress(issued.member).keys
+        return is_of_another and issued.key in self._registry.progress(issued.member).keys
 
     async def check(self, members: Iterable[MemberInfo]) -> bool:
-        """Check that these members can follow a register with this member's CA.
+        """Check that these members can follow a registry with this member's CA.
 
         Returns:
             Whether all of them have the CA's key.
@@ -149,7 +149,7 @@ class CertificatePeers:
         return CompleteResponse(200, JSON, json.dumps(asdict(status)).encode())
 
     async def _answer_keys(self, _: PeerRequest) -> CompleteResponse:
-        """Only a member that follows the register answers, because then nobody but members can use its peer port."""
+        """Only a member that follows the registry answers, because then nobody but members can use its peer port."""
         if not self._trust.is_managed:
             return PAGE_NOT_FOUND
         return CompleteResponse(200, ERROR_TEXT, b"".join(map(key_pem, self._files.keys())))

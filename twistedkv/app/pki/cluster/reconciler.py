@@ -1,4 +1,4 @@
-"""The task that keeps a member's certificates in step with the cluster's register, and the register with the member.
+"""The task that keeps a member's certificates and the cluster's certificate registry in step with each other.
 
 It decides *when* things are done, and in which order. ``owncertificates.py`` and ``rotator.py`` do them.
 """
@@ -36,7 +36,7 @@ INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long
 
 _DATES_S: Final = 3600  # how often dates are checked, by the wall clock, which may jump
 _STAGE_S: Final = 2  # the same while the CA is replaced, which also depends on who is connected
-_REPORT_INTERVALS: Final = 6  # how long the command that begins the register waits for the members' reports
+_REPORT_INTERVALS: Final = 6  # how long the command that creates the registry waits for the members' reports
 
 _log = Logger()
 
@@ -44,32 +44,34 @@ _log = Logger()
 class ReconcilerState(Enum):
     """Whether a member's certificates agree with the registry. A *step* is one attempt to reconcile them."""
 
-    EXCLUDED = auto()  # the member's options do not let it follow a register
+    EXCLUDED = auto()  # the member's options do not let it follow a registry
     OUTDATED = auto()  # a step is due or running; one that fails or is cancelled is repeated from its beginning
-    UNMANAGED = auto()  # there is no register for this member's CA
-    CURRENT = auto()  # the files, the register and the member's report agree
+    UNMANAGED = auto()  # there is no registry for this member's CA
+    CURRENT = auto()  # the files, the registry and the member's report agree
 
 
 @dataclass(frozen=True, slots=True)
 class _Situation:
     """What the result of a step depends on, apart from new clients. While it stays the same, no step is needed."""
 
-    register_changes: int
+    registry_changes: int
     period: int  # number of the wall clock's period of _DATES_S or _STAGE_S
     is_leader: bool
 
 
 class CertificateReconciler(PeriodicTask, Collector):
-    """Start it when the member has caught up with the log; an older register could name a CA that was dropped.
+    """Reconciles a member's certificates with the registry.
+
+    Start it when the member has caught up with the log; an older registry could name a CA that was dropped.
 
     Args:
         until_readable: waits until this member has applied all changes that were acknowledged before.
 
     Attributes:
-        state: only the keeper changes it.
+        state: only the reconciler changes it.
     """
 
-    # Of the other members, the standby's database, the disk, and damaged files.
+    # Of the other members, the standby's database, the disk, and corrupt files.
     expected_errors = (KVError, BackendError, OSError, ValueError)
 
     def __init__(
@@ -92,21 +94,21 @@ class CertificateReconciler(PeriodicTask, Collector):
         self._wall_s = wall_s
         self._is_leader = is_leader
         self._until_readable = until_readable
-        self._register = register
+        self._registry = register
         self._files = files
         self._trust = trust
         self._others = others
         self._own = own
         self._reporter = reporter
-        self._duties = duties
+        self._rotator = duties
         self._stepped_in: _Situation | None = None  # when the last step began
-        # Held by steps and by commands. A step would delete the key of a new CA that is not in the register yet.
+        # Held by steps and by commands. A step would delete the key of a new CA that is not in the registry yet.
         self._lock = DeferredLock()
         self._until_stopped = DeferredGroup[None]()  # commands that wait
 
     def startService(self) -> Deferred[None]:  # type: ignore[override]
         """Refuse the revoked keys, and make a first step. The Deferred fires when that has ended, even in an error."""
-        if self.state is ReconcilerState.EXCLUDED and self._register.authority.certificates:
+        if self.state is ReconcilerState.EXCLUDED and self._registry.authority.certificates:
             reason = self._trust.excluded_because
             _log.warn("this member does not follow the cluster's CA, because {reason}", reason=reason)
         super().startService()
@@ -129,7 +131,7 @@ class CertificateReconciler(PeriodicTask, Collector):
         with suppress(RegistryChangedError):  # another member was faster, which is not worth a warning
             await self._lock.run(self._step_if_due)
         if self.state is ReconcilerState.CURRENT and self._is_leader():
-            await self._duties.promote_learners()
+            await self._rotator.promote_learners()
 
     def report(self, error: BaseException) -> None:
         """Log why a step has failed."""
@@ -145,7 +147,7 @@ class CertificateReconciler(PeriodicTask, Collector):
     # --- commands ------------------------------------------------------------------------------------
 
     async def begin(self, private_key: bytes = b"") -> None:
-        """Begin the register unless that was done, and record what this member knows.
+        """Create the registry unless that was done, and record what this member knows.
 
         Args:
             private_key: see :meth:`CARotator.begin`, also for the errors.
@@ -153,7 +155,7 @@ class CertificateReconciler(PeriodicTask, Collector):
         was_managed = self._trust.is_managed
         await self._until_readable()
         self._trust.check_manageable()
-        await self._lock.run(self._duties.begin, private_key)
+        await self._lock.run(self._rotator.begin, private_key)
         with suppress(*self.expected_errors):  # the next interval repeats the step, and logs its error
             await self._lock.run(self._step)
         if not was_managed:
@@ -161,10 +163,10 @@ class CertificateReconciler(PeriodicTask, Collector):
 
     async def rotate(self) -> None:
         """Create the next CA, unless the CA is already being replaced."""
-        await self._lock.run(self._duties.begin_replacement)
+        await self._lock.run(self._rotator.begin_replacement)
 
     async def _wait_for_reports(self) -> None:
-        """Give the members that run a moment to record the certificates that they have seen."""
+        """Wait briefly for the running members to record the certificates that they have seen."""
         for _ in range(_REPORT_INTERVALS):
             unreported = {member.id for member in self._others.outsiders()}
             if unreported.isdisjoint(self._others.connected()):
@@ -187,14 +189,14 @@ class CertificateReconciler(PeriodicTask, Collector):
         self._stepped_in = self._situation()  # before the step, so that a change during it causes another one
         if not self._trust.is_managed:
             if self._is_leader():
-                await self._duties.begin_if_due()
+                await self._rotator.begin_if_due()
             self.state = ReconcilerState.UNMANAGED
             return
 
-        authority = self._register.authority  # the register may get another one while this step waits
+        authority = self._registry.authority  # the registry may get another one while this step waits
         keys = await self._own.update(authority)
         if keys is CAKeyStatus.NEW_ONE_LOST and self._is_leader():
-            await self._duties.create_authority()
+            await self._rotator.create_authority()
             return
         if keys is not CAKeyStatus.COMPLETE:
             raise refusal(
@@ -204,13 +206,13 @@ class CertificateReconciler(PeriodicTask, Collector):
         await self._own.share(authority)  # with a standby; before the report, which lets a rotation go on
         await self._reporter.report(authority)
         if self._is_leader():
-            await self._duties.lead()
+            await self._rotator.lead()
         self.state = ReconcilerState.CURRENT
 
     def _situation(self) -> _Situation:
-        period_s = _DATES_S if self._register.authority.stage == STEADY else _STAGE_S
+        period_s = _DATES_S if self._registry.authority.stage == STEADY else _STAGE_S
         return _Situation(
-            register_changes=self._register.changes,
+            registry_changes=self._registry.changes,
             period=int(self._wall_s() // period_s),
             is_leader=self._is_leader(),
         )

@@ -1,4 +1,4 @@
-"""Turns certificates into the records of the register and back, and proposes changes of the register."""
+"""Turns certificates into records of the certificate registry and back, and proposes changes of the registry."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _USES: Final[dict[str | None, Issued.Use]] = {SERVER_NAME: Issued.SERVER, PEER_N
 
 
 class RegistryWriter:
-    """Changes the register through the Raft log. Each method is done when this member has applied the change."""
+    """Changes the registry through the Raft log. Each method is done when this member has applied the change."""
 
     def __init__(self, *, applier: Applier, proposer: Proposer, random: Random) -> None:
         self._applier = applier
@@ -38,11 +38,11 @@ class RegistryWriter:
         self._random = random
 
     async def raise_feature_level(self) -> None:
-        """Let the cluster apply changes of the register. Afterwards, earlier releases can no longer join it."""
+        """Let the cluster apply changes of the registry. Afterwards, earlier releases can no longer join it."""
         await propose_level(self._applier, self._proposer, CERTIFICATE_REGISTRY, random=self._random)
 
     def propose(self, records: Iterable[Record]) -> Deferred[bytes]:
-        """Write all records or none. Fails with RegisterChangedError if one of them is changed after this call."""
+        """Write all records or none. Fails with RegistryChangedError if one of them is changed after this call."""
         entry = self._applier.register.entry(records)
         entry.MergeFromString(header_of(self._applier.auth.member))
         return self._proposer.propose_request(entry)
@@ -65,12 +65,12 @@ def for_one_entry(items: Iterable[T]) -> list[T]:
 
 
 def id_of(certificate: x509.Certificate) -> str:
-    """The ID of a certificate's key, by which the register knows the certificate."""
+    """The ID of a certificate's key, by which the registry knows the certificate."""
     return key_id(certificate.public_key())
 
 
 def described(certificate: x509.Certificate, member: MemberInfo | None = None) -> Issued:
-    """A certificate as the register has it.
+    """A certificate as the registry has it.
 
     Args:
         member: the member that has its key; None for the certificate of a client.
@@ -88,5 +88,5 @@ def described(certificate: x509.Certificate, member: MemberInfo | None = None) -
 
 
 def authorities_of(authority: Authority) -> list[x509.Certificate]:
-    """The CAs in the register's record. There are two during a replacement, the old one first."""
+    """The CAs in the registry's record. There are two during a replacement, the old one first."""
     return [x509.load_der_x509_certificate(der) for der in authority.certificates]

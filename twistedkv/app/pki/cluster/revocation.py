@@ -1,6 +1,6 @@
 """Revokes keys for ``tkv certs revoke`` and for the deletion of a user, and finds out which members refuse them.
 
-Nothing here waits for the keeper once the register is begun, because a step of the keeper may hang.
+Nothing here waits for the reconciler once the registry exists, because a step of the reconciler may hang.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _OUTCOMES: Final = {
 
 
 class KeyRevoker:
-    """Decides which keys a request means, and revokes them in the register.
+    """Decides which keys a request means, and revokes them in the registry.
 
     Args:
         enforcements: of the member's ports.
@@ -71,7 +71,7 @@ class KeyRevoker:
         until_readable: Callable[[], Awaitable[object]],
     ) -> None:
         self._membership = membership
-        self._register = register
+        self._registry = register
         self._writer = writer
         self._trust = trust
         self._reporter = reporter
@@ -147,7 +147,7 @@ class KeyRevoker:
     def _known(self) -> dict[str, Issued]:
         """The records by key, with those that this member has not yet written."""
         unrecorded = self._reporter.unrecorded() if self._trust.is_managed else []
-        return {issued.key: issued for issued in (*unrecorded, *self._register.all_issued())}
+        return {issued.key: issued for issued in (*unrecorded, *self._registry.all_issued())}
 
     def _of_user(self, name: str) -> list[Issued]:
         if name == CLIENT_NAME:  # the administrators' certificates have this name, and do not depend on such a user
@@ -199,8 +199,8 @@ class KeyRevoker:
     def _member_using(self, issued: Issued) -> MemberInfo | None:
         """A current member that uses this key, or that has got it and has not reported yet."""
         for member in self._membership.listed():
-            is_joining = issued.member == member.id and not self._register.has_reported(member.id)
-            if is_joining or issued.key in self._register.progress(member.id).keys:
+            is_joining = issued.member == member.id and not self._registry.has_reported(member.id)
+            if is_joining or issued.key in self._registry.progress(member.id).keys:
                 return member
         return None
 
@@ -245,7 +245,7 @@ class RevocationConfirmer:
         self._is_stopped = is_stopped
 
     def serve(self, site: PeerSite) -> None:
-        """Answer the other members."""
+        """Answer the other members' requests to enforce the revocations."""
         site.add("POST", CONFIRM_PATH, self._answer)
 
     async def collect(self) -> list[Confirmation]:

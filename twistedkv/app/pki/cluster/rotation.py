@@ -1,4 +1,4 @@
-"""The stages in which a cluster replaces its CA, and who each stage waits for. These rules change nothing themselves.
+"""The stages in which a cluster rotates its CA, and who each stage waits for. These rules change nothing themselves.
 
 Nobody may get a certificate from the new CA before all who check it trust that CA. So members trust it first. Then
 clients renew, which gives them both CAs. Then members change their own certificates, and at last drop the old CA.
@@ -50,14 +50,14 @@ def signer_of(authorities: Sequence[x509.Certificate], stage: Stage, *, for_clie
 
 
 def name_of(member: MemberInfo) -> str:
-    """What messages call a member."""
+    """A member's name for messages."""
     return f"member {member.name or format(member.id, 'x')}"
 
 
 def waiting_for(
     register: CertificateRegistry, members: Sequence[MemberInfo], connected: Container[int], now: datetime
 ) -> list[str]:
-    """Who keeps the replacement in its current stage, in words.
+    """Who keeps the CA's rotation in its current stage, in words.
 
     Args:
         connected: the IDs of the members that run. The others get the new CA before they serve clients again.
@@ -91,7 +91,7 @@ def waiting_for(
 def next_stage(
     register: CertificateRegistry, members: Sequence[MemberInfo], connected: Container[int], now: datetime
 ) -> list[Record]:
-    """The change that advances the replacement; empty if it has to wait, or if there is none."""
+    """The change that advances the CA's rotation; empty if it has to wait, or if there is none."""
     authority = register.authority
     if authority.stage == STEADY:
         return []
@@ -148,7 +148,7 @@ def _needing_old(register: CertificateRegistry, now: datetime) -> list[Issued]:
 
 
 def links_of(authority: Authority) -> list[CrossCertificate]:
-    """The cross-certificates in the register's record, the latest one first."""
+    """The cross-certificates in the registry's record, the latest one first."""
     return [
         CrossCertificate(
             authority=x509.load_der_x509_certificate(previous.certificate),
@@ -181,7 +181,7 @@ def cross_signing(authority: Authority, keys: Sequence[Key]) -> list[Record]:
 
 
 def go_programs(register: CertificateRegistry, member_id: int, connected: Iterable[bytes]) -> list[str]:
-    """The key IDs of the Go programs that a member has seen during this replacement.
+    """The key IDs of the Go programs that a member has seen during this rotation.
 
     A program stays in the list when it disconnects. It may only be waiting to connect again, with the same CAs.
 
@@ -214,9 +214,9 @@ def notes_on_old_programs(register: CertificateRegistry, members: Sequence[Membe
         return []
     reach = reach_of(authorities_of(authority)[-1], links_of(authority), now)
     notes = [
-        f'Programs that trust only the old CA "{common_name(expiry.link.authority)}" ({id_of(expiry.link.authority)[:8]}) '
-        f"can verify the members until {expiry.until:%Y-%m-%d}; restart them before then."
-        for expiry in reach
+        f'Programs that trust only the old CA "{common_name(old.link.authority)}" ({id_of(old.link.authority)[:8]}) '
+        f"can verify the members until {old.until:%Y-%m-%d}; restart them before then."
+        for old in reach
     ]
     if reach:
         notes += [
@@ -243,7 +243,7 @@ def _predecessors(authority: x509.Certificate, links: Sequence[CrossCertificate]
 
 
 def _of_earlier_releases(register: CertificateRegistry, members: Sequence[MemberInfo]) -> list[MemberInfo]:
-    """The members that follow the register, but send no cross-certificates."""
+    """The members that follow the registry, but send no cross-certificates."""
     following = [member for member in members if register.has_reported(member.id)]
     return [member for member in following if not register.progress(member.id).sends_cross_certificates]
 

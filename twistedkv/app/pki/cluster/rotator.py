@@ -1,9 +1,9 @@
-"""What one member decides for the whole cluster: to begin the register, and to replace the CA.
+"""Decides for the whole cluster when to create the certificate registry, and when to rotate the CA.
 
 The leader does it when it is due, and any member when an administrator asks for it. If two members do it at the same
-time, the register takes only the first change.
+time, the registry takes only the first change.
 
-The register is begun by the first command that needs it, or when the CA is due. Until then earlier releases can join.
+The registry is created by the first command that needs it, or when the CA is due. Until then earlier releases can join.
 
 The clock may be wrong, so nothing that shuts a client out or deletes a record goes by the clock alone; see
 :mod:`twistedkv.app.pki.files.clock`.
@@ -42,11 +42,11 @@ _log = Logger()
 
 
 class CARotator:
-    """The methods change this member's keys and the register, so only one of them may run at a time.
+    """Creates the registry and rotates the CA. Only one method may run at a time, as they change keys and registry.
 
     Args:
         random: for the names of CAs; keys do not come from it.
-        span: returns what the time may be.
+        clock_range: returns the range of the true time.
         promote: makes the learner with this ID a voter.
     """
 
@@ -65,22 +65,22 @@ class CARotator:
     ) -> None:
         self._promote = promote
         self._membership = membership
-        self._register = register
+        self._registry = register
         self._writer = writer
         self._files = files
         self._trust = trust
         self._others = others
         self._random = random
-        self._span = span
+        self._clock_range = span
 
-    # --- before there is a register ------------------------------------------------------------------
+    # --- before there is a registry ------------------------------------------------------------------
 
     async def begin_if_due(self) -> None:
-        """Begin the register to replace a CA that is due, unless its key was kept away from a member."""
+        """Create the registry to rotate a CA that is due, unless its key was kept away from a member."""
         if self._trust.why_not_manageable():
             return
         authority = self._files.authorities()[0]
-        span = self._span()
+        span = self._clock_range()
         has_expired = authority.not_valid_after_utc <= span.now  # then nobody could get the new CA
         if has_expired or not _needs_replacement(authority, span) or self._files.issuer(authority) is None:
             return
@@ -92,13 +92,13 @@ class CARotator:
             _log.warn("cannot renew the CA: {error}", error=error)
 
     async def begin(self, private_key: bytes) -> None:
-        """Begin the register with this member's CA, unless that was done.
+        """Create the registry with this member's CA, unless that was done.
 
         Args:
             private_key: the CA's key in PEM, which this member saves; empty if it already has that key.
 
         Raises:
-            RPCError: a member cannot follow the register, or the CA's key is wrong or missing.
+            RPCError: a member cannot follow the registry, or the CA's key is wrong or missing.
             ValueError: ``private_key`` is not a key.
         """
         authorities = self._files.authorities()
@@ -115,29 +115,29 @@ class CARotator:
         await self._writer.raise_feature_level()
         if self._trust.is_managed:
             return
-        # A restored register may have records of another CA. They stay valid only if ours has replaced that CA.
+        # A restored registry may have records of another CA. They stay valid only if ours has replaced that CA.
         is_first_authority = common_name(authorities[0]) == CA_NAME
         if is_first_authority:
-            await self._writer.forget([issued for issued in self._register.all_issued() if not issued.is_revoked])
+            await self._writer.forget([issued for issued in self._registry.all_issued() if not issued.is_revoked])
         await self._set_authorities(authorities)
         _log.info("the cluster manages its certificates from now on")
 
     def _check_can_begin(self, authorities: Sequence[x509.Certificate]) -> None:
-        # The register and invitations name their CA only by its subject.
+        # The registry and invitations name their CA only by its subject.
         have_same_name = len({ca.subject for ca in authorities}) < len(authorities)
         if len(authorities) > 1 and (have_same_name or not self._files.has_keys_of(authorities)):
             raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
         self._trust.issuer(for_client=True)  # raises an error without the CA's key
 
-    # --- with a register -----------------------------------------------------------------------------
+    # --- with a registry -----------------------------------------------------------------------------
 
     async def lead(self) -> None:
-        """Begin the replacement of the CA if it is due, advance it, and forget what has expired."""
-        span = self._span()
-        if _needs_replacement(authorities_of(self._register.authority)[0], span):
+        """Begin the rotation of the CA if it is due, advance it, and forget what has expired."""
+        span = self._clock_range()
+        if _needs_replacement(authorities_of(self._registry.authority)[0], span):
             await self.begin_replacement()
-        *old_ones, newest = authorities_of(self._register.authority)
-        if self._register.authority.stage == TRUSTING and span.latest < newest.not_valid_before_utc:
+        *old_ones, newest = authorities_of(self._registry.authority)
+        if self._registry.authority.stage == TRUSTING and span.latest < newest.not_valid_before_utc:
             await self._set_authorities(old_ones)  # the clock of its creator was wrong
             return
         await self._advance(span)
@@ -146,19 +146,19 @@ class CARotator:
     async def promote_learners(self) -> None:
         """Promote the learners that were added in place of voters, also if they have not used their invitation."""
         for member in self._membership.listed():
-            if member.is_learner and member.name and is_to_vote(member.name, self._register.all_issued()):
+            if member.is_learner and member.name and is_to_vote(member.name, self._registry.all_issued()):
                 with suppress(KVError):  # it has not caught up yet
                     await self._promote(member.id)
 
     async def begin_replacement(self) -> None:
         """Create the next CA, unless the CA is already being replaced."""
-        if self._register.authority.stage == STEADY:
+        if self._registry.authority.stage == STEADY:
             await self.create_authority()
 
     async def create_authority(self) -> None:
-        """Create the next CA, and enter the first stage. A replacement that is in progress begins again."""
-        old = authorities_of(self._register.authority)[0]
-        span = self._span()
+        """Create the next CA, and enter the first stage. A rotation that is in progress begins again."""
+        old = authorities_of(self._registry.authority)[0]
+        span = self._clock_range()
         # A standby tells from the dates which CA is the later one, so they must rise even if the clock was set back.
         last_created = self._files.authorities()[-1].not_valid_before_utc + BACKDATE
         name = f"{CA_NAME} {span.now:%Y-%m-%d} {self._random.getrandbits(24):06x}"
@@ -168,23 +168,23 @@ class CARotator:
         _log.info("replacing the CA by {name}", name=common_name(new.certificate))
 
     async def _advance(self, span: ClockRange) -> None:
-        records = cross_signing(self._register.authority, self._files.keys())
+        records = cross_signing(self._registry.authority, self._files.keys())
         if not records:
-            records = next_stage(self._register, self._membership.listed(), self._others.connected(), span.reached)
+            records = next_stage(self._registry, self._membership.listed(), self._others.connected(), span.reached)
         for record in records:
-            begins_stage = record.HasField("authority") and record.authority.stage != self._register.authority.stage
+            begins_stage = record.HasField("authority") and record.authority.stage != self._registry.authority.stage
             if begins_stage:  # with a date that is too early, the stage would not last as long as it has to
                 record.authority.since = int(span.latest.timestamp())
         if records:
             await self._writer.propose(records)
-            stage = Stage.Name(self._register.authority.stage)
+            stage = Stage.Name(self._registry.authority.stage)
             _log.info("the replacement of the CA is in stage {stage}", stage=stage)
 
     async def _forget_expired(self, now: datetime) -> None:
-        """Revoked keys stay, because they could get a new certificate."""
+        """Delete expired records. Revoked keys stay, because they could get a new certificate."""
         limit_s = (now - _FORGET_AFTER).timestamp()
         expired = [
-            issued for issued in self._register.all_issued() if issued.expires < limit_s and not issued.is_revoked
+            issued for issued in self._registry.all_issued() if issued.expires < limit_s and not issued.is_revoked
         ]
         await self._writer.forget([issued for issued in expired if not self._others.use_key_of(issued)])
 
@@ -192,8 +192,8 @@ class CARotator:
         authority = Authority(
             certificates=[ca.public_bytes(DER) for ca in authorities],
             stage=TRUSTING if len(authorities) > 1 else STEADY,
-            since=int(self._span().latest.timestamp()),
-            predecessors=self._register.authority.predecessors,
+            since=int(self._clock_range().latest.timestamp()),
+            predecessors=self._registry.authority.predecessors,
         )
         await self._writer.propose([Record(authority=authority)])
 

@@ -36,7 +36,7 @@ from twistedkv.state.cluster.members import Membership
 
 
 class CertificateService:
-    """All methods of the service.
+    """Implements the Certificates service.
 
     Args:
         until_readable: waits until this member has applied all changes that were acknowledged before.
@@ -63,17 +63,17 @@ class CertificateService:
         self._headers = headers
         self._membership = membership
         self._until_readable = until_readable
-        self._register = register
+        self._registry = register
         self._writer = writer
         self._trust = trust
         self._others = others
         self._reporter = reporter
-        self._keeper = keeper
+        self._reconciler = keeper
         self._invitations = invitations
         self._revocations = revocations
         self._confirmations = confirmations
         self._now = now
-        self._span = span
+        self._clock_range = span
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -98,7 +98,7 @@ class CertificateService:
         return self._encoded(await self._invitations.redeem(presented, request))
 
     async def _renew(self, call: Call) -> bytes:
-        """Issue the caller's certificate again. The register learns of the new one when the caller connects with it."""
+        """Issue the caller's certificate again. The registry learns of the new one when the caller connects with it."""
         request = pb.RenewRequest.FromString(call.message)
         await self._until_readable()
         self._trust.check_manageable()
@@ -107,13 +107,13 @@ class CertificateService:
         old = x509.load_der_x509_certificate(call.peer.certificate)
         issuer = self._trust.issuer(for_client=True)
         now = self._now()
-        if id_of(old) in self._register.revoked or old.not_valid_after_utc <= now:
+        if id_of(old) in self._registry.revoked or old.not_valid_after_utc <= now:
             raise refusal("this certificate was revoked or has expired; ask for a new invitation")
         if not any(is_signed_by(old, ca) for ca in self._trust.authorities()):
             raise refusal("this certificate is not from the cluster's own CA; renew it where it was issued")
         response = pb.RenewResponse(authorities=self._trust.authorities_pem())
         if request.is_forced or is_due(old, now) or not is_signed_by(old, issuer.certificate):
-            response.certificate = issuer.issue(old.subject, old.public_key(), self._span()).public_bytes(PEM)
+            response.certificate = issuer.issue(old.subject, old.public_key(), self._clock_range()).public_bytes(PEM)
         return self._encoded(response)
 
     # --- for administrators --------------------------------------------------------------------------
@@ -127,7 +127,7 @@ class CertificateService:
     async def _list(self, call: Call) -> bytes:
         self._check_administrator(call)
         await self._until_readable()
-        recorded = self._register.all_issued() if self._trust.is_managed else []
+        recorded = self._registry.all_issued() if self._trust.is_managed else []
         latest = {issued.key: issued for issued in (*recorded, *self._reporter.unrecorded())}
         return self._status(latest.values())
 
@@ -136,7 +136,7 @@ class CertificateService:
         self._check_administrator(call)
         await self._until_readable()
         if not self._trust.is_managed:
-            await self._keeper.begin()
+            await self._reconciler.begin()
         with self._revocations.sparing(call.peer, self._revocations.selected(request)):
             revoked = await self._revocations.revoke(request)
             return self._status(revoked, await self._confirmations.collect())
@@ -144,16 +144,18 @@ class CertificateService:
     async def _rotate(self, call: Call) -> bytes:
         request = pb.RotateRequest.FromString(call.message)
         self._check_administrator(call)
-        await self._keeper.begin()
+        await self._reconciler.begin()
         if request.are_restarted:
-            if self._register.authority.stage == pb.STEADY:
+            if self._registry.authority.stage == pb.STEADY:
                 raise refusal("the CA is not being replaced; run the command without --restarted to begin that")
-            await self._writer.propose([with_restarts(self._register, self._membership.listed(), self._span().reached)])
+            await self._writer.propose(
+                [with_restarts(self._registry, self._membership.listed(), self._clock_range().reached)]
+            )
         elif not request.finishes and not request.is_forced:
             await self._others.check(self._others.outsiders())  # they would never trust the new CA
-            await self._keeper.rotate()
-        elif self._register.authority.stage != pb.STEADY:
-            record = pb.Record(authority=self._register.authority)
+            await self._reconciler.rotate()
+        elif self._registry.authority.stage != pb.STEADY:
+            record = pb.Record(authority=self._registry.authority)
             record.authority.finishes = True
             record.authority.is_forced |= request.is_forced
             await self._writer.propose([record])
@@ -163,14 +165,14 @@ class CertificateService:
         request = pb.AdoptRequest.FromString(call.message)
         self._check_administrator(call)
         try:
-            await self._keeper.begin(request.private_key)
+            await self._reconciler.begin(request.private_key)
         except ValueError as error:
             raise invalid(f"the CA cannot be used: {error}") from error
         return self._status(())
 
     def _check_administrator(self, call: Call) -> None:
         self._trust.check_manageable()
-        if key_id_in(call.peer.certificate) in self._register.revoked:  # its connection is about to be closed
+        if key_id_in(call.peer.certificate) in self._registry.revoked:  # its connection is about to be closed
             raise RPCError(Code.PERMISSION_DENIED, "twistedkv: this certificate was revoked")
         if call.peer.user != ROOT and call.peer.common_name not in (CLIENT_NAME, ROOT):
             raise RPCError(
@@ -184,11 +186,11 @@ class CertificateService:
     def _status(self, issued: Iterable[pb.Issued], confirmations: Iterable[pb.Confirmation] = ()) -> bytes:
         response = pb.RegisterResponse(issued=issued, confirmations=confirmations)
         if self._trust.is_managed:
-            reached = self._span().reached
-            awaited = waiting_for(self._register, self._membership.listed(), self._others.connected(), reached)
-            response.authority.CopyFrom(self._register.authority)
+            reached = self._clock_range().reached
+            awaited = waiting_for(self._registry, self._membership.listed(), self._others.connected(), reached)
+            response.authority.CopyFrom(self._registry.authority)
             response.waiting_for.extend(awaited)
-            response.notes.extend(notes_on_old_programs(self._register, self._membership.listed(), reached))
+            response.notes.extend(notes_on_old_programs(self._registry, self._membership.listed(), reached))
             response.outsiders.extend(name_of(member) for member in self._others.outsiders())
         else:
             response.authority.certificates.extend(ca.public_bytes(DER) for ca in self._trust.authorities())

@@ -1,4 +1,4 @@
-"""Which CAs a member trusts and signs with, according to its options, its files and the register."""
+"""Which CAs a member trusts and signs with, according to its options, its files and the registry."""
 
 from __future__ import annotations
 
@@ -25,41 +25,41 @@ def invalid(text: str) -> RPCError:
 
 
 class TrustedAuthorities:
-    """Answers from the register once the member follows it, and until then from the files. It keeps no state.
+    """The CAs that a member trusts: from the registry once it follows that, and until then from its files. Stateless.
 
     Attributes:
-        excluded_because: why the member's options do not let it follow the register; empty if they do. Such a member
+        excluded_because: why the member's options do not let it follow the registry; empty if they do. Such a member
             may have no files.
     """
 
     def __init__(self, *, register: CertificateRegistry, files: OwnFiles, excluded_because: str) -> None:
         self.excluded_because = excluded_because
-        self._register = register
+        self._registry = register
         self._files = files
 
     @property
     def is_managed(self) -> bool:
-        """Whether this member follows the register. After a restore, the register may be about another CA."""
-        registered = authorities_of(self._register.authority)
+        """Whether this member follows the registry. After a restore, the registry may be about another CA."""
+        registered = authorities_of(self._registry.authority)
         if not registered or self.excluded_because:
             return False
         return registered[0] in self._files.authorities()
 
     def why_not_manageable(self) -> str:
-        """Why this member could not follow a register; empty if it could."""
+        """Why this member could not follow a registry; empty if it could."""
         if self.excluded_because:
             return self.excluded_because
         return "" if self._files.authorities() else "its CA was not created by twistedkv"
 
     def check_manageable(self) -> None:
-        """Raise an RPCError with the reason if this member could not follow a register."""
+        """Raise an RPCError with the reason if this member could not follow a registry."""
         reason = self.why_not_manageable()
         if reason:
             raise refusal(f"this member cannot manage certificates, because {reason}; see tkv help certificates")
 
     def authorities(self) -> list[x509.Certificate]:
         """The CAs that clients have to trust, the old one first."""
-        return authorities_of(self._register.authority) if self.is_managed else self._files.authorities()
+        return authorities_of(self._registry.authority) if self.is_managed else self._files.authorities()
 
     def authorities_pem(self) -> bytes:
         """The content of a CA file with :meth:`authorities`."""
@@ -72,7 +72,7 @@ class TrustedAuthorities:
             RPCError: this member lacks its key.
         """
         is_managed = self.is_managed
-        stage = self._register.authority.stage if is_managed else STEADY
+        stage = self._registry.authority.stage if is_managed else STEADY
         issuer = self._files.issuer(signer_of(self.authorities(), stage, for_client=for_client))
         if issuer is not None:
             return issuer

@@ -54,7 +54,7 @@ def trusted_authorities(ca: KeyPairFiles) -> list[x509.Certificate]:
     """All CAs in ``ca.crt``.
 
     Raises:
-        CertificateFileError: the file is missing or damaged.
+        CertificateFileError: the file is missing or corrupt.
     """
     try:
         return x509.load_pem_x509_certificates(ca.certificate.read_bytes())
@@ -80,7 +80,7 @@ def ensure_issuers(ca: KeyPairFiles, now: datetime | ClockRange) -> list[Issuer]
         At least one CA.
 
     Raises:
-        CertificateFileError: the files are damaged or do not match, or the CA has expired. It is never replaced here,
+        CertificateFileError: the files are corrupt or do not match, or the CA has expired. It is never replaced here,
             because others may have certificates from it.
         OSError: a new CA cannot be written.
     """

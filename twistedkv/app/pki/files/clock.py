@@ -1,4 +1,4 @@
-"""How far a member believes its clock, where certificates depend on it.
+"""Estimates how wrong a member's clock may be, for the dates of certificates.
 
 A reading of the clock is *confirmed* once the clock has gone on from it for three days. A clock that is wrong for one
 start or for a day never gets that far, and a member that really was off for years gets there three days after its
@@ -50,7 +50,7 @@ _log = Logger()
 
 @dataclass(frozen=True, slots=True)
 class _History:
-    """What a member remembers of its clock."""
+    """The earlier readings of a member's clock."""
 
     earliest: datetime  # the confirmed reading, or a lower one that came after it
     latest: datetime  # the confirmed reading
@@ -67,7 +67,7 @@ class _History:
         return _History(earliest=self.candidate, latest=self.candidate, candidate=now, is_confirmed=True)
 
     def span(self, now: datetime) -> ClockRange:
-        """What the true time may be. ``now`` is the last reading."""
+        """The range in which the true time lies. ``now`` is the last reading."""
         earliest = self.earliest if self.is_confirmed else min(self.earliest, _LONG_AGO)
         is_believed = self.is_confirmed and now <= earliest + _TOLERANCE
         return ClockRange(
@@ -89,7 +89,7 @@ class _History:
 
     @classmethod
     def read(cls, file: Path) -> _History | None:
-        """The history in a file; None if that is missing or damaged."""
+        """The history in a file; None if that is missing or corrupt."""
         try:
             fields = json.loads(file.read_bytes())
             return cls(
@@ -103,7 +103,7 @@ class _History:
 
 
 def span_at(config: Config, wall_s: float) -> ClockRange:
-    """What the true time may be, if the clock of the member with these options shows ``wall_s``. Blocks briefly."""
+    """The range of the true time, if the clock of the member with these options shows ``wall_s``. Blocks briefly."""
     now = date_of(wall_s)
     history = _History.read(_file(config)) or _estimate(config, now)
     return history.after(now).span(now)

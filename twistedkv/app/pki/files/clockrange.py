@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 @dataclass(frozen=True, slots=True)
 class ClockRange:
-    """The times that may be the true one. A new certificate is valid at all of them.
+    """The range in which the true time lies. A new certificate is valid throughout it.
 
     :mod:`twistedkv.app.pki.files.clock` says how a member finds them.
     """
@@ -21,13 +21,13 @@ class ClockRange:
 
     @classmethod
     def of(cls, time: datetime | ClockRange) -> ClockRange:
-        """The span itself, or that of a time that is taken to be right."""
+        """The given range, or the range of a single time that is taken to be right."""
         if isinstance(time, ClockRange):
             return time
         return cls(now=time, earliest=time, latest=time, reached=time, is_from_history=False)
 
     def not_before(self, time: datetime) -> ClockRange:
-        """This span without the part before ``time``. The result is only good for the dates of a certificate."""
+        """This range without the part before ``time``. The result is only good for the dates of a certificate."""
         return replace(self, earliest=max(self.earliest, time), latest=max(self.latest, time))
 
     def is_too_far(self, end: datetime, life: timedelta) -> bool:

@@ -37,7 +37,7 @@ class KeyPairFiles:
 
 @dataclass(frozen=True, slots=True)
 class CertificateFiles:
-    """The files of a member. The CA's key may be missing."""
+    """The certificate and key files of a member. The CA's key may be missing."""
 
     ca: KeyPairFiles
     server: KeyPairFiles
@@ -85,7 +85,7 @@ def read_chain(pair: KeyPairFiles) -> list[x509.Certificate]:
     """The certificates after the first one in the file, which a server sends with it.
 
     Raises:
-        OSError, ValueError: the file is missing or damaged.
+        OSError, ValueError: the file is missing or corrupt.
     """
     return x509.load_pem_x509_certificates(pair.certificate.read_bytes())[1:]
 
@@ -118,7 +118,7 @@ def parse_keys(content: bytes, file: Path) -> list[Key]:
 
 
 def own_key(pair: KeyPairFiles) -> Key:
-    """The private key of ``pair``. A new one is created and saved if it is missing or damaged."""
+    """The private key of ``pair``. A new one is created and saved if it is missing or corrupt."""
     with suppress(FileNotFoundError, ValueError):
         return read_keys(pair)[0]
     key = new_key()

@@ -112,7 +112,7 @@ class CertificateDates(PeriodicTask, Collector):
 
 @lru_cache(maxsize=16_384)
 def _end_and_name(certificate: bytes) -> tuple[float, str] | None:
-    """None for no certificate, and for one that is short-lived by design, such as an invitation."""
+    """A certificate's expiry and name; None if it is missing, or short-lived by design, such as an invitation."""
     try:
         parsed = x509.load_der_x509_certificate(certificate)
         end_s = parsed.not_valid_after_utc.timestamp()

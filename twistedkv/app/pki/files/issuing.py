@@ -195,7 +195,7 @@ def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: date
         hosts: names and IP addresses that they must include.
 
     Raises:
-        CertificateFileError: a certificate is missing, damaged, expired, from another CA, or lacks a host.
+        CertificateFileError: a certificate is missing, corrupt, expired, from another CA, or lacks a host.
     """
     files = CertificateFiles.at(Path(directory))
     authorities = trusted_authorities(files.ca)

@@ -14,7 +14,7 @@ _DAYS_A_YEAR: Final = 365
 
 
 def tls_for_clients(config: Config) -> TLSConfig:
-    """The settings of the client URLs."""
+    """The TLS settings of the client URLs."""
     return TLSConfig(
         cert_file=config.cert_file,
         key_file=config.key_file,
@@ -43,7 +43,7 @@ def tls_for_other_members(config: Config) -> TLSConfig:
 
 
 def tls_for_peers(config: Config) -> TLSConfig:
-    """The settings of connections between members, in both directions."""
+    """The TLS settings of connections between members, in both directions."""
     return TLSConfig(
         cert_file=config.peer_cert_file,
         key_file=config.peer_key_file,
@@ -66,7 +66,7 @@ def own_files(config: Config) -> CertificateFiles:
 
 
 def revoked_file(config: Config) -> Path:
-    """The member's copy of the revoked keys in the register."""
+    """The member's copy of the revoked keys in the registry."""
     return config.own_certificates_directory.absolute() / "revoked"
 
 
@@ -76,7 +76,7 @@ def validity_days(config: Config) -> int:
 
 
 def why_not_managed(config: Config) -> str:
-    """Why a member with these options cannot follow the register of certificates; empty if it can.
+    """Why a member with these options cannot follow the certificate registry; empty if it can.
 
     Args:
         config: the options, with all certificate files set.
