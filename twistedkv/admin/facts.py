@@ -255,7 +255,6 @@ def _working_members(facts: ClusterFacts) -> dict[str, Endpoint]:
 
 
 async def _with_quotas(channel: Channel, facts: ClusterFacts, timeout_s: float | None) -> ClusterFacts:
-    """Add the quotas."""
     if facts.alarms is None:
         return facts  # no member has a quorum, which is reported
     try:

@@ -208,7 +208,6 @@ async def _add_or_find(channel: Channel, new: pb.Member | None, urls: Sequence[s
 async def _promote_when_ready(
     channel: Channel, new: pb.Member, name: str, old: pb.Member | None, timeout_s: float, report: Callable[[str], None]
 ) -> pb.MemberPromoteResponse:
-    """Promote the new member as soon as it has caught up."""
     said = False
 
     async def attempt() -> pb.MemberPromoteResponse:

@@ -329,7 +329,6 @@ class HTTP2Connection(Generic[H]):
             self._on_block(self._block_head[1], stream_id, block)
 
     def _on_block(self, flags: int, stream_id: int, block: bytes) -> None:
-        """Handle a complete header block."""
         raise NotImplementedError
 
     def _head_of(self, stream_id: int, block: bytes) -> H:

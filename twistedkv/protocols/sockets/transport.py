@@ -230,7 +230,6 @@ class DirectTransport(Protocol):
             self.transport.stopReading()
 
     def _stop_reading(self) -> None:
-        """Remove the socket from the poller, if there is one."""
         if self._poller is not None:
             self._poller.remove(self._descriptor)
 

@@ -69,7 +69,6 @@ async def _campaign(inner: InnerCalls, request: election.CampaignRequest) -> byt
 
 
 async def _proclaim(inner: InnerCalls, request: election.ProclaimRequest) -> bytes:
-    """Change the leader's value."""
     _check_leader_key(request)
     leader = request.leader
     leader.lease = await inner.lease(leader.lease)
@@ -78,7 +77,6 @@ async def _proclaim(inner: InnerCalls, request: election.ProclaimRequest) -> byt
 
 
 async def _leader(inner: InnerCalls, request: election.LeaderRequest) -> bytes:
-    """Return the current leader's key."""
     found = await inner.ask(RANGE, first_created(request.name + b"/"))
     if not found.kvs:
         raise RPCError(Code.UNKNOWN, "election: no leader")
