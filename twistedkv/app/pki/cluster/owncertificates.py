@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import datetime
 from enum import Enum, auto
 from typing import Any
@@ -136,6 +137,7 @@ class OwnCertificates:
         return CAKeyStatus.NEW_ONE_LOST if all_answered or has_signed_nothing or is_forced else CAKeyStatus.AWAITED
 
 
+@dataclass(kw_only=True, eq=False)
 class ProgressReporter:
     """Records in the registry what this member has done, and which certificates it and its clients use.
 
@@ -144,37 +146,22 @@ class ProgressReporter:
         go_clients: the same for those of Go programs.
     """
 
-    def __init__(
-        self,
-        *,
-        member_id: int,
-        membership: Membership,
-        register: CertificateRegistry,
-        writer: RegistryWriter,
-        files: OwnFiles,
-        trust: TrustedAuthorities,
-        others: CertificatePeers,
-        seen: SeenClients,
-        connected_clients: Callable[[], Iterable[bytes]],
-        go_clients: Callable[[], Iterable[bytes]],
-        now: Callable[[], datetime],
-    ) -> None:
-        self._member_id = member_id
-        self._membership = membership
-        self._registry = register
-        self._writer = writer
-        self._files = files
-        self._trust = trust
-        self._others = others
-        self._seen = seen
-        self._connected_clients = connected_clients
-        self._go_clients = go_clients
-        self._now = now
+    member_id: int
+    membership: Membership
+    register: CertificateRegistry
+    writer: RegistryWriter
+    files: OwnFiles
+    trust: TrustedAuthorities
+    others: CertificatePeers
+    seen: SeenClients
+    connected_clients: Callable[[], Iterable[bytes]]
+    go_clients: Callable[[], Iterable[bytes]]
+    now: Callable[[], datetime]
 
     @property
     def has_new_clients(self) -> bool:
         """Whether clients have connected with certificates that may need a record."""
-        return self._seen.are_waiting
+        return self.seen.are_waiting
 
     async def report(self, authority: Authority) -> None:
         """Propose the records that differ from the registry's, if there are any.
@@ -184,42 +171,42 @@ class ProgressReporter:
         """
         records = [Record(issued=issued) for issued in self.unrecorded()]
         progress = self._progress(authority)
-        if progress != self._registry.progress(self._member_id):
+        if progress != self.register.progress(self.member_id):
             records.append(Record(progress=progress))
-        if records and self._member_id in self._membership.members:  # a removed member must not leave records behind
-            await self._writer.propose(records)
+        if records and self.member_id in self.membership.members:  # a removed member must not leave records behind
+            await self.writer.propose(records)
 
     def unrecorded(self) -> list[Issued]:
         """The certificates of this member and its clients that are later than what the registry has."""
-        me = self._membership.members.get(self._member_id)
+        me = self.membership.members.get(self.member_id)
         found: dict[str, Issued] = {}  # by key
-        for certificate in self._files.certificates():
+        for certificate in self.files.certificates():
             own = described(certificate, me)
             if self._needs_record(own):
                 found[own.key] = own
-        newest_authority = self._trust.authorities()[-1]
-        for client in self._seen.unrecorded(self._registry, newest_authority, self._now()):
+        newest_authority = self.trust.authorities()[-1]
+        for client in self.seen.unrecorded(self.register, newest_authority, self.now()):
             found.setdefault(client.key, client)  # a client may have used this member's client.crt
         return list(found.values())
 
     def _needs_record(self, own: Issued) -> bool:
-        known = self._registry.issued(own.key)
+        known = self.register.issued(own.key)
         if known is None:
             return True
         # Members with copies of one key would overwrite each other's record forever.
-        return known != own and not known.is_revoked and not self._others.use_key_of(known)
+        return known != own and not known.is_revoked and not self.others.use_key_of(known)
 
     def _progress(self, authority: Authority) -> Progress:
         newest = authorities_of(authority)[-1]
         # A CA from a member whose clock is years ahead must not get beyond the first stage.
-        is_valid_yet = newest.not_valid_before_utc <= self._now()
+        is_valid_yet = newest.not_valid_before_utc <= self.now()
         return Progress(
-            member=self._member_id,
+            member=self.member_id,
             authority=id_of(newest) if is_valid_yet else "",
             stage=authority.stage,
-            keys=[id_of(certificate) for certificate in self._files.certificates()],
+            keys=[id_of(certificate) for certificate in self.files.certificates()],
             connected=self._connected_by_old(newest) if authority.stage == CLIENTS else (),
-            go_programs=go_programs(self._registry, self._member_id, self._go_clients()),
+            go_programs=go_programs(self.register, self.member_id, self.go_clients()),
             sends_cross_certificates=True,
         )
 
@@ -228,6 +215,6 @@ class ProgressReporter:
         # Parsing thousands of certificates would take too long, so their bytes are searched for the issuer's name.
         any_of_ours = CA_NAME.encode()
         new_issuer = newest.subject.public_bytes()
-        old = sorted(der for der in self._connected_clients() if any_of_ours in der and new_issuer not in der)
+        old = sorted(der for der in self.connected_clients() if any_of_ours in der and new_issuer not in der)
         names = {common_name(x509.load_der_x509_certificate(der)) or "" for der in for_one_entry(old)}
         return sorted(names)

@@ -37,25 +37,16 @@ class _Status:
     has_key: bool  # of each of them
 
 
+@dataclass(kw_only=True, eq=False)
 class CertificatePeers:
     """Exchanges certificate status and CA keys with the other members, and knows their reports to the registry."""
 
-    def __init__(
-        self,
-        *,
-        member_id: int,
-        membership: Membership,
-        peers: PeerTransport,
-        register: CertificateRegistry,
-        files: OwnFiles,
-        trust: TrustedAuthorities,
-    ) -> None:
-        self._member_id = member_id
-        self._membership = membership
-        self._peers = peers
-        self._registry = register
-        self._files = files
-        self._trust = trust
+    member_id: int
+    membership: Membership
+    peers: PeerTransport
+    register: CertificateRegistry
+    files: OwnFiles
+    trust: TrustedAuthorities
 
     def serve(self, site: PeerSite) -> None:
         """Answer the other members' requests for the status and the CA keys."""
@@ -66,19 +57,19 @@ class CertificatePeers:
         """The IDs of this member and those that it is connected to."""
         return {
             peer
-            for peer in self._membership.members
-            if peer == self._member_id or self._peers.active_since(peer) is not None
+            for peer in self.membership.members
+            if peer == self.member_id or self.peers.active_since(peer) is not None
         }
 
     def outsiders(self) -> list[MemberInfo]:
         """The members that have been started, but have never reported to the registry."""
-        started = [member for member in self._membership.listed() if member.name]
-        return [member for member in started if not self._registry.has_reported(member.id)]
+        started = [member for member in self.membership.listed() if member.name]
+        return [member for member in started if not self.register.has_reported(member.id)]
 
     def use_key_of(self, issued: Issued) -> bool:
         """Whether this record is of another member that still uses the key. Members may have copies of one key."""
-        is_of_another = issued.member != self._member_id and issued.member in self._membership.members
-        return is_of_another and issued.key in self._registry.progress(issued.member).keys
+        is_of_another = issued.member != self.member_id and issued.member in self.membership.members
+        return is_of_another and issued.key in self.register.progress(issued.member).keys
 
     async def check(self, members: Iterable[MemberInfo]) -> bool:
         """Check that these members can follow a registry with this member's CA.
@@ -89,10 +80,10 @@ class CertificatePeers:
         Raises:
             RPCError: a member cannot, or does not answer.
         """
-        authority_id = id_of(self._files.authorities()[0])
+        authority_id = id_of(self.files.authorities()[0])
         all_have_key = True
         for member in members:
-            if member.id == self._member_id:
+            if member.id == self.member_id:
                 continue
             status = await self._ask_status(member)
             reason = status.obstacle
@@ -112,24 +103,24 @@ class CertificatePeers:
         Returns:
             Whether all other members have sent the keys that they have, so that a key that is still missing is lost.
         """
-        unanswered = self._membership.members.keys() - {self._member_id}
+        unanswered = self.membership.members.keys() - {self.member_id}
         for member_id in sorted(self.connected() & unanswered):
-            if self._files.has_keys_of(authorities):
+            if self.files.has_keys_of(authorities):
                 break
             try:
-                reply = await self._peers.ask(member_id, "GET", KEYS_PATH, timeout_s=_KEYS_TIMEOUT_S)
-                keys = self._files.keys_in(reply.body, authorities)
+                reply = await self.peers.ask(member_id, "GET", KEYS_PATH, timeout_s=_KEYS_TIMEOUT_S)
+                keys = self.files.keys_in(reply.body, authorities)
             except CancelledError:
                 raise
             except Exception:  # any network error, or that member has no keys either
                 continue
-            self._files.add_keys(keys)
+            self.files.add_keys(keys)
             unanswered.remove(member_id)
         return not unanswered
 
     async def _ask_status(self, member: MemberInfo) -> _Status:
         try:
-            reply = await self._peers.ask(member.id, "GET", STATUS_PATH)
+            reply = await self.peers.ask(member.id, "GET", STATUS_PATH)
         except CancelledError:
             raise
         except Exception as error:  # any network error
@@ -140,16 +131,16 @@ class CertificatePeers:
         return _Status(obstacle=fields["obstacle"], authorities=fields["authorities"], has_key=fields["has_key"])
 
     async def _answer_status(self, _: PeerRequest) -> CompleteResponse:
-        authorities = [] if self._trust.excluded_because else self._files.authorities()
+        authorities = [] if self.trust.excluded_because else self.files.authorities()
         status = _Status(
-            obstacle=self._trust.why_not_manageable(),
+            obstacle=self.trust.why_not_manageable(),
             authorities=[id_of(ca) for ca in authorities],
-            has_key=self._files.has_keys_of(authorities),
+            has_key=self.files.has_keys_of(authorities),
         )
         return CompleteResponse(200, JSON, json.dumps(asdict(status)).encode())
 
     async def _answer_keys(self, _: PeerRequest) -> CompleteResponse:
         """Only a member that follows the registry answers, because then nobody but members can use its peer port."""
-        if not self._trust.is_managed:
+        if not self.trust.is_managed:
             return PAGE_NOT_FOUND
-        return CompleteResponse(200, ERROR_TEXT, b"".join(map(key_pem, self._files.keys())))
+        return CompleteResponse(200, ERROR_TEXT, b"".join(map(key_pem, self.files.keys())))

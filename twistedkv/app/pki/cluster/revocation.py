@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -51,6 +52,7 @@ _OUTCOMES: Final = {
 }
 
 
+@dataclass(kw_only=True, eq=False)
 class KeyRevoker:
     """Decides which keys a request means, and revokes them in the registry.
 
@@ -59,24 +61,13 @@ class KeyRevoker:
         until_readable: waits until this member has applied all changes that were acknowledged before.
     """
 
-    def __init__(
-        self,
-        *,
-        membership: Membership,
-        register: CertificateRegistry,
-        writer: RegistryWriter,
-        trust: TrustedAuthorities,
-        reporter: ProgressReporter,
-        enforcements: Sequence[RevocationEnforcer],
-        until_readable: Callable[[], Awaitable[object]],
-    ) -> None:
-        self._membership = membership
-        self._registry = register
-        self._writer = writer
-        self._trust = trust
-        self._reporter = reporter
-        self._enforcements = enforcements
-        self._until_readable = until_readable
+    membership: Membership
+    register: CertificateRegistry
+    writer: RegistryWriter
+    trust: TrustedAuthorities
+    reporter: ProgressReporter
+    enforcements: Sequence[RevocationEnforcer]
+    until_readable: Callable[[], Awaitable[object]]
 
     async def revoke(self, request: RevokeRequest) -> list[Issued]:
         """Revoke what :meth:`selected` returns. Returns those records, also the ones that were revoked before."""
@@ -90,7 +81,7 @@ class KeyRevoker:
         The revocation comes first in the log, so no member ever has the valid certificate of a deleted user. It is an
         entry of its own, because members of earlier releases must apply the deletion in the same way.
         """
-        await self._until_readable()  # another member may just have invited the user
+        await self.until_readable()  # another member may just have invited the user
         of_user = partial(self._of_user, name)
         with self.sparing(caller, of_user()):
             if of_user():
@@ -109,7 +100,7 @@ class KeyRevoker:
         own_key = key_id_in(caller.certificate)
         with ExitStack() as stack:
             if any(record.key == own_key and not record.is_revoked for record in issued):
-                for enforcement in self._enforcements:
+                for enforcement in self.enforcements:
                     stack.enter_context(
                         enforcement.sparing(ConnectionOrigin(caller.host, caller.port, caller.certificate))
                     )
@@ -122,7 +113,7 @@ class KeyRevoker:
             if not left:
                 return selected
             with suppress(RegistryChangedError):  # a renewal has changed a record, which must not save its key
-                await self._writer.propose([revocation(issued) for issued in for_one_entry(left)])
+                await self.writer.propose([revocation(issued) for issued in for_one_entry(left)])
 
     # --- what a revocation names ---------------------------------------------------------------------
 
@@ -146,8 +137,8 @@ class KeyRevoker:
 
     def _known(self) -> dict[str, Issued]:
         """The records by key, with those that this member has not yet written."""
-        unrecorded = self._reporter.unrecorded() if self._trust.is_managed else []
-        return {issued.key: issued for issued in (*unrecorded, *self._registry.all_issued())}
+        unrecorded = self.reporter.unrecorded() if self.trust.is_managed else []
+        return {issued.key: issued for issued in (*unrecorded, *self.register.all_issued())}
 
     def _of_user(self, name: str) -> list[Issued]:
         if name == CLIENT_NAME:  # the administrators' certificates have this name, and do not depend on such a user
@@ -157,7 +148,7 @@ class KeyRevoker:
 
     def _without_members(self, with_name: list[Issued]) -> list[Issued]:
         """A name never stands for the keys of a current member, because a user may have the same name."""
-        members = self._membership.members
+        members = self.membership.members
         others = [issued for issued in with_name if issued.member not in members and not self._member_using(issued)]
         # If only the member's used invitation is left, the member was meant.
         if len(others) < len(with_name) and all(issued.redeemed_by for issued in others):
@@ -173,7 +164,7 @@ class KeyRevoker:
             given = described(certificate)
         except ValueError as error:
             raise invalid("this is not a certificate") from error
-        authorities = self._trust.authorities()
+        authorities = self.trust.authorities()
         if any(given.key == id_of(ca) for ca in authorities):
             raise refusal("this is the certificate of the CA; `tkv certs rotate-ca` replaces it")
         if given.key in known:
@@ -198,9 +189,9 @@ class KeyRevoker:
 
     def _member_using(self, issued: Issued) -> MemberInfo | None:
         """A current member that uses this key, or that has got it and has not reported yet."""
-        for member in self._membership.listed():
-            is_joining = issued.member == member.id and not self._registry.has_reported(member.id)
-            if is_joining or issued.key in self._registry.progress(member.id).keys:
+        for member in self.membership.listed():
+            is_joining = issued.member == member.id and not self.register.has_reported(member.id)
+            if is_joining or issued.key in self.register.progress(member.id).keys:
                 return member
         return None
 
@@ -213,6 +204,7 @@ def _by_id(beginning: str, known: dict[str, Issued]) -> list[Issued]:
     return found
 
 
+@dataclass(kw_only=True, eq=False)
 class RevocationConfirmer:
     """Asks all members to enforce the revocations at once, and does so when another member asks.
 
@@ -221,28 +213,15 @@ class RevocationConfirmer:
         is_stopped: whether the member has stopped.
     """
 
-    def __init__(
-        self,
-        *,
-        clock: IReactorTime,
-        member_id: int,
-        applier: Applier,
-        when_applied: WhenApplied,
-        peers: PeerTransport,
-        trust: TrustedAuthorities,
-        own: OwnCertificates,
-        enforcements: Sequence[RevocationEnforcer],
-        is_stopped: Callable[[], bool],
-    ) -> None:
-        self._clock = clock
-        self._member_id = member_id
-        self._applier = applier
-        self._when_applied = when_applied
-        self._peers = peers
-        self._trust = trust
-        self._own = own
-        self._enforcements = enforcements
-        self._is_stopped = is_stopped
+    clock: IReactorTime
+    member_id: int
+    applier: Applier
+    when_applied: WhenApplied
+    peers: PeerTransport
+    trust: TrustedAuthorities
+    own: OwnCertificates
+    enforcements: Sequence[RevocationEnforcer]
+    is_stopped: Callable[[], bool]
 
     def serve(self, site: PeerSite) -> None:
         """Answer the other members' requests to enforce the revocations."""
@@ -253,10 +232,8 @@ class RevocationConfirmer:
 
         A member that has never started is left out, because it catches up with the log before it serves clients.
         """
-        members = [
-            member for member in self._applier.membership.listed() if member.name or member.id == self._member_id
-        ]
-        index = self._applier.applied_index
+        members = [member for member in self.applier.membership.listed() if member.name or member.id == self.member_id]
+        index = self.applier.applied_index
         outcomes = await all_of([Deferred.fromCoroutine(self._outcome(member.id, index)) for member in members])
         return [
             Confirmation(member=name_of(member), outcome=outcome, client_urls=member.client_urls)
@@ -264,21 +241,21 @@ class RevocationConfirmer:
         ]
 
     async def _outcome(self, member_id: int, index: int) -> Confirmation.Outcome:
-        if member_id == self._member_id:
+        if member_id == self.member_id:
             await self._enforce()
             return Confirmation.CONFIRMED
-        end_s = self._clock.seconds() + CONFIRM_S
+        end_s = self.clock.seconds() + CONFIRM_S
         while True:
-            outcome = await self._ask(member_id, index, end_s - self._clock.seconds())
-            if outcome != Confirmation.NO_ANSWER or self._clock.seconds() + 2 * _RETRY_S >= end_s:
+            outcome = await self._ask(member_id, index, end_s - self.clock.seconds())
+            if outcome != Confirmation.NO_ANSWER or self.clock.seconds() + 2 * _RETRY_S >= end_s:
                 return outcome
-            if self._is_stopped():
+            if self.is_stopped():
                 raise StoppedError
-            await deferLater(self._clock, _RETRY_S)
+            await deferLater(self.clock, _RETRY_S)
 
     async def _ask(self, member_id: int, index: int, timeout_s: float) -> Confirmation.Outcome:
         try:
-            reply = await self._peers.ask(
+            reply = await self.peers.ask(
                 member_id, "POST", CONFIRM_PATH, b"%d" % index, timeout_s=max(timeout_s, _RETRY_S)
             )
         except CancelledError:
@@ -293,19 +270,19 @@ class RevocationConfirmer:
         if not request.body.isdigit() or len(request.body) > _MAX_INDEX_DIGITS:
             return error_text(400, "invalid index")
         applied: Deferred[None] = Deferred()
-        self._when_applied(int(request.body), partial(applied.callback, None), applied.errback)
+        self.when_applied(int(request.body), partial(applied.callback, None), applied.errback)
         try:
             await applied
             await self._enforce()
         except KVError as error:
             return error_text(503, error.text)
-        if self._trust.excluded_because:  # its ports may not close connections
-            return error_text(409, self._trust.excluded_because)
+        if self.trust.excluded_because:  # its ports may not close connections
+            return error_text(409, self.trust.excluded_because)
         return CompleteResponse(200, ERROR_TEXT, b"")
 
     async def _enforce(self) -> None:
-        self._own.refuse_revoked()
-        for enforcement in self._enforcements:
+        self.own.refuse_revoked()
+        for enforcement in self.enforcements:
             await enforcement.run()
-        if self._is_stopped():  # that has interrupted the check, and open calls may still be answered
+        if self.is_stopped():  # that has interrupted the check, and open calls may still be answered
             raise StoppedError

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 from random import Random
 from typing import Final
@@ -41,6 +42,7 @@ _MAX_EARLY: Final = timedelta(days=365)  # how long before its time a wrong cloc
 _log = Logger()
 
 
+@dataclass(kw_only=True, eq=False)
 class CARotator:
     """Creates the registry and rotates the CA. Only one method may run at a time, as they change keys and registry.
 
@@ -50,42 +52,29 @@ class CARotator:
         promote: makes the learner with this ID a voter.
     """
 
-    def __init__(
-        self,
-        *,
-        membership: Membership,
-        register: CertificateRegistry,
-        writer: RegistryWriter,
-        files: OwnFiles,
-        trust: TrustedAuthorities,
-        others: CertificatePeers,
-        random: Random,
-        span: Callable[[], ClockRange],
-        promote: Callable[[int], Awaitable[object]],
-    ) -> None:
-        self._promote = promote
-        self._membership = membership
-        self._registry = register
-        self._writer = writer
-        self._files = files
-        self._trust = trust
-        self._others = others
-        self._random = random
-        self._clock_range = span
+    membership: Membership
+    register: CertificateRegistry
+    writer: RegistryWriter
+    files: OwnFiles
+    trust: TrustedAuthorities
+    others: CertificatePeers
+    random: Random
+    span: Callable[[], ClockRange]
+    promote: Callable[[int], Awaitable[object]]
 
     # --- before there is a registry ------------------------------------------------------------------
 
     async def begin_if_due(self) -> None:
         """Create the registry to rotate a CA that is due, unless its key was kept away from a member."""
-        if self._trust.why_not_manageable():
+        if self.trust.why_not_manageable():
             return
-        authority = self._files.authorities()[0]
-        span = self._clock_range()
+        authority = self.files.authorities()[0]
+        span = self.span()
         has_expired = authority.not_valid_after_utc <= span.now  # then nobody could get the new CA
-        if has_expired or not _needs_replacement(authority, span) or self._files.issuer(authority) is None:
+        if has_expired or not _needs_replacement(authority, span) or self.files.issuer(authority) is None:
             return
         try:
-            all_have_key = await self._others.check(self._membership.listed())
+            all_have_key = await self.others.check(self.membership.listed())
             if all_have_key:
                 await self.begin(b"")
         except KVError as error:  # it is tried again in the next hour
@@ -101,43 +90,43 @@ class CARotator:
             RPCError: a member cannot follow the registry, or the CA's key is wrong or missing.
             ValueError: ``private_key`` is not a key.
         """
-        authorities = self._files.authorities()
-        given_keys = self._files.keys_in(private_key, authorities) if private_key else []
+        authorities = self.files.authorities()
+        given_keys = self.files.keys_in(private_key, authorities) if private_key else []
         if private_key and not given_keys:
             raise refusal("this is not the key of the cluster's CA")
-        if not self._trust.is_managed:
-            await self._others.check(self._membership.listed())
+        if not self.trust.is_managed:
+            await self.others.check(self.membership.listed())
         if given_keys:
-            self._files.add_keys(given_keys)
-        if self._trust.is_managed:  # also if another member has begun it meanwhile
+            self.files.add_keys(given_keys)
+        if self.trust.is_managed:  # also if another member has begun it meanwhile
             return
         self._check_can_begin(authorities)
-        await self._writer.raise_feature_level()
-        if self._trust.is_managed:
+        await self.writer.raise_feature_level()
+        if self.trust.is_managed:
             return
         # A restored registry may have records of another CA. They stay valid only if ours has replaced that CA.
         is_first_authority = common_name(authorities[0]) == CA_NAME
         if is_first_authority:
-            await self._writer.forget([issued for issued in self._registry.all_issued() if not issued.is_revoked])
+            await self.writer.forget([issued for issued in self.register.all_issued() if not issued.is_revoked])
         await self._set_authorities(authorities)
         _log.info("the cluster manages its certificates from now on")
 
     def _check_can_begin(self, authorities: Sequence[x509.Certificate]) -> None:
         # The registry and invitations name their CA only by its subject.
         have_same_name = len({ca.subject for ca in authorities}) < len(authorities)
-        if len(authorities) > 1 and (have_same_name or not self._files.has_keys_of(authorities)):
+        if len(authorities) > 1 and (have_same_name or not self.files.has_keys_of(authorities)):
             raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
-        self._trust.issuer(for_client=True)  # raises an error without the CA's key
+        self.trust.issuer(for_client=True)  # raises an error without the CA's key
 
     # --- with a registry -----------------------------------------------------------------------------
 
     async def lead(self) -> None:
         """Begin the rotation of the CA if it is due, advance it, and forget what has expired."""
-        span = self._clock_range()
-        if _needs_replacement(authorities_of(self._registry.authority)[0], span):
+        span = self.span()
+        if _needs_replacement(authorities_of(self.register.authority)[0], span):
             await self.begin_replacement()
-        *old_ones, newest = authorities_of(self._registry.authority)
-        if self._registry.authority.stage == TRUSTING and span.latest < newest.not_valid_before_utc:
+        *old_ones, newest = authorities_of(self.register.authority)
+        if self.register.authority.stage == TRUSTING and span.latest < newest.not_valid_before_utc:
             await self._set_authorities(old_ones)  # the clock of its creator was wrong
             return
         await self._advance(span)
@@ -145,57 +134,57 @@ class CARotator:
 
     async def promote_learners(self) -> None:
         """Promote the learners that were added in place of voters, also if they have not used their invitation."""
-        for member in self._membership.listed():
-            if member.is_learner and member.name and is_to_vote(member.name, self._registry.all_issued()):
+        for member in self.membership.listed():
+            if member.is_learner and member.name and is_to_vote(member.name, self.register.all_issued()):
                 with suppress(KVError):  # it has not caught up yet
-                    await self._promote(member.id)
+                    await self.promote(member.id)
 
     async def begin_replacement(self) -> None:
         """Create the next CA, unless the CA is already being replaced."""
-        if self._registry.authority.stage == STEADY:
+        if self.register.authority.stage == STEADY:
             await self.create_authority()
 
     async def create_authority(self) -> None:
         """Create the next CA, and enter the first stage. A rotation that is in progress begins again."""
-        old = authorities_of(self._registry.authority)[0]
-        span = self._clock_range()
+        old = authorities_of(self.register.authority)[0]
+        span = self.span()
         # A standby tells from the dates which CA is the later one, so they must rise even if the clock was set back.
-        last_created = self._files.authorities()[-1].not_valid_before_utc + BACKDATE
-        name = f"{CA_NAME} {span.now:%Y-%m-%d} {self._random.getrandbits(24):06x}"
+        last_created = self.files.authorities()[-1].not_valid_before_utc + BACKDATE
+        name = f"{CA_NAME} {span.now:%Y-%m-%d} {self.random.getrandbits(24):06x}"
         new = Issuer.create(name, span.not_before(last_created + timedelta(seconds=1)))
-        self._files.add_keys([new.key])  # first, so that a crash does not leave a CA whose key nobody has
+        self.files.add_keys([new.key])  # first, so that a crash does not leave a CA whose key nobody has
         await self._set_authorities([old, new.certificate])
         _log.info("replacing the CA by {name}", name=common_name(new.certificate))
 
     async def _advance(self, span: ClockRange) -> None:
-        records = cross_signing(self._registry.authority, self._files.keys())
+        records = cross_signing(self.register.authority, self.files.keys())
         if not records:
-            records = next_stage(self._registry, self._membership.listed(), self._others.connected(), span.reached)
+            records = next_stage(self.register, self.membership.listed(), self.others.connected(), span.reached)
         for record in records:
-            begins_stage = record.HasField("authority") and record.authority.stage != self._registry.authority.stage
+            begins_stage = record.HasField("authority") and record.authority.stage != self.register.authority.stage
             if begins_stage:  # with a date that is too early, the stage would not last as long as it has to
                 record.authority.since = int(span.latest.timestamp())
         if records:
-            await self._writer.propose(records)
-            stage = Stage.Name(self._registry.authority.stage)
+            await self.writer.propose(records)
+            stage = Stage.Name(self.register.authority.stage)
             _log.info("the replacement of the CA is in stage {stage}", stage=stage)
 
     async def _forget_expired(self, now: datetime) -> None:
         """Delete expired records. Revoked keys stay, because they could get a new certificate."""
         limit_s = (now - _FORGET_AFTER).timestamp()
         expired = [
-            issued for issued in self._registry.all_issued() if issued.expires < limit_s and not issued.is_revoked
+            issued for issued in self.register.all_issued() if issued.expires < limit_s and not issued.is_revoked
         ]
-        await self._writer.forget([issued for issued in expired if not self._others.use_key_of(issued)])
+        await self.writer.forget([issued for issued in expired if not self.others.use_key_of(issued)])
 
     async def _set_authorities(self, authorities: Sequence[x509.Certificate]) -> None:
         authority = Authority(
             certificates=[ca.public_bytes(DER) for ca in authorities],
             stage=TRUSTING if len(authorities) > 1 else STEADY,
-            since=int(self._clock_range().latest.timestamp()),
-            predecessors=self._registry.authority.predecessors,
+            since=int(self.span().latest.timestamp()),
+            predecessors=self.register.authority.predecessors,
         )
-        await self._writer.propose([Record(authority=authority)])
+        await self.writer.propose([Record(authority=authority)])
 
 
 def _needs_replacement(authority: x509.Certificate, span: ClockRange) -> bool:

@@ -8,6 +8,7 @@ disabled.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 
@@ -35,6 +36,7 @@ from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.members import Membership
 
 
+@dataclass(kw_only=True, eq=False)
 class CertificateService:
     """Implements the Certificates service.
 
@@ -42,38 +44,20 @@ class CertificateService:
         until_readable: waits until this member has applied all changes that were acknowledged before.
     """
 
-    def __init__(
-        self,
-        *,
-        headers: ResponseHeaders,
-        membership: Membership,
-        until_readable: Callable[[], Awaitable[object]],
-        register: CertificateRegistry,
-        writer: RegistryWriter,
-        trust: TrustedAuthorities,
-        others: CertificatePeers,
-        reporter: ProgressReporter,
-        keeper: CertificateReconciler,
-        invitations: InvitationIssuer,
-        revocations: KeyRevoker,
-        confirmations: RevocationConfirmer,
-        now: Callable[[], datetime],
-        span: Callable[[], ClockRange],
-    ) -> None:
-        self._headers = headers
-        self._membership = membership
-        self._until_readable = until_readable
-        self._registry = register
-        self._writer = writer
-        self._trust = trust
-        self._others = others
-        self._reporter = reporter
-        self._reconciler = keeper
-        self._invitations = invitations
-        self._revocations = revocations
-        self._confirmations = confirmations
-        self._now = now
-        self._clock_range = span
+    headers: ResponseHeaders
+    membership: Membership
+    until_readable: Callable[[], Awaitable[object]]
+    register: CertificateRegistry
+    writer: RegistryWriter
+    trust: TrustedAuthorities
+    others: CertificatePeers
+    reporter: ProgressReporter
+    keeper: CertificateReconciler
+    invitations: InvitationIssuer
+    revocations: KeyRevoker
+    confirmations: RevocationConfirmer
+    now: Callable[[], datetime]
+    span: Callable[[], ClockRange]
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -95,25 +79,25 @@ class CertificateService:
         if call.peer.common_name != INVITATION_NAME:
             raise RPCError(Code.PERMISSION_DENIED, "twistedkv: this call needs the certificate of an invitation")
         presented = x509.load_der_x509_certificate(call.peer.certificate)
-        return self._encoded(await self._invitations.redeem(presented, request))
+        return self._encoded(await self.invitations.redeem(presented, request))
 
     async def _renew(self, call: Call) -> bytes:
         """Issue the caller's certificate again. The registry learns of the new one when the caller connects with it."""
         request = pb.RenewRequest.FromString(call.message)
-        await self._until_readable()
-        self._trust.check_manageable()
+        await self.until_readable()
+        self.trust.check_manageable()
         if not call.peer.certificate or call.peer.common_name in (SERVER_NAME, PEER_NAME, INVITATION_NAME):
             raise RPCError(Code.PERMISSION_DENIED, "twistedkv: only the certificate of a client can be renewed")
         old = x509.load_der_x509_certificate(call.peer.certificate)
-        issuer = self._trust.issuer(for_client=True)
-        now = self._now()
-        if id_of(old) in self._registry.revoked or old.not_valid_after_utc <= now:
+        issuer = self.trust.issuer(for_client=True)
+        now = self.now()
+        if id_of(old) in self.register.revoked or old.not_valid_after_utc <= now:
             raise refusal("this certificate was revoked or has expired; ask for a new invitation")
-        if not any(is_signed_by(old, ca) for ca in self._trust.authorities()):
+        if not any(is_signed_by(old, ca) for ca in self.trust.authorities()):
             raise refusal("this certificate is not from the cluster's own CA; renew it where it was issued")
-        response = pb.RenewResponse(authorities=self._trust.authorities_pem())
+        response = pb.RenewResponse(authorities=self.trust.authorities_pem())
         if request.is_forced or is_due(old, now) or not is_signed_by(old, issuer.certificate):
-            response.certificate = issuer.issue(old.subject, old.public_key(), self._clock_range()).public_bytes(PEM)
+            response.certificate = issuer.issue(old.subject, old.public_key(), self.span()).public_bytes(PEM)
         return self._encoded(response)
 
     # --- for administrators --------------------------------------------------------------------------
@@ -121,58 +105,56 @@ class CertificateService:
     async def _invite(self, call: Call) -> bytes:
         request = pb.InviteRequest.FromString(call.message)
         self._check_administrator(call)
-        invitation = await self._invitations.invite(request)
+        invitation = await self.invitations.invite(request)
         return self._encoded(pb.InviteResponse(invitation=invitation))
 
     async def _list(self, call: Call) -> bytes:
         self._check_administrator(call)
-        await self._until_readable()
-        recorded = self._registry.all_issued() if self._trust.is_managed else []
-        latest = {issued.key: issued for issued in (*recorded, *self._reporter.unrecorded())}
+        await self.until_readable()
+        recorded = self.register.all_issued() if self.trust.is_managed else []
+        latest = {issued.key: issued for issued in (*recorded, *self.reporter.unrecorded())}
         return self._status(latest.values())
 
     async def _revoke(self, call: Call) -> bytes:
         request = pb.RevokeRequest.FromString(call.message)
         self._check_administrator(call)
-        await self._until_readable()
-        if not self._trust.is_managed:
-            await self._reconciler.begin()
-        with self._revocations.sparing(call.peer, self._revocations.selected(request)):
-            revoked = await self._revocations.revoke(request)
-            return self._status(revoked, await self._confirmations.collect())
+        await self.until_readable()
+        if not self.trust.is_managed:
+            await self.keeper.begin()
+        with self.revocations.sparing(call.peer, self.revocations.selected(request)):
+            revoked = await self.revocations.revoke(request)
+            return self._status(revoked, await self.confirmations.collect())
 
     async def _rotate(self, call: Call) -> bytes:
         request = pb.RotateRequest.FromString(call.message)
         self._check_administrator(call)
-        await self._reconciler.begin()
+        await self.keeper.begin()
         if request.are_restarted:
-            if self._registry.authority.stage == pb.STEADY:
+            if self.register.authority.stage == pb.STEADY:
                 raise refusal("the CA is not being replaced; run the command without --restarted to begin that")
-            await self._writer.propose(
-                [with_restarts(self._registry, self._membership.listed(), self._clock_range().reached)]
-            )
+            await self.writer.propose([with_restarts(self.register, self.membership.listed(), self.span().reached)])
         elif not request.finishes and not request.is_forced:
-            await self._others.check(self._others.outsiders())  # they would never trust the new CA
-            await self._reconciler.rotate()
-        elif self._registry.authority.stage != pb.STEADY:
-            record = pb.Record(authority=self._registry.authority)
+            await self.others.check(self.others.outsiders())  # they would never trust the new CA
+            await self.keeper.rotate()
+        elif self.register.authority.stage != pb.STEADY:
+            record = pb.Record(authority=self.register.authority)
             record.authority.finishes = True
             record.authority.is_forced |= request.is_forced
-            await self._writer.propose([record])
+            await self.writer.propose([record])
         return self._status(())
 
     async def _adopt(self, call: Call) -> bytes:
         request = pb.AdoptRequest.FromString(call.message)
         self._check_administrator(call)
         try:
-            await self._reconciler.begin(request.private_key)
+            await self.keeper.begin(request.private_key)
         except ValueError as error:
             raise invalid(f"the CA cannot be used: {error}") from error
         return self._status(())
 
     def _check_administrator(self, call: Call) -> None:
-        self._trust.check_manageable()
-        if key_id_in(call.peer.certificate) in self._registry.revoked:  # its connection is about to be closed
+        self.trust.check_manageable()
+        if key_id_in(call.peer.certificate) in self.register.revoked:  # its connection is about to be closed
             raise RPCError(Code.PERMISSION_DENIED, "twistedkv: this certificate was revoked")
         if call.peer.user != ROOT and call.peer.common_name not in (CLIENT_NAME, ROOT):
             raise RPCError(
@@ -185,16 +167,16 @@ class CertificateService:
 
     def _status(self, issued: Iterable[pb.Issued], confirmations: Iterable[pb.Confirmation] = ()) -> bytes:
         response = pb.RegisterResponse(issued=issued, confirmations=confirmations)
-        if self._trust.is_managed:
-            reached = self._clock_range().reached
-            awaited = waiting_for(self._registry, self._membership.listed(), self._others.connected(), reached)
-            response.authority.CopyFrom(self._registry.authority)
+        if self.trust.is_managed:
+            reached = self.span().reached
+            awaited = waiting_for(self.register, self.membership.listed(), self.others.connected(), reached)
+            response.authority.CopyFrom(self.register.authority)
             response.waiting_for.extend(awaited)
-            response.notes.extend(notes_on_old_programs(self._registry, self._membership.listed(), reached))
-            response.outsiders.extend(name_of(member) for member in self._others.outsiders())
+            response.notes.extend(notes_on_old_programs(self.register, self.membership.listed(), reached))
+            response.outsiders.extend(name_of(member) for member in self.others.outsiders())
         else:
-            response.authority.certificates.extend(ca.public_bytes(DER) for ca in self._trust.authorities())
+            response.authority.certificates.extend(ca.public_bytes(DER) for ca in self.trust.authorities())
         return self._encoded(response)
 
     def _encoded(self, response: Message) -> bytes:
-        return self._headers.at(0) + response.SerializeToString()
+        return self.headers.at(0) + response.SerializeToString()
