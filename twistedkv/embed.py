@@ -75,7 +75,7 @@ def _text(value: Value, flag: str) -> str:
     if isinstance(value, int | float) and flag in _DURATIONS:
         return f"{value}s"
     if isinstance(value, Mapping):
-        value = [f"{name}={_text(each, flag)}" for name, each in value.items()]
+        value = [f"{name}={_text(setting, flag)}" for name, setting in value.items()]
     if isinstance(value, Iterable) and not isinstance(value, str | PathLike):
         return ",".join(map(str, value))
     return str(value)

@@ -455,5 +455,5 @@ def error_of(code: Code, text: str) -> KVError:
         return QuotaExceededError(text.removeprefix(f"{QuotaExceededError.text}: "))
     if limited := _RATE_LIMITED.fullmatch(text):
         return RateLimitedError(limited[1], float(limited[2]))
-    known = next((each for each in KVError.__subclasses__() if each.text == text), None)
+    known = next((error_class for error_class in KVError.__subclasses__() if error_class.text == text), None)
     return RPCError(code, text) if known is None or known is RPCError else known()

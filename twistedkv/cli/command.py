@@ -43,7 +43,7 @@ class Command(click.Command):
 
     def _normalize(self, args: Sequence[str]) -> list[str]:
         """Rewrite the notations that click does not accept: ``--flag=true``, ``--flag=false`` and ``-w=json``."""
-        options = {name: each for each in self.params if isinstance(each, click.Option) for name in each.opts}
+        options = {name: param for param in self.params if isinstance(param, click.Option) for name in param.opts}
         normalized = []
         for arg in args:
             name, equals, value = arg.partition("=")
@@ -128,7 +128,7 @@ class Group(Command, click.Group):
 
         ``is_value`` tells whether a word after an unknown option is its value.
         """
-        known = {name: each for each in self.get_params(ctx) for name in (*each.opts, *each.secondary_opts)}
+        known = {name: param for param in self.get_params(ctx) for name in (*param.opts, *param.secondary_opts)}
         own: list[str] = []
         others: list[str] = []
         at = 0
@@ -193,9 +193,9 @@ class LazyGroup(Group):
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         self.format_commands(ctx, formatter)  # first, because users look for a command
-        own = [each for each in self.get_params(ctx) if each not in GLOBAL_OPTIONS]
+        own = [param for param in self.get_params(ctx) if param not in GLOBAL_OPTIONS]
         with formatter.section("Options"):
-            formatter.write_dl([record for each in own if (record := each.get_help_record(ctx))])
+            formatter.write_dl([record for param in own if (record := param.get_help_record(ctx))])
             for line in _synopsis_of_global_options(ctx, formatter.width - formatter.current_indent):
                 formatter.write(f"{' ' * formatter.current_indent}{line}\n")
 

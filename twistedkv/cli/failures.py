@@ -64,7 +64,7 @@ def hint(text: str, settings: GlobalSettings) -> str:
         return "replicas count as learners; remove or promote one, or raise --max-learners on all members"
     if NotServingError.text in text:
         return "this server is a standby; add the URL of the process that serves to --endpoints"
-    if any(each in text for each in _TIMEOUT_TEXTS):
+    if any(phrase in text for phrase in _TIMEOUT_TEXTS):
         return "run `tkv doctor` to find the cause, or increase --command-timeout"
     if "signed by an unknown authority" in text and "endpoints" in settings.given and not settings.profile:
         return "--endpoints does not use a connection that `login` has saved; add --profile NAME for its certificates"

@@ -45,7 +45,7 @@ def show_help(names: tuple[str, ...]) -> None:
         section, *others = pages.find_sections(name, names[1:])
         pages.print_section(section)
         if others:
-            click.echo(f"Other sections with these words: {'; '.join(each.title for each in others)}", err=True)
+            click.echo(f"Other sections with these words: {'; '.join(section.title for section in others)}", err=True)
         return
     context = click.get_current_context().find_root()
     for typed in names:
@@ -58,7 +58,7 @@ def show_help(names: tuple[str, ...]) -> None:
         return
     formatter = context.make_formatter()
     with formatter.section("Pages of the manual"):
-        formatter.write_dl([(each, pages.sections(each)[0].title) for each in pages.pages()])
+        formatter.write_dl([(page, pages.sections(page)[0].title) for page in pages.pages()])
     pages.print_or_page(f"{context.get_help()}\n\n{formatter.getvalue()}\nRead one with `tkv help PAGE [WORD]...`.\n")
 
 
@@ -135,15 +135,15 @@ def _pages(context: click.Context) -> Iterator[tuple[str, str]]:
     name = context.command_path.replace(" ", "-")
     yield name, _page(name, context)
     if isinstance(context.command, click.Group):
-        for each in context.command.list_commands(context):
-            command = context.command.get_command(context, each)
+        for subcommand in context.command.list_commands(context):
+            command = context.command.get_command(context, subcommand)
             if command is not None and not command.hidden:
-                yield from _pages(click.Context(command, info_name=each, parent=context))
+                yield from _pages(click.Context(command, info_name=subcommand, parent=context))
 
 
 def _page(name: str, context: click.Context) -> str:
     command = context.command
-    options = [record for each in command.get_params(context) if (record := each.get_help_record(context))]
+    options = [record for param in command.get_params(context) if (record := param.get_help_record(context))]
     lines = [
         f'.TH "{name.upper()}" "1" "" "twistedkv {twistedkv.__version__}"',
         ".SH NAME",
@@ -158,7 +158,7 @@ def _page(name: str, context: click.Context) -> str:
     for flags, text in options:
         lines += [".TP", f"\\fB{escaped(flags)}\\fR", escaped(text)]
     if isinstance(command, click.Group):
-        lines += [".SH SEE ALSO", ", ".join(f"\\fB{name}-{each}\\fR(1)" for each in command.list_commands(context))]
+        lines += [".SH SEE ALSO", ", ".join(f"\\fB{name}-{child}\\fR(1)" for child in command.list_commands(context))]
     return "\n".join([*lines, ""])
 
 

@@ -154,7 +154,7 @@ class LocalCluster:
             script = self.script_of(member, files)
             if member.data.exists() and member.script.exists():
                 before = member.script.read_text()
-                if not all(f"={each}" in before for each in (member.endpoint, member.peer_url)):
+                if not all(f"={url}" in before for url in (member.endpoint, member.peer_url)):
                     raise LocalClusterError(
                         f"the members in {self.directory} have other ports; use the same ports, or another directory"
                     )
@@ -170,7 +170,7 @@ class LocalCluster:
             "advertise-client-urls": member.endpoint,
             "listen-peer-urls": member.peer_url,
             "initial-advertise-peer-urls": member.peer_url,
-            "initial-cluster": ",".join(f"{each.name}={each.peer_url}" for each in self.members),
+            "initial-cluster": ",".join(f"{peer.name}={peer.peer_url}" for peer in self.members),
             "initial-cluster-token": "local-cluster",
             "cert-file": files.server.certificate,
             "key-file": files.server.key,
@@ -215,13 +215,13 @@ class LocalCluster:
         deadline = monotonic() + START_TIMEOUT_S
         waiting = list(self.members)
         while waiting:
-            ended = [each for each in self.members if self._has_ended(each)]
+            ended = [member for member in self.members if self._has_ended(member)]
             if ended or monotonic() > deadline:
                 lost = (ended or waiting)[0]
                 tail = _tail(lost)
                 advice = _PORT_ADVICE if os.strerror(errno.EADDRINUSE) in tail else ""
                 raise LocalClusterError(f"{lost.name} did not start; its log {lost.log} ends with:\n{tail}{advice}")
-            waiting = [each for each in waiting if not is_healthy(each, context)]
+            waiting = [member for member in waiting if not is_healthy(member, context)]
             if waiting:
                 select.select([], [], [], INTERVAL_S)
 

@@ -44,7 +44,7 @@ def member_options(*flags: str) -> Decorator:
             meta = click.get_current_context().meta
             meta[_FILE], meta[_SETTINGS] = config_file, _read_settings(config_file)
             meta[_TAKEN] = _applicable(flags, options)
-            command(*arguments, **options | {_name(flag): _value(flag, each) for flag, each in meta[_TAKEN].items()})
+            command(*arguments, **options | {_name(flag): _value(flag, raw) for flag, raw in meta[_TAKEN].items()})
 
         return with_settings
 
@@ -70,7 +70,7 @@ def config_file() -> str:
 
 def show_taken_settings() -> None:
     """Say which settings decide where the command writes. Their values may be secret."""
-    if sources := [each.source for each in taken_settings().values()]:
+    if sources := [setting.source for setting in taken_settings().values()]:
         click.echo(f"Using {', '.join(sources)}", err=True)
 
 
@@ -101,7 +101,7 @@ def _read_settings(config_file: str) -> dict[str, RawSetting]:
         settings = gather(KNOWN, {"config-file": config_file} if config_file else {}, os.environ, read_file)
     except ConfigError as error:
         raise CommandError(str(error), ExitStatus.BAD_ARGUMENTS) from error
-    return {flag: each for flag, each in settings.items() if each.text}
+    return {flag: setting for flag, setting in settings.items() if setting.text}
 
 
 def _applicable(flags: tuple[str, ...], options: Mapping[str, Any]) -> dict[str, RawSetting]:

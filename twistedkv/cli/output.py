@@ -244,6 +244,6 @@ def _response_fields(response: KeyResponse) -> Fields:
 
 
 def _parts(response: pb.TxnResponse) -> Iterable[KeyResponse]:
-    for each in response.responses:
-        part: KeyResponse = getattr(each, each.WhichOneof("response") or "response_txn")
+    for result in response.responses:
+        part: KeyResponse = getattr(result, result.WhichOneof("response") or "response_txn")
         yield part

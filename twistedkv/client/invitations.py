@@ -42,7 +42,7 @@ def name_of(invitation: Invitation) -> str:
 
 def attempts_in(home: Path) -> list[str]:
     """The names of the invitations for which keys were made in this directory."""
-    return [each.name.removeprefix(_ATTEMPT) for each in home.glob(f"{_ATTEMPT}*")]
+    return [path.name.removeprefix(_ATTEMPT) for path in home.glob(f"{_ATTEMPT}*")]
 
 
 def begin_attempt(invitation: Invitation, home: Path, keys: Iterable[Path]) -> None:
@@ -67,7 +67,7 @@ async def redeem(invitation: Invitation, request: RedeemRequest, scratch: Path, 
     if certificate.not_valid_after_utc <= datetime.now(UTC):
         end = f"{certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC"
         raise RPCError(Code.FAILED_PRECONDITION, f"this invitation has expired at {end}; ask for a new one")
-    endpoints = [Endpoint.parse(each) for each in invitation.endpoints]
+    endpoints = [Endpoint.parse(url) for url in invitation.endpoints]
     with TemporaryDirectory(dir=scratch) as directory:
         pair, trusted = Path(directory, "invitation.pem"), Path(directory, "ca.crt")
         pair.write_bytes(
@@ -102,8 +102,8 @@ async def _pinned_authority(
             chain = client.transport.peer_chain()
             client.abort()
             await client.when_lost()
-        for each in chain:
-            if bytes.fromhex(key_id(each.public_key())) in pins:
-                return each
+        for certificate in chain:
+            if bytes.fromhex(key_id(certificate.public_key())) in pins:
+                return certificate
         errors.append(ConnectError(endpoint, "this invitation is for another cluster, with another CA", permanent=True))
     raise ConnectError.joined(errors)

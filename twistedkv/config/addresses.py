@@ -39,7 +39,7 @@ def own_addresses(host: str) -> list[str]:
         for find in (_outgoing, _assigned):
             with suppress(OSError):  # no route, or a kernel without this address family
                 found += find(family)
-    addresses = (each for each in map(ip_address, found) if not each.is_loopback and not each.is_link_local)
+    addresses = (address for address in map(ip_address, found) if not address.is_loopback and not address.is_link_local)
     return list(dict.fromkeys(map(str, addresses)))
 
 

@@ -56,7 +56,7 @@ def parse_gates(text: str) -> dict[str, bool]:
     """Parse ``A=true,B=false``."""
     gates = {}
     for part in filter(None, map(str.strip, text.split(","))):
-        name, _, value = (each.strip() for each in part.partition("="))
+        name, _, value = (text.strip() for text in part.partition("="))
         if name not in GATES:
             raise ValueError(f"unknown feature gate {name!r}{nearest(GATES, name, '')}")
         try:

@@ -93,10 +93,10 @@ class _Reader:
             key = str(written).lower()
             value = self.value(next(self._events), f"{group}{key}.")
             if key == "<<":
-                for each in reversed(value) if isinstance(value, list) else [value]:
-                    if not isinstance(each, dict):
+                for mapping in reversed(value) if isinstance(value, list) else [value]:
+                    if not isinstance(mapping, dict):
                         raise _fault("expected a mapping to merge", event)
-                    merged |= each
+                    merged |= mapping
                 continue
             if key in own:
                 _log.warn(

@@ -35,8 +35,8 @@ def is_replica(name: str, is_learner: bool) -> bool:
 
 def is_to_vote(name: str, issued: Iterable[Issued]) -> bool:
     """Whether, by the newest invitation for this name, the member was added as a learner in place of a voter."""
-    invitations = (each for each in issued if each.use == Issued.MEMBER_INVITATION and each.name == name)
-    return max(((each.expires, each.promotes) for each in invitations), default=(0, False))[1]
+    invitations = (record for record in issued if record.use == Issued.MEMBER_INVITATION and record.name == name)
+    return max(((record.expires, record.promotes) for record in invitations), default=(0, False))[1]
 
 
 def start_settings(

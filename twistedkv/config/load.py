@@ -194,7 +194,7 @@ def _resolve(given: Mapping[str, RawSetting]) -> Config:
         values["initial_cluster"] = InitialCluster({values["name"]: values["initial_advertise_peer_urls"]})
     retention = types.PERIOD if values["auto_compaction_mode"] is CompactionMode.PERIODIC else types.REVISIONS
     values["auto_compaction_retention"] = _parse(retention, settings["auto-compaction-retention"])
-    config = Config(**values, config_file=next((each.file for each in given.values() if each.file), ""))
+    config = Config(**values, config_file=next((setting.file for setting in given.values() if setting.file), ""))
     _Checks(config, settings).run()
     _compare_schemes("--advertise-client-urls", config.advertise_client_urls, config.listen_client_urls)
     _compare_schemes("--initial-advertise-peer-urls", config.initial_advertise_peer_urls, config.listen_peer_urls)
@@ -231,7 +231,7 @@ def _as_advertised(default: tuple[MemberURL, ...], advertised: Iterable[MemberUR
 def _compare_schemes(flag: str, advertised: Iterable[MemberURL], listened: Iterable[MemberURL]) -> None:
     """Warn about advertised URLs with TLS on a port without it, or the other way round."""
     for url in advertised:
-        schemes = {each.scheme for each in listened if each.port == url.port and not each.is_socket}
+        schemes = {listener.scheme for listener in listened if listener.port == url.port and not listener.is_socket}
         if schemes and not url.is_socket and url.scheme not in schemes:
             _log.warn(
                 "{flag} has {url}, but this member serves only {scheme} on port {port}: clients that use its "

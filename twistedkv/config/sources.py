@@ -84,9 +84,7 @@ def gather(
     unknown = {name for name, text in environment.items() if name.startswith(ENVIRONMENT_PREFIXES) and text}
     for prefix in (*ENVIRONMENT_PREFIXES, DEFAULT_PREFIX):
         variables = {name: prefix + name.upper().replace("-", "_") for name in (*names, *FILE_FLAGS)}
-        layers.append(
-            {name: RawSetting(environment[each], each) for name, each in variables.items() if each in unknown}
-        )
+        layers.append({name: RawSetting(environment[var], var) for name, var in variables.items() if var in unknown})
         unknown.difference_update(variables.values())
     for variable in sorted(unknown):
         _log.warn("unrecognized environment variable {variable}", variable=variable)

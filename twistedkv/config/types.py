@@ -76,8 +76,8 @@ class RetentionPolicy(NamedTuple):
 
 def parse_backup_keep(text: str) -> RetentionPolicy:
     """Parse a list such as ``24`` or ``12,48h,7d,4w``."""
-    found = [re.fullmatch(r"0*([1-9][0-9]{0,6})([hdw]?)", each.strip()) for each in text.split(",")]
-    counts = {each[2]: int(each[1]) for each in found if each}
+    found = [re.fullmatch(r"0*([1-9][0-9]{0,6})([hdw]?)", part.strip()) for part in text.split(",")]
+    counts = {match[2]: int(match[1]) for match in found if match}
     if len(counts) != len(found):
         raise ValueError
     return RetentionPolicy(counts.get("", 1), *(counts.get(unit, 0) for unit in "hdw"))

@@ -39,11 +39,11 @@ def find_file(name: str) -> StaticFile | None:
 def read_files(folder: Traversable, prefix: str = "") -> dict[str, StaticFile]:
     """Read all files of the types that browsers load, by path."""
     found: dict[str, StaticFile] = {}
-    for each in folder.iterdir():
-        if each.is_dir():
-            found |= read_files(each, f"{prefix}{each.name}/")
-        elif kind := _TYPES.get(each.name.rpartition(".")[2]):
-            found[prefix + each.name] = _prepare(each.read_bytes(), kind)
+    for path in folder.iterdir():
+        if path.is_dir():
+            found |= read_files(path, f"{prefix}{path.name}/")
+        elif kind := _TYPES.get(path.name.rpartition(".")[2]):
+            found[prefix + path.name] = _prepare(path.read_bytes(), kind)
     return found
 
 

@@ -24,17 +24,17 @@ def health_of(members: Sequence[MemberFacts]) -> ClusterHealth:
         return ClusterHealth("no quorum", f"No quorum: {responding}, and {quorum} are needed. Writes are unavailable.")
     if alarms := sorted({alarm for _, alarm in alarms_of(members)}):
         return ClusterHealth("alarm", f"{', '.join(alarms)}: an alarm is active; {responding}.")
-    leaders = {each.status.leader for each in members if each.status is not None}
+    leaders = {member.status.leader for member in members if member.status is not None}
     if leaders == {0}:
         return ClusterHealth("no quorum", f"There is no leader, but {responding}.")
-    leader = next((each for each in members if each.member_id in leaders and each.is_up), None)
+    leader = next((member for member in members if member.member_id in leaders and member.is_up), None)
     if not leaders:
         details = "but you do not have permission to see the status"
     else:
         details = f"{leader.name} is the leader" if leader else "the leader does not respond to this console"
-    if down := ", ".join(sorted(each.name for each in members if not each.is_up)):
+    if down := ", ".join(sorted(member.name for member in members if not member.is_up)):
         return ClusterHealth("degraded", f"No response from {down}; {responding}, {details}.")
-    stuck = ", ".join(sorted(each.name for each in members if each.is_stuck))
+    stuck = ", ".join(sorted(member.name for member in members if member.is_stuck))
     if stuck:
         return ClusterHealth("degraded", f"{stuck} cannot write or apply changes; {responding}, {details}.")
     return ClusterHealth(
@@ -47,5 +47,5 @@ def alarms_of(members: Sequence[MemberFacts]) -> list[tuple[str, str]]:
 
     To ask for them would add an entry to the log each time.
     """
-    errors = [error for each in members if each.status is not None for error in each.status.errors]
+    errors = [error for member in members if member.status is not None for error in member.status.errors]
     return sorted({(f"{int(alarm[1]):x}", alarm[2]) for error in errors for alarm in ALARM.finditer(error)})

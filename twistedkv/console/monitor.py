@@ -54,9 +54,7 @@ class MemberCounters(NamedTuple):
     @classmethod
     def of(cls, metrics: ScrapedMetrics, time_s: float) -> MemberCounters:
         """Read the counters from the metrics of a member."""
-        handled = [
-            each.value for each in metrics.samples(_HANDLED) if each.labels.get("grpc_service") not in _NOT_COUNTED
-        ]
+        handled = [row.value for row in metrics.samples(_HANDLED) if row.labels.get("grpc_service") not in _NOT_COUNTED]
         return cls(
             time_s,
             sum(handled) if handled else None,
@@ -91,7 +89,7 @@ class MemberSample:
     @classmethod
     def rounded(cls, *values: float | None) -> MemberSample:
         """A sample with three digits for each value, which keeps its JSON short."""
-        return cls(*(None if each is None else float(f"{each:.3g}") for each in values))
+        return cls(*(None if value is None else float(f"{value:.3g}") for value in values))
 
 
 class ClusterSample(NamedTuple):
@@ -107,14 +105,14 @@ def thin_out(rounds: Sequence[ClusterSample]) -> list[ClusterSample]:
     old, recent = rounds[:-_RECENT_ROUNDS], rounds[-_RECENT_ROUNDS:]
     # With powers of two, a period consists of whole periods of the last time.
     period_s = 2 ** math.ceil(math.log2(max(1, (old[-1].time - old[0].time) / (_OLD_ROUNDS - 1))))
-    return [*(_merged(list(some)) for _, some in groupby(old, lambda each: each.time // period_s)), *recent]
+    return [*(_merged(list(some)) for _, some in groupby(old, lambda sample: sample.time // period_s)), *recent]
 
 
 def _merged(rounds: Sequence[ClusterSample]) -> ClusterSample:
     members = {}
-    for member in {member for each in rounds for member in each.members}:
-        spans = [each.span for each in rounds if member in each.members]
-        columns = zip(*(astuple(each.members[member]) for each in rounds if member in each.members), strict=True)
+    for member in {member for sample in rounds for member in sample.members}:
+        spans = [sample.span for sample in rounds if member in sample.members]
+        columns = zip(*(astuple(sample.members[member]) for sample in rounds if member in sample.members), strict=True)
         members[member] = MemberSample.rounded(*(_mean(values, spans) for values in columns))
     return ClusterSample(rounds[-1].time, rounds[-1].time - rounds[0].time + rounds[0].span, members)
 
@@ -184,7 +182,7 @@ class ClusterMonitor:
             while True:
                 if rounds is not self._rounds:  # they have been thinned out
                     rounds, sent = self._rounds, 0
-                if new := [each._asdict() for each in rounds[sent:]]:
+                if new := [sample._asdict() for sample in rounds[sent:]]:
                     is_complete, sent = not sent, len(rounds)
                     yield self._state | {"samples": new, "isComplete": is_complete}
                 else:
@@ -217,8 +215,8 @@ class ClusterMonitor:
         finally:
             self._is_running = False
             connections, self._connections = self._connections, {}
-            for each in connections.values():
-                await each.close()
+            for connection in connections.values():
+                await connection.close()
 
     async def _take_samples(self) -> None:
         samples = await self._ask()
@@ -235,7 +233,7 @@ class ClusterMonitor:
                 members = await _ask_quietly(self._channel)
             else:
                 members = await ask_members(self._channel, TIMEOUT_S)
-                self._is_refused = any(each.refuses for each in members)
+                self._is_refused = any(member.refuses for member in members)
         except KVError as error:
             self._is_signed_out = error.code not in SERVER_FAILED
             self._state = self._state | {"health": ClusterHealth("unreachable", error.text)._asdict()}
@@ -243,28 +241,28 @@ class ClusterMonitor:
         self._is_signed_out = False
         now_s = self._channel.reactor.seconds()
         endpoints = [
-            each.endpoints[0]
-            for each in members
-            if each.status is not None and each.status.leader and not each.is_plain_learner  # these confirm reads
+            member.endpoints[0]
+            for member in members
+            if member.status is not None and member.status.leader and not member.is_plain_learner  # these confirm reads
         ]
         found, _ = await ask_all(self._channel, endpoints, self._measure_latency, patient=False, timeout_s=TIMEOUT_S)
         latencies = dict(found)
         samples = {}
         counters = {
-            each.member_id: MemberCounters.of(each.metrics, now_s) for each in members if each.status is not None
+            peer.member_id: MemberCounters.of(peer.metrics, now_s) for peer in members if peer.status is not None
         }
-        for each in members:
-            if each.member_id in counters:
-                before = self._counters.get(each.member_id)
-                latency_ms = latencies.get(each.endpoints[0])
-                samples[f"{each.member_id:x}"] = (
+        for member in members:
+            if member.member_id in counters:
+                before = self._counters.get(member.member_id)
+                latency_ms = latencies.get(member.endpoints[0])
+                samples[f"{member.member_id:x}"] = (
                     MemberSample.rounded(None, latency_ms)
                     if before is None
-                    else MemberSample.between(before, counters[each.member_id], latency_ms)
+                    else MemberSample.between(before, counters[member.member_id], latency_ms)
                 )
         self._counters = counters
         self._numbers = number_members(members, self._numbers)
-        self._names = sorted(each.name for each in members)
+        self._names = sorted(member.name for member in members)
         standbys = await _find_standbys(self._channel, members)
         self._state = describe_cluster(members, self._numbers) | {"standbys": standbys}
         return samples
@@ -291,16 +289,16 @@ async def _ask_quietly(channel: Channel) -> Sequence[MemberFacts]:
     own = None
     with suppress(KVError):
         own = await get_status(channel)
-    urls = {each.ID: [Endpoint.parse(url) for url in each.clientURLs] for each in listed}
+    urls = {member.ID: [Endpoint.parse(url) for url in member.clientURLs] for member in listed}
     if own is not None:
         urls[own.header.member_id] = list(channel.endpoints)
-    asked = [url for each in urls.values() for url in each]
+    asked = [url for group in urls.values() for url in group]
     probes = dict((await ask_all(channel, asked, probe, patient=False, timeout_s=TIMEOUT_S))[0])
     members = []
-    for each in listed:
-        status = own if own is not None and own.header.member_id == each.ID else None
-        found = next((probes[url] for url in urls[each.ID] if url in probes), None)
-        known = (each.name or f"{each.ID:x}", each.ID, each.isLearner, each.peerURLs, urls[each.ID])
+    for member in listed:
+        status = own if own is not None and own.header.member_id == member.ID else None
+        found = next((probes[url] for url in urls[member.ID] if url in probes), None)
+        known = (member.name or f"{member.ID:x}", member.ID, member.isLearner, member.peerURLs, urls[member.ID])
         members.append(MemberFacts(*known, status=status, refuses=status is None and found is not None, probe=found))
     return members
 
@@ -315,9 +313,9 @@ async def _find_standbys(channel: Channel, members: Sequence[MemberFacts]) -> Se
             return await standby_state(server, error)
         return ""
 
-    known = {each.endpoints[0] for each in members if each.status is not None}
-    known |= {url for each in members if each.refuses for url in each.endpoints}
-    others = [each for each in channel.selected_endpoints if each not in known] if len(channel.endpoints) > 1 else []
+    known = {member.endpoints[0] for member in members if member.status is not None}
+    known |= {url for member in members if member.refuses for url in member.endpoints}
+    others = [url for url in channel.selected_endpoints if url not in known] if len(channel.endpoints) > 1 else []
     states, _ = await ask_all(channel, others, ask, patient=False, timeout_s=_STANDBY_TIMEOUT_S)
     return [{"url": endpoint.text, "state": state} for endpoint, state in states if state]
 
@@ -328,10 +326,10 @@ def number_members(members: Iterable[MemberFacts], before: Mapping[int, int]) ->
     Args:
         before: the last numbers. Those of removed members are used again.
     """
-    ordered = sorted(members, key=lambda each: each.name)
-    kept = {each.member_id: before[each.member_id] for each in ordered if each.member_id in before}
+    ordered = sorted(members, key=lambda member: member.name)
+    kept = {member.member_id: before[member.member_id] for member in ordered if member.member_id in before}
     unused = (number for number in count() if number not in kept.values())
-    return kept | {each.member_id: next(unused) for each in ordered if each.member_id not in kept}
+    return kept | {member.member_id: next(unused) for member in ordered if member.member_id not in kept}
 
 
 def describe_cluster(members: Sequence[MemberFacts], numbers: Mapping[int, int]) -> dict[str, object]:
@@ -341,14 +339,14 @@ def describe_cluster(members: Sequence[MemberFacts], numbers: Mapping[int, int])
         numbers: of the members, by their IDs.
     """
     voters, up, quorum = count_votes(members)
-    newest = max((each.status.raftIndex for each in members if each.status is not None), default=0)
+    newest = max((member.status.raftIndex for member in members if member.status is not None), default=0)
     return {
         "health": health_of(members)._asdict(),
         "votes": {"voters": voters, "up": up, "quorum": quorum},
         "alarms": [{"member": member, "alarm": alarm} for member, alarm in alarms_of(members)],
         "members": [
-            {"number": numbers[each.member_id], **_describe_member(each, newest)}
-            for each in sorted(members, key=lambda each: each.name)
+            {"number": numbers[member.member_id], **_describe_member(member, newest)}
+            for member in sorted(members, key=lambda facts: facts.name)
         ],
     }
 
@@ -362,13 +360,13 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "isReplica": member.is_replica,
         "isUp": member.is_up,
         "error": member.error,
-        "urls": sorted(each.text for each in advertised),
+        "urls": sorted(endpoint.text for endpoint in advertised),
     }
     status = member.status
     if status is None:
         return known
     certificate = member.probe.certificate if member.probe is not None else None
-    ends = [each.value for each in member.metrics.samples(CERTIFICATE_ENDS)]
+    ends = [sample.value for sample in member.metrics.samples(CERTIFICATE_ENDS)]
     return known | {
         "isLeader": status.leader == member.member_id,
         "hasLeader": status.leader != 0,
@@ -379,7 +377,7 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "term": status.raftTerm,
         "index": status.raftAppliedIndex,
         "lag": max(0, newest - status.raftAppliedIndex),
-        "errors": [each for each in status.errors if not ALARM.search(each)],
+        "errors": [error for error in status.errors if not ALARM.search(error)],
         "certificateEnd": min(ends, default=None) if certificate is None else _end_of(certificate),
         "metricsError": member.probe_error,
         "protection": _describe_protection(member.metrics) if member.release.startswith("twistedkv") else None,

@@ -32,5 +32,5 @@ async def describe_failure(channel: Channel, error: KVError) -> str:
 
 def describe_timeout(error: KVError) -> str:
     """The text of an error for the page, with the usual causes if it is a timeout."""
-    is_timeout = error.code in SERVER_FAILED and any(each in error.text for each in _TIMEOUTS)
+    is_timeout = error.code in SERVER_FAILED and any(phrase in error.text for phrase in _TIMEOUTS)
     return f"{_NO_ANSWER} ({error.text})" if is_timeout else error.text

@@ -60,7 +60,7 @@ async def readable_ranges(session: ConsoleSession) -> list[tuple[bytes, bytes]]:
     found: set[tuple[bytes, bytes]] = set()
     for role in roles:
         granted = await session.channel.unary(methods.ROLE_GET, pb.AuthRoleGetRequest(role=role))
-        found |= {(each.key or FROM_KEY, each.range_end) for each in granted.perm if each.permType in _READS}
+        found |= {(grant.key or FROM_KEY, grant.range_end) for grant in granted.perm if grant.permType in _READS}
     if not found:
         raise PermissionDeniedError
     return without_overlaps(found)

@@ -167,7 +167,7 @@ class SessionStore:
     def _is_recent(self, session: ConsoleSession) -> bool:
         """Whether a session is one of the few that were used last, and has not ended."""
         latest = islice(reversed(self._by_secret.items()), MAX_SAMPLING)
-        return not session.has_ended and any(each is session and not self._is_idle(secret) for secret, each in latest)
+        return not session.has_ended and any(other is session and not self._is_idle(secret) for secret, other in latest)
 
     def __contains__(self, secret: str) -> bool:
         """Whether a cookie is known. Unlike :meth:`find`, this does not check whether its session is still valid."""

@@ -272,8 +272,8 @@ async def _send_lines(stream: Stream, session: ConsoleSession, parameters: Any, 
     keepalive.startService()
     try:
         async with aclosing(stream(session, parameters)) as values:
-            async for each in values:
-                outlet.write(orjson.dumps(each) + b"\n")
+            async for value in values:
+                outlet.write(orjson.dumps(value) + b"\n")
                 if not outlet.writable:
                     await _when_writable(outlet)
     except KVError as error:
@@ -298,8 +298,8 @@ async def _send_file(download: SnapshotDownload, outlet: ResponseWriter) -> None
     kind = (b"Content-Type", b"application/octet-stream")
     outlet.begin(HeaderFields([kind, (b"Content-Disposition", disposition), (b"Cache-Control", b"no-store")]))
     async with aclosing(download.pieces()) as pieces:
-        async for each in pieces:
-            outlet.write(each)
+        async for chunk in pieces:
+            outlet.write(chunk)
             if not outlet.writable:
                 await _when_writable(outlet)
     outlet.end()
@@ -331,8 +331,8 @@ def _cookie_of(head: RequestHead) -> str:
     """The secret that the browser has sent; empty without a cookie."""
     wanted = _cookie_name(head)
     fields = [value for name, value in head.fields if name == "cookie"]  # HTTP/2 may have several; RFC 9113 §8.2.3
-    for each in ";".join(fields).split(";"):
-        name, _, secret = each.strip().partition("=")
+    for cookie in ";".join(fields).split(";"):
+        name, _, secret = cookie.strip().partition("=")
         if name == wanted:
             return secret
     return ""

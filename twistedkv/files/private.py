@@ -25,10 +25,10 @@ def make_directory(path: Path) -> None:
     Raises:
         OSError: it cannot be created.
     """
-    missing = [each for each in (path, *path.parents) if not each.exists()]
-    for each in reversed(missing):
-        each.mkdir(mode=0o700, exist_ok=True)
-        sync_directory(each.parent)
+    missing = [directory for directory in (path, *path.parents) if not directory.exists()]
+    for directory in reversed(missing):
+        directory.mkdir(mode=0o700, exist_ok=True)
+        sync_directory(directory.parent)
 
 
 def sync_directory(path: Path, sync: Callable[[int], None] | None = None) -> None:
@@ -131,6 +131,6 @@ def keep_private(path: Path) -> None:
     except PermissionError as error:
         _log.warn("cannot remove other users' access to {path}: {error}", path=str(path), error=error.strerror)
     if path.is_dir():
-        for each in path.iterdir():
-            if not each.is_symlink():
-                keep_private(each)
+        for child in path.iterdir():
+            if not child.is_symlink():
+                keep_private(child)

@@ -31,7 +31,7 @@ def duration_text(duration_s: float) -> str:
     if total_ns <= 0:
         return "0s"
     if total_ns < _NS_PER_S:
-        unit_ns, unit = next(each for each in _SMALL_UNITS if total_ns >= each[0])
+        unit_ns, unit = next(unit for unit in _SMALL_UNITS if total_ns >= unit[0])
         return _decimal(total_ns, unit_ns) + unit
     minutes, rest_ns = divmod(total_ns, 60 * _NS_PER_S)
     hours, minutes = divmod(minutes, 60)

@@ -77,4 +77,4 @@ def texts(value: Parsed) -> Texts:
         return None
     if not isinstance(value, list):
         raise JSONError("expected an array of strings")
-    return tuple(text(each, "") for each in value)
+    return tuple(text(element, "") for element in value)

@@ -55,7 +55,7 @@ def _with_encoded_texts(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: _with_encoded_texts(member) for name, member in value.items()}
     if isinstance(value, list):
-        return [_with_encoded_texts(each) for each in value]
+        return [_with_encoded_texts(element) for element in value]
     return orjson.Fragment(go_string(value)) if isinstance(value, str) else value
 
 

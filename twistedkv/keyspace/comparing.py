@@ -50,7 +50,7 @@ async def side_by_side(left: RangeReader, right: RangeReader | None) -> AsyncGen
     async with aclosing(contents(left)) as ours, aclosing(contents(right)) as theirs:
         here, there = await anext(ours, None), await anext(theirs, None)
         while here or there:
-            key = min(each[0] for each in (here, there) if each)
+            key = min(side[0] for side in (here, there) if side)
             old = here[1] if here and here[0] == key else None
             new = there[1] if there and there[0] == key else None
             yield KeyDifference(key, old, new)
@@ -70,9 +70,9 @@ async def differences(
     """
     compared = 0
     async with aclosing(side_by_side(left, right)) as keys:
-        async for each in keys:
-            if each.differs:
-                yield each
+        async for difference in keys:
+            if difference.differs:
+                yield difference
             compared += 1
             if compared % _REPORT_KEYS == 0:
                 report(compared, max(left.count, right.count, compared))

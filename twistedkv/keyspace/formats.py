@@ -81,6 +81,6 @@ def explain_failure(head: bytes, suffix: str) -> None:
 
 
 def _refuse(formats: tuple[_Foreign, ...], head: bytes, suffix: str) -> None:
-    for each in formats:
-        if suffix in each.suffixes or re.match(each.start, head):
-            raise each.refusal() from None
+    for candidate in formats:
+        if suffix in candidate.suffixes or re.match(candidate.start, head):
+            raise candidate.refusal() from None

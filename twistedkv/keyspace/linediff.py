@@ -100,7 +100,7 @@ def _count(count: int, noun: str) -> str:
 
 def _binary_diff(before: bytes | None, after: bytes | None) -> Iterator[DiffLine]:
     """The sizes, and a row of bytes where the first difference is."""
-    sizes = [size_text(len(each)) for each in (before, after) if each is not None]
+    sizes = [size_text(len(value)) for value in (before, after) if value is not None]
     yield _note(f"binary {'values' if len(sizes) > 1 else 'value'} of {' and '.join(sizes)}")
     old, new = before or b"", after or b""
     first = common_length(old, new)
@@ -164,10 +164,10 @@ def _changed_lines(old: list[str], new: list[str], extent: DiffLimits) -> Iterat
 def _context(lines: list[str], head: int, tail: int, extent: DiffLimits) -> Iterator[DiffLine]:
     """The first and the last of some unchanged lines."""
     hidden = max(0, len(lines) - head - tail)
-    yield from (_plain(DiffMark.SAME, each, extent) for each in lines[:head])
+    yield from (_plain(DiffMark.SAME, line, extent) for line in lines[:head])
     if hidden and extent.counts_unchanged:
         yield _note(_count(hidden, "unchanged line"))
-    yield from (_plain(DiffMark.SAME, each, extent) for each in lines[head + hidden :])
+    yield from (_plain(DiffMark.SAME, line, extent) for line in lines[head + hidden :])
 
 
 def _replacement(removed: list[str], added: list[str], room: int, extent: DiffLimits) -> Iterator[DiffLine]:
@@ -176,11 +176,11 @@ def _replacement(removed: list[str], added: list[str], room: int, extent: DiffLi
     shown_new = added[: room - len(shown_old)]
     pairs = [_compared(old, new, extent) for old, new in zip(shown_old, shown_new, strict=False)]
     yield from (pair.removed for pair in pairs)
-    yield from (_plain(DiffMark.REMOVED, each, extent) for each in shown_old[len(pairs) :])
+    yield from (_plain(DiffMark.REMOVED, line, extent) for line in shown_old[len(pairs) :])
     if len(removed) > len(shown_old):
         yield _note(f"{_count(len(removed) - len(shown_old), 'more line')} removed")
     yield from (pair.added for pair in pairs)
-    yield from (_plain(DiffMark.ADDED, each, extent) for each in shown_new[len(pairs) :])
+    yield from (_plain(DiffMark.ADDED, line, extent) for line in shown_new[len(pairs) :])
     if len(added) > len(shown_new):
         yield _note(f"{_count(len(added) - len(shown_new), 'more line')} added")
     if not all(pair.is_complete for pair in pairs):
@@ -233,7 +233,7 @@ def _compared(old: str, new: str, extent: DiffLimits) -> _Pair:
 def _differing_parts(old: str, new: str) -> Iterator[DiffHunk]:
     """Compare two long lines field by field, so that changes that are far apart are found one by one."""
     separator = "," if "," in old else " "
-    old_fields, new_fields = (each.replace(separator, f"{separator}\n").split("\n") for each in (old, new))
+    old_fields, new_fields = (text.replace(separator, f"{separator}\n").split("\n") for text in (old, new))
     passed = old_at = new_at = 0
     for gap in gaps(old_fields, new_fields):
         same = len("".join(old_fields[passed : gap.old_start]))
@@ -279,7 +279,7 @@ def _escaped(text: str, is_exact: bool) -> str:
         return text.encode("unicode_escape").decode()
     if text.isprintable():
         return text
-    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
+    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
 
 
 def _appearance(line: DiffLine) -> str:

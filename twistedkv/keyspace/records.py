@@ -196,7 +196,7 @@ def _field(fields: dict[Any, Any], name: str, entry: ParsedItem, is_encoded: boo
         return _bytes(fields[name])
     if not entry.source:
         raise RecordError(f"{entry.where} has a {name} that is not text; put it in quotes")
-    return {each.lower(): written for each, _, written in members(entry.source)}[name].encode()
+    return {name.lower(): written for name, _, written in members(entry.source)}[name].encode()
 
 
 def _leaves(path: bytes, content: dict[Any, Any] | list[Any]) -> Iterator[KeyValue]:

@@ -72,7 +72,7 @@ def read_ini(text: str, warn: Warn) -> Iterator[dict[str, Any]]:
         if header := _INI_SECTION.match(first):
             section = header[1]
             continue
-        name, *values = (each.strip() for each in re.split("[=:]", first, maxsplit=1))
+        name, *values = (part.strip() for part in re.split("[=:]", first, maxsplit=1))
         if not (name if values else _SWITCH.fullmatch(name)):
             raise RecordError(f"invalid INI: line {number}: expected [section] or name = value")
         if any(more) and not values:

@@ -53,6 +53,6 @@ async def first_of(*waiting: Deferred[Any]) -> int:
     except FirstError as error:
         error.subFailure.raiseException()
     finally:
-        for each in waiting:
-            each.cancel()
+        for deferred in waiting:
+            deferred.cancel()
     return int(position)

@@ -83,7 +83,7 @@ class _CreateByDefault(Group):
     """``certs DIRECTORY`` is short for ``certs create DIRECTORY``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        words = [each for before, each in pairwise(["", *args]) if before not in ("--ca", "--host", "--user")]
+        words = [arg for before, arg in pairwise(["", *args]) if before not in ("--ca", "--host", "--user")]
         names_a_command = any(word in self.commands for word in words)
         if args and args[0] not in ctx.help_option_names and not names_a_command:
             for typed in words:
@@ -182,7 +182,7 @@ def _create_for_member(directory: str, authority: str | None, hosts: tuple[str, 
     from twistedkv.app.pki.files.issuing import ensure_certificates, issue_certificates
     from twistedkv.app.pki.files.signing import host_names
 
-    if authority is not None and {".crt", ".pem"}.isdisjoint(each.suffix for each in Path(authority).glob("*")):
+    if authority is not None and {".crt", ".pem"}.isdisjoint(file.suffix for file in Path(authority).glob("*")):
         # If there are other certificates, the CA may have a wrong name, which is reported below.
         click.echo(f"Creating a new CA in {authority}.", err=True)
     before = _read_certificates(directory)
@@ -287,9 +287,9 @@ def show_certificates(places: tuple[str, ...]) -> None:
     """
     now = datetime.now(UTC)
     rows = [
-        _certificate_row(name, each, now)
+        _certificate_row(name, certificate, now)
         for place in places or _current_places()
-        for name, each in load_certificates(place)
+        for name, certificate in load_certificates(place)
     ]
     if not rows:
         raise CommandError("no certificates found")
@@ -319,7 +319,7 @@ def load_certificates(place: str) -> Iterator[tuple[str, x509.Certificate]]:
             yield place, x509.load_pem_x509_certificate(text.encode())
             return
         path = Path(place)
-        files = sorted(each for each in path.iterdir() if each.suffix in (".crt", ".pem")) if path.is_dir() else [path]
+        files = sorted(file for file in path.iterdir() if file.suffix in (".crt", ".pem")) if path.is_dir() else [path]
         for file in files:
             content = file.read_bytes()
             if path.is_dir() and b"BEGIN CERTIFICATE" not in content:

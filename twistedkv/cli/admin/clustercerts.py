@@ -158,7 +158,7 @@ async def invite_user(channel: Channel, name: str) -> None:
             )
             _say(f"Created the user {name}, without roles.")
             await _warn_of_earlier_certificates(channel, name)
-    is_local = all(Endpoint.parse(each).host in LOOPBACK_HOSTS for each in invitation.endpoints)
+    is_local = all(Endpoint.parse(url).host in LOOPBACK_HOSTS for url in invitation.endpoints)
     where = "on this machine, because the cluster listens only on loopback" if is_local else f"on the machine of {name}"
     _show_line(invitation, "tkv login {}", where)
 
@@ -167,10 +167,10 @@ async def _warn_of_earlier_certificates(channel: Channel, name: str) -> None:
     """A new user has certificates if they were made by hand, or if an earlier release has deleted its namesake."""
     now_s = datetime.now(UTC).timestamp()
     with suppress(KVError):  # the invitation has to be printed in any case
-        for each in (await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())).issued:
-            is_of_user = each.name == name and each.use == pb.Issued.CLIENT and not each.member
-            if is_of_user and not each.is_revoked and each.expires > now_s:
-                _say(f"Warning: an earlier certificate has this name; `tkv certs revoke {each.key[:8]}` shuts it out.")
+        for cert in (await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())).issued:
+            is_of_user = cert.name == name and cert.use == pb.Issued.CLIENT and not cert.member
+            if is_of_user and not cert.is_revoked and cert.expires > now_s:
+                _say(f"Warning: an earlier certificate has this name; `tkv certs revoke {cert.key[:8]}` shuts it out.")
 
 
 @click.command("list", cls=Command, example="certs list")
@@ -197,7 +197,7 @@ def _rows(response: pb.RegisterResponse, now_s: float) -> list[_Row]:
 
     from twistedkv.protocols.tls.certificates import common_name, key_id
 
-    authorities = [x509.load_der_x509_certificate(each) for each in response.authority.certificates]
+    authorities = [x509.load_der_x509_certificate(der) for der in response.authority.certificates]
     newest_name = common_name(authorities[-1])
     rows = [
         _Row(
@@ -209,8 +209,8 @@ def _rows(response: pb.RegisterResponse, now_s: float) -> list[_Row]:
         )
         for authority in authorities
     ]
-    listed = [each for each in response.issued if not each.redeemed_by]
-    listed.sort(key=lambda each: (not each.member, each.name, each.use, each.key))
+    listed = [record for record in response.issued if not record.redeemed_by]
+    listed.sort(key=lambda record: (not record.member, record.name, record.use, record.key))
     rows += [
         _Row(
             name=printable(issued.name.encode()),
@@ -270,10 +270,10 @@ async def revoke(channel: Channel, name: str, require_all: bool) -> None:
         with as_command_error(ValueError, text=f"{name} has no certificate", status=ExitStatus.IO):
             request.certificate = x509.load_pem_x509_certificate(Path(name).read_bytes()).public_bytes(DER)
     response = await _ask(channel, methods.REVOKE, request)
-    revoked = [each for each in response.issued if not each.redeemed_by]
-    lines = [f"Revoked {each.key[:8]}, {_KINDS[each.use]} {printable(each.name.encode())}" for each in revoked]
-    show(None, lines, [{"name": each.name, "id": each.key[:8]} for each in revoked])
-    if any(each.use == pb.Issued.SERVER for each in revoked):
+    revoked = [record for record in response.issued if not record.redeemed_by]
+    lines = [f"Revoked {record.key[:8]}, {_KINDS[record.use]} {printable(record.name.encode())}" for record in revoked]
+    show(None, lines, [{"name": record.name, "id": record.key[:8]} for record in revoked])
+    if any(record.use == pb.Issued.SERVER for record in revoked):
         _say("Warning: clients do not check a server's certificate for revocation; `tkv certs rotate-ca` ends its use.")
     try:
         await check_confirmations(channel, response.confirmations)
@@ -295,19 +295,19 @@ async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confi
             hint="run the command again with the endpoint of an upgraded member",
         )
     doubtful = []
-    for each in confirmations:
-        if each.outcome == pb.Confirmation.CONFIRMED:
+    for reply in confirmations:
+        if reply.outcome == pb.Confirmation.CONFIRMED:
             continue
-        if each.outcome == pb.Confirmation.PORT_CLOSED and await _are_closed(channel, each.client_urls):
-            _say(f"Warning: {each.member} is not running. It learns of the revocation before it serves clients again.")
+        if reply.outcome == pb.Confirmation.PORT_CLOSED and await _are_closed(channel, reply.client_urls):
+            _say(f"Warning: {reply.member} is not running. It learns of the revocation before it serves clients again.")
         else:
-            doubtful.append(f"{each.member} ({_UNCONFIRMED.get(each.outcome, 'unknown answer')})")
+            doubtful.append(f"{reply.member} ({_UNCONFIRMED.get(reply.outcome, 'unknown answer')})")
     if doubtful:
         raise CommandError(
             f"the revocation is recorded, but the certificates may still be accepted by {', '.join(doubtful)}",
             hint="reconnect, upgrade or stop each of these members; then run this command again",
         )
-    confirmed = [each.member for each in confirmations if each.outcome == pb.Confirmation.CONFIRMED]
+    confirmed = [reply.member for reply in confirmations if reply.outcome == pb.Confirmation.CONFIRMED]
     if confirmed:
         _say(f"Confirmed by {', '.join(confirmed)}.")
 
@@ -340,7 +340,7 @@ async def adopt(channel: Channel, directory: str | None) -> None:
     DIRECTORY contains ca.key, which is sent to the members. You can omit it if the member already has that key. All
     members must be running.
     """
-    if not all(each.secure for each in channel.endpoints) or settings().insecure_skip_tls_verify:
+    if not all(endpoint.secure for endpoint in channel.endpoints) or settings().insecure_skip_tls_verify:
         raise CommandError("the CA's key is only sent over TLS, to a verified server", ExitStatus.BAD_ARGUMENTS)
     key = Path(directory, "ca.key").read_bytes() if directory else b""
     response = await _ask(channel, methods.ADOPT, pb.AdoptRequest(private_key=key))
@@ -460,7 +460,7 @@ class RotationMonitor:
         own = x509.load_pem_x509_certificate(Path(self._cert_file).read_bytes())
         own_id = key_id(own.public_key())
         newest = x509.load_der_x509_certificate(status.authority.certificates[-1])
-        is_of_client = any(each.key == own_id and not each.member for each in status.issued)
+        is_of_client = any(record.key == own_id and not record.member for record in status.issued)
         if is_of_client and own.issuer != newest.subject:
             await self._channel.renewal.renew()
 
@@ -473,12 +473,12 @@ class RotationMonitor:
 
 
 def _notes(status: pb.RegisterResponse) -> list[str]:
-    return [f"  {printable(each.encode())}" for each in status.notes]
+    return [f"  {printable(note.encode())}" for note in status.notes]
 
 
 def _awaited(status: pb.RegisterResponse) -> list[str]:
     """The first of those that the replacement waits for."""
-    names = [printable(each.encode()) for each in status.waiting_for[:_MAX_NAMES]]
+    names = [printable(name.encode()) for name in status.waiting_for[:_MAX_NAMES]]
     more = len(status.waiting_for) - len(names)
     if more:
         names.append(f"{more} more, which `tkv certs list` shows")

@@ -72,13 +72,13 @@ def endpoint_status() -> None:
     -w table, only the most important columns are shown, so that the table fits the terminal.
     """
     answers, error = _ask_selected("status", get_status)
-    rows = [_status_row(*each) for each in answers]
+    rows = [_status_row(*answer) for answer in answers]
     show(
         None,
         map(", ".join, rows),
         value=[{"Endpoint": name, "Status": response} for name, response in answers] or None,
-        fields=(field for each in answers for field in _status_fields(*each)),
-        table=(_STATUS_TITLES, [_short_status_row(*each) for each in answers]),
+        fields=(field for answer in answers for field in _status_fields(*answer)),
+        table=(_STATUS_TITLES, [_short_status_row(*answer) for answer in answers]),
     )
     if error is not None:
         click.get_current_context().exit(ExitStatus.ERROR)
@@ -97,7 +97,7 @@ def endpoint_hashkv(revision: int) -> None:
         None,
         map(", ".join, rows),
         value=[{"Endpoint": name, "HashKV": response} for name, response in answers] or None,
-        fields=(field for each in answers for field in _hash_fields(*each)),
+        fields=(field for answer in answers for field in _hash_fields(*answer)),
         table=(("endpoint", "hash", "hash_revision"), rows),
     )
     if error is not None:
@@ -157,7 +157,7 @@ async def _alarm_text(server: Channel) -> str:
         response = await server.unary(methods.ALARM, pb.AlarmRequest())
     except KVError:
         return "Unable to fetch the alarm list"
-    names = "".join(f"{_ALARM_NAMES.get(each.alarm, 'UNKNOWN')} " for each in response.alarms)
+    names = "".join(f"{_ALARM_NAMES.get(alarm.alarm, 'UNKNOWN')} " for alarm in response.alarms)
     return f"Active Alarm(s): {names}" if names else ""
 
 
@@ -212,7 +212,7 @@ def _short_status_row(name: str, response: pb.StatusResponse) -> Sequence[str]:
         "leader" if is_leader else "learner" if response.isLearner else "follower",
         size_text(response.dbSize),
         str(response.raftIndex),
-        ", ".join(_ERROR_PREFIX.sub("", each).strip() for each in response.errors),
+        ", ".join(_ERROR_PREFIX.sub("", error).strip() for error in response.errors),
     )
 
 

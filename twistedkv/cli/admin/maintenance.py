@@ -49,8 +49,8 @@ def list_alarms() -> None:
 async def disarm(channel: Channel) -> None:
     """Disarm all alarms. First, free space with compaction and defrag, or increase the quota."""
     disarmed = pb.AlarmResponse()
-    for each in (await channel.unary(methods.ALARM, pb.AlarmRequest())).alarms:
-        request = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=each.memberID, alarm=each.alarm)
+    for raised in (await channel.unary(methods.ALARM, pb.AlarmRequest())).alarms:
+        request = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=raised.memberID, alarm=raised.alarm)
         disarmed.alarms.extend((await channel.unary(methods.ALARM, request)).alarms)
     _show_alarms(disarmed)
 
@@ -113,7 +113,7 @@ def move_leader(text: str) -> None:
                     return status.leader, await leader.unary(methods.MOVE_LEADER, request)
         if errors:
             raise errors[-1][1]
-        names = " ".join(each.text for each in channel.endpoints)
+        names = " ".join(endpoint.text for endpoint in channel.endpoints)
         raise CommandError(f"no leader endpoint given at [{names}]", ExitStatus.BAD_ARGUMENTS)
 
     leader, response = run_connected(move)
@@ -149,10 +149,10 @@ def cancel() -> None:
 def _show_alarms(response: pb.AlarmResponse) -> None:
     lines = []
     fields = list(header_fields(response.header))
-    for each in response.alarms:
-        name = pb.AlarmType.Name(each.alarm)
-        lines.append(f"memberID:{each.memberID} alarm:{name} ")
-        fields += [("MemberID", id_value(each.memberID)), ("AlarmType", UnquotedText(name)), ""]
+    for alarm in response.alarms:
+        name = pb.AlarmType.Name(alarm.alarm)
+        lines.append(f"memberID:{alarm.memberID} alarm:{name} ")
+        fields += [("MemberID", id_value(alarm.memberID)), ("AlarmType", UnquotedText(name)), ""]
     show(response, lines, fields=fields)
 
 

@@ -56,7 +56,7 @@ def list_spans(place: str) -> None:
             name: {"timeMs": moment.time_ms, "revision": moment.revision, "index": moment.last}
             for name, moment in (("from", span.start), ("to", span.end))
         }
-        values.append({"series": span.series, **ends, "snapshots": [each.backup.name for each in span.snapshots]})
+        values.append({"series": span.series, **ends, "snapshots": [base.backup.name for base in span.snapshots]})
     lines = ["series {}: {} to {}, snapshots: {}".format(*row) for row in rows]
     show(None, lines, values, table=(("series", "from", "to", "snapshots"), rows))
 

@@ -116,7 +116,7 @@ async def get_user(channel: Channel, name: str, detail: bool) -> None:
     """Show the roles of a user."""
     response = await channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=name))
     if not detail:
-        show(response, [f"User: {name}", "Roles:" + "".join(f" {each}" for each in response.roles)])
+        show(response, [f"User: {name}", "Roles:" + "".join(f" {role}" for role in response.roles)])
         return
     write_lines([f"User: {name}"])
     for role in response.roles:
@@ -147,9 +147,9 @@ async def list_users(channel: Channel, detail: bool) -> None:
     users: dict[str, dict[str, pb.AuthRoleGetResponse]] = {}
     for name in response.users:
         roles = (await channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=name))).roles
-        users[name] = {each: await _get_role(channel, each) for each in roles}
+        users[name] = {role: await _get_role(channel, role) for role in roles}
     value = [
-        {"user": name, "roles": [{"role": each, "perm": list(found.perm)} for each, found in roles.items()]}
+        {"user": name, "roles": [{"role": role, "perm": list(found.perm)} for role, found in roles.items()]}
         for name, roles in users.items()
     ]
     show(None, _user_lines(users), value)
@@ -243,7 +243,7 @@ def get_role(name: str) -> None:
 def list_roles() -> None:
     """List all roles."""
     response = ask(methods.ROLE_LIST, pb.AuthRoleListRequest())
-    names = "".join(f" {quoted(each)}" for each in response.roles)
+    names = "".join(f" {quoted(role)}" for role in response.roles)
     show(response, response.roles, fields=[*header_fields(response.header), f'"Roles" :{names}'])
 
 
@@ -301,22 +301,22 @@ def _role_lines(name: str, response: pb.AuthRoleGetResponse) -> Iterable[Line]:
     yield f"Role {name}"
     for title, kind in (("KV Read:", Permission.READ), ("KV Write:", Permission.WRITE)):
         yield title
-        for each in permissions:
-            if each.permType not in (kind, Permission.READWRITE):
+        for perm in permissions:
+            if perm.permType not in (kind, Permission.READWRITE):
                 continue
-            if not each.range_end:
-                yield b"\t" + each.key
+            if not perm.range_end:
+                yield b"\t" + perm.key
                 continue
-            is_prefix = each.key and prefix_end(each.key) == each.range_end
-            yield b"\t" + _interval(each.key, each.range_end) + (b" (prefix %s)" % each.key if is_prefix else b"")
+            is_prefix = perm.key and prefix_end(perm.key) == perm.range_end
+            yield (b"\t" + _interval(perm.key, perm.range_end) + (b" (prefix %s)" % perm.key if is_prefix else b""))
 
 
 def _role_fields(response: pb.AuthRoleGetResponse) -> Fields:
     yield from header_fields(response.header)
-    for each in response.perm:
-        yield "PermType", UnquotedText(f" {Permission.Type.Name(each.permType)}")
-        yield "Key", each.key
-        yield "RangeEnd", each.range_end
+    for permission in response.perm:
+        yield "PermType", UnquotedText(f" {Permission.Type.Name(permission.permType)}")
+        yield "Key", permission.key
+        yield "RangeEnd", permission.range_end
 
 
 def _interval(key: bytes, end: bytes) -> bytes:

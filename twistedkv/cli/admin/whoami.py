@@ -46,7 +46,7 @@ def whoami() -> None:
     if roles is None:
         user, roles, shown = "", [], "none, because authentication is disabled"
     current = target.endpoints if target.members is None else target.members.without_removed(target.endpoints)
-    endpoints = [each.text for each in current]
+    endpoints = [endpoint.text for endpoint in current]
     lines = (
         f"user:        {shown}",
         f"roles:       {', '.join(roles) or 'none'}",

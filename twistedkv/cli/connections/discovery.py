@@ -48,7 +48,7 @@ async def discover(chosen: GlobalSettings, resolver: IResolver | None = None) ->
 async def _look_up(resolver: IResolver, name: str) -> list[str]:
     """Host and port of each SRV record."""
     answers: Any = await resolver.lookupService(name, timeout=_TIMEOUTS_S)
-    records = [each.payload for each in answers[0] if isinstance(each.payload, dns.Record_SRV)]
+    records = [record.payload for record in answers[0] if isinstance(record.payload, dns.Record_SRV)]
     if not records:
         raise DNSNameError
     records.sort(key=lambda record: (record.priority, -record.weight))

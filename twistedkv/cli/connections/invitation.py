@@ -32,7 +32,7 @@ def invitation_in(arguments: Sequence[str]) -> Invitation | None:
         ValueError: the token cannot be used.
     """
     first = arguments[0]
-    is_token = any(each.startswith(f"{TOKEN_PREFIX}C") for each in arguments)  # a variable may have the whole line
+    is_token = any(word.startswith(f"{TOKEN_PREFIX}C") for word in arguments)  # a variable may have the whole line
     if not (
         is_token or max(map(len, re.split("[./]", first))) > _MAX_LABEL or _FILE.fullmatch(first) or _has_token(first)
     ):
@@ -58,7 +58,7 @@ def _has_other_files(home: Path, invitation: Invitation) -> bool:
     """Whether a login would overwrite more than what an unfinished login, or one with the same token, has left."""
     files, attempts = CertificateFiles.at(home), attempts_in(home)
     if not attempts:
-        return any(each.exists() for each in (files.ca.certificate, files.client.certificate, files.client.key))
+        return any(path.exists() for path in (files.ca.certificate, files.client.certificate, files.client.key))
     if not files.ca.certificate.exists():  # a login saves it before the certificate
         return files.client.certificate.exists()
     trusted = files.ca.certificate.read_bytes()

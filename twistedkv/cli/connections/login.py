@@ -98,7 +98,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
 
 def _public_urls(members: Sequence[pb.Member]) -> list[str]:
     """The members' client URLs, without those on loopback, which would mean another server on this machine."""
-    return [url for each in members for url in each.clientURLs if urlsplit(url).hostname not in (*LOOPBACK_HOSTS, None)]
+    return [url for peer in members for url in peer.clientURLs if urlsplit(url).hostname not in (*LOOPBACK_HOSTS, None)]
 
 
 class _Login:
@@ -253,8 +253,8 @@ def list_profiles() -> None:
     profiles = load_profiles()
     everything = {LOCAL: Profile(), **profiles.saved}
     rows = [
-        ("*" if name == profiles.current else "", name, ",".join(each.endpoints) or "this machine", each.user)
-        for name, each in everything.items()
+        ("*" if name == profiles.current else "", name, ",".join(profile.endpoints) or "this machine", profile.user)
+        for name, profile in everything.items()
     ]
     value = [
         {"name": name, "current": bool(mark), "endpoints": where, "user": user} for mark, name, where, user in rows

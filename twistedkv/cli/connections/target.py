@@ -84,8 +84,8 @@ def save_profiles(profiles: ProfileStore) -> None:
     path = profiles_file()
     defaults = asdict(stored.Profile())
     saved = {
-        name: {key: value for key, value in asdict(each).items() if value != defaults[key]}
-        for name, each in profiles.saved.items()
+        name: {key: value for key, value in asdict(profile).items() if value != defaults[key]}
+        for name, profile in profiles.saved.items()
     }
     text = json.dumps({"current": profiles.current, "profiles": saved}, indent=2) + "\n"
     try:

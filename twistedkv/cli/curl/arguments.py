@@ -61,7 +61,7 @@ class CurlOptions:
         if name in _OPTIONS_OF_TKV:
             hint = f"put it before the command: tkv {name} … curl …"
             raise CommandError(f"{name} is an option of tkv, not of curl", ExitStatus.BAD_ARGUMENTS, hint)
-        longer = [option for each, option in self._known.items() if each.startswith(name)]
+        longer = [option for known, option in self._known.items() if known.startswith(name)]
         return longer[0] if len(longer) == 1 else CurlOption(name, takes_value=False)
 
 

@@ -76,7 +76,7 @@ def curl(words: tuple[str, ...]) -> None:
     if program is None:
         raise CommandError("curl: command not found", NOT_INSTALLED, "install it, on Debian with `apt install curl`")
     operations = parse_operations(words, _options_of(program))
-    if not any(each.paths or "--config" in each.names for each in operations):  # such as --version
+    if not any(operation.paths or "--config" in operation.names for operation in operations):  # such as --version
         _become(program, words)
     chosen = settings()
     target = find_target(chosen)

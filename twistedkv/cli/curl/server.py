@@ -39,7 +39,7 @@ def find_target(chosen: GlobalSettings) -> CommandTarget:
     """
     target = CommandTarget.of(chosen)
     # Without certificates, an address means http://. But its member may be starting, or belong to another user.
-    is_guess = lacks_certificates(chosen) and any("://" not in each.text for each in target.endpoints)
+    is_guess = lacks_certificates(chosen) and any("://" not in endpoint.text for endpoint in target.endpoints)
     if not (is_guess or chosen.discovery_srv or is_check_due(target.tls)):
         return target
 

@@ -62,8 +62,8 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     up to an hour for it to finish.
     """
     findings = await diagnose(channel, production=production)
-    show(None, _finding_lines(findings), [each.fields for each in findings])
-    return int(any(each.level is Severity.PROBLEM for each in findings))
+    show(None, _finding_lines(findings), [finding.fields for finding in findings])
+    return int(any(finding.level is Severity.PROBLEM for finding in findings))
 
 
 async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
@@ -89,7 +89,7 @@ async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
 
 async def _check_all(channel: Channel, production: bool) -> list[Finding]:
     facts = await collect_facts(channel)
-    endpoint = next((each.endpoints[0] for each in facts.members if each.status is not None), None)
+    endpoint = next((member.endpoints[0] for member in facts.members if member.status is not None), None)
     if endpoint is not None:
         facts = replace(facts, has_v2_keys=await has_v2_keys(channel, endpoint))
     findings = [*await examine_with_health(channel, facts), *await compare_data(channel, facts.members)]
@@ -109,12 +109,12 @@ async def _has_users(channel: Channel) -> bool | None:
 def _finding_lines(findings: Sequence[Finding]) -> Iterator[str]:
     width = get_terminal_size().columns if is_rich() else sys.maxsize
     command = shlex.join(["tkv", *cluster_options(settings(), with_variables=False)])
-    for each in findings:
-        first, *others = _wrapped(each.text, width)
-        yield f"{styled(f'{each.level.value:8}', fg=_COLOURS[each.level], bold=True)} {first}"
+    for finding in findings:
+        first, *others = _wrapped(finding.text, width)
+        yield f"{styled(f'{finding.level.value:8}', fg=_COLOURS[finding.level], bold=True)} {first}"
         yield from (_INDENT + line for line in others)
-        if each.advice:
-            advice = each.advice.replace("`tkv ", f"`{command} ")
+        if finding.advice:
+            advice = finding.advice.replace("`tkv ", f"`{command} ")
             yield from (_INDENT + styled(line, dim=True) for line in _wrapped(f"→ {advice}", width))
 
 

@@ -85,10 +85,10 @@ def health_finding(name: str, reason: str) -> Finding:
 
 async def examine_with_health(channel: Channel, facts: ClusterFacts) -> list[Finding]:
     """The findings of all checks. A member that returns no status, but answers ``/health``, does not count as down."""
-    silent = [each for each in facts.members if each.status is None and each.has_started]
+    silent = [member for member in facts.members if member.status is None and member.has_started]
     # At the URL of a member that has a status, or of a standby, another process would answer.
-    taken = {*facts.standbys, *(url for each in facts.members if each.status is not None for url in each.endpoints)}
-    urls = {url for each in silent for url in each.endpoints} - taken
+    taken = {*facts.standbys, *(url for peer in facts.members if peer.status is not None for url in peer.endpoints)}
+    urls = {url for member in silent for url in member.endpoints} - taken
     answers, _ = await ask_all(channel, urls, ask_health)
     return examine_answers(facts, dict(answers))
 
@@ -97,18 +97,18 @@ def examine_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> lis
     """The findings of all checks, given what :func:`ask_health` has returned for the members without a status."""
     members = []
     better: dict[str, Finding] = {}  # by the text of the finding that it replaces
-    for each in facts.members:
-        reason = next((reasons[url] for url in each.endpoints if url in reasons), None)
-        if reason is None or (each.refuses and not reason):  # a healthy member refuses because of the user
-            members.append(each)
+    for member in facts.members:
+        reason = next((reasons[url] for url in member.endpoints if url in reasons), None)
+        if reason is None or (member.refuses and not reason):  # a healthy member refuses because of the user
+            members.append(member)
             continue
-        members.append(replace(each, refuses=True))
-        finding = health_finding(each.name, reason)
-        level = Severity.WARNING if each.is_replica else finding.level  # the cluster does not depend on a replica
-        better[f"{each.name} does not return its status: {each.error}"] = replace(finding, level=level)
+        members.append(replace(member, refuses=True))
+        finding = health_finding(member.name, reason)
+        level = Severity.WARNING if member.is_replica else finding.level  # the cluster does not depend on a replica
+        better[f"{member.name} does not return its status: {member.error}"] = replace(finding, level=level)
     # An endpoint that has failed may be another name of such a member, and must not be taken for a missing standby.
     facts = replace(facts, members=members, unreachable={} if better else facts.unreachable)
-    return [better.get(each.text, each) for each in examine(facts)]
+    return [better.get(finding.text, finding) for finding in examine(facts)]
 
 
 async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
@@ -141,7 +141,7 @@ async def _ask_names(server: Channel) -> dict[Endpoint, str]:
     response = await HTTPClient(server, server.endpoints[0], TIMEOUT_S).request("GET", "/v2/members")
     try:
         members = json.loads(response.body)["members"]
-        return {Endpoint.parse(url): each["name"] for each in members for url in each["clientURLs"]}
+        return {Endpoint.parse(url): member["name"] for member in members for url in member["clientURLs"]}
     except _NOT_JSON:
         return {}
 

@@ -67,7 +67,7 @@ class LoadSpec:
     def shares(self) -> Sequence[LoadSpec]:
         wanted = self.clients if math.isinf(self.rate) else math.ceil(self.rate / _MAX_PROCESS_RATE)
         parts = min(wanted, self.clients, os.cpu_count() or 1)
-        clients = [self.clients // parts + (each < self.clients % parts) for each in range(parts)]
+        clients = [self.clients // parts + (index < self.clients % parts) for index in range(parts)]
         counts = [self.count if math.isinf(self.count) else self.count // parts] * parts
         if not math.isinf(self.count):
             counts[0] += self.count % parts
@@ -93,13 +93,13 @@ class LoadResults:
     def sum(cls, parts: Sequence[LoadResults]) -> LoadResults:
         """Combine the measurements of concurrent processes."""
         return cls(
-            sum(each.answered for each in parts),
-            sum(each.total_s for each in parts),
-            sum(each.squares for each in parts),
-            max((each.slowest_s for each in parts), default=0.0),
-            max((each.elapsed_s for each in parts), default=0.0),
-            dict(sum((Counter(each.errors) for each in parts), Counter())),
-            dict(sum((Counter(each.histogram) for each in parts), Counter())),
+            sum(part.answered for part in parts),
+            sum(part.total_s for part in parts),
+            sum(part.squares for part in parts),
+            max((part.slowest_s for part in parts), default=0.0),
+            max((part.elapsed_s for part in parts), default=0.0),
+            dict(sum((Counter(part.errors) for part in parts), Counter())),
+            dict(sum((Counter(part.histogram) for part in parts), Counter())),
         )
 
     def add(self, took_s: float) -> None:
@@ -139,22 +139,23 @@ async def generate(reactor: Reactor, load: LoadSpec, on_progress: Callable[[Load
     workers = [_LoadProcess() for _ in shares]
 
     def report() -> None:
-        on_progress(LoadResults.sum([each.measured for each in workers]))
+        on_progress(LoadResults.sum([worker.measured for worker in workers]))
 
-    processes = [reactor.spawnProcess(each, sys.executable, [sys.executable, "-m", __name__], None) for each in workers]
+    command = [sys.executable, "-m", __name__]
+    processes = [reactor.spawnProcess(worker, sys.executable, command, None) for worker in workers]
     for process, share in zip(processes, shares, strict=True):
         process.write(pickle.dumps((settings(), share)))
         process.closeStdin()
     try:
         with PeriodicCall(reactor, _REPORT_INTERVAL_S, report):
-            for each in workers:
-                await each.ended
+            for worker in workers:
+                await worker.ended
     finally:
         for process in processes:
             with suppress(ProcessExitedAlready):
                 process.signalProcess("TERM")
     report()
-    return LoadResults.sum([each.measured for each in workers])
+    return LoadResults.sum([worker.measured for worker in workers])
 
 
 @asynccontextmanager
@@ -232,7 +233,7 @@ async def _send_all(channel: Channel, load: LoadSpec, measured: LoadResults) -> 
                     measured.add(clock.seconds() - sent_s)
                 measured.elapsed_s = clock.seconds() - began_s
 
-    for working in [Deferred.fromCoroutine(client(each)) for each in range(load.clients)]:
+    for working in [Deferred.fromCoroutine(client(number)) for number in range(load.clients)]:
         await working
 
 

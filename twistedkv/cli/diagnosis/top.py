@@ -171,7 +171,7 @@ async def _follow_users(channel: Channel, interval_s: float, count: int | None) 
                 rows = max(get_terminal_size().lines - 4, 1) if is_rich() else _MAX_ROWS
                 display(user_lines(users[:rows]) if users else ["No users yet."])
             else:
-                show(None, [], [subject_value(each) for each in users])
+                show(None, [], [subject_value(user) for user in users])
             if shown == count:
                 return
             await deferLater(channel.reactor, max(interval_s, _MIN_INTERVAL_S))

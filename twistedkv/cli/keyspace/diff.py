@@ -78,8 +78,8 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
             prefix = os.fsencode(left if right is None else right)
             last = RangeScan(far, prefix, await resolve_point(far, parse_point(right_point)))
             with progress("Comparing", "keys", sys.stdout) as report, _printer(first.prefix, names_only) as add:
-                async for each in differences(first, last, report):
-                    add(each)
+                async for difference in differences(first, last, report):
+                    add(difference)
                     count += 1
         return count
 
@@ -105,28 +105,28 @@ def _printer(prefix: bytes, names_only: bool) -> Iterator[Callable[[KeyDifferenc
     """Provide a function that prints a difference. As text, the key that is equal to the prefix has its whole name."""
     if settings().write_out == "json":
         with json_array() as add:
-            yield lambda each: add(_difference_value(each))
+            yield lambda diff: add(_difference_value(diff))
     else:
-        yield lambda each: write_lines(difference_lines(replace(each, key=each.key or prefix), names_only))
+        yield lambda diff: write_lines(difference_lines(replace(diff, key=diff.key or prefix), names_only))
 
 
-def _difference_value(each: KeyDifference) -> dict[str, object]:
-    sides = {"left": each.left, "right": each.right}
+def _difference_value(diff: KeyDifference) -> dict[str, object]:
+    sides = {"left": diff.left, "right": diff.right}
     return {
-        "key": printable(each.key),
+        "key": printable(diff.key),
         **{name: printable(pair.value) for name, pair in sides.items() if pair is not None},
     }
 
 
-def difference_lines(each: KeyDifference, names_only: bool = False) -> Iterator[str]:
+def difference_lines(diff: KeyDifference, names_only: bool = False) -> Iterator[str]:
     """How ``diff`` prints a difference."""
-    name = printable(each.key)
-    if each.left is not None and each.right is not None:
+    name = printable(diff.key)
+    if diff.left is not None and diff.right is not None:
         yield styled(f"~ {name}", fg="yellow")
         if not names_only:
-            yield from (f"    {line}" for line in value_changes(each.left.value, each.right.value))
+            yield from (f"    {line}" for line in value_changes(diff.left.value, diff.right.value))
         return
-    sign, colour, pair = ("-", "red", each.left) if each.right is None else ("+", "green", each.right)
+    sign, colour, pair = ("-", "red", diff.left) if diff.right is None else ("+", "green", diff.right)
     value = "" if names_only or pair is None else f"  {shortened(pair.value)}"
     yield styled(f"{sign} {name}", fg=colour) + styled(value, dim=True)
 

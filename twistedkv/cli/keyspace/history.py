@@ -53,15 +53,15 @@ def history(key: str, with_changes: bool, full: bool) -> None:
     name = os.fsencode(key)
     if settings().write_out == "json":
         with json_array() as add:
-            _read(name, lambda each, author: add(_revision_value(each, author)), sys.stdout)
+            _read(name, lambda revision, author: add(_revision_value(revision, author)), sys.stdout)
     elif with_changes and settings().write_out == "simple":
         found: list[list[str]] = []
-        _read(name, lambda each, author: found.append(list(_revision_lines(each, author))))
+        _read(name, lambda revision, author: found.append(list(_revision_lines(revision, author))))
         write_lines(line for lines in reversed(found) for line in lines)
     else:
         rows: list[Sequence[str]] = []
         width = None if full else _value_width()
-        _read(name, lambda each, author: rows.append(_revision_row(each, author, width)))
+        _read(name, lambda revision, author: rows.append(_revision_row(revision, author, width)))
         rows.reverse()
         _show_rows(rows)
 
@@ -80,11 +80,11 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
                     use(newest.popleft(), "")
                 count += len(page)
                 report(count, 0)
-            revisions = [each.event.kv.mod_revision for each in newest]
+            revisions = [change.event.kv.mod_revision for change in newest]
             has_room = settings().write_out == "json" or sys.stdout.isatty()  # scripts count the columns of the text
             authors = await known_authors(channel, key, revisions) if has_room else {}
-            for each in newest:
-                use(each, printable(authors.get(each.event.kv.mod_revision, "").encode()))
+            for change in newest:
+                use(change, printable(authors.get(change.event.kv.mod_revision, "").encode()))
         if past.compacted:
             times = await known_times(channel, [past.compacted])
             when = f" ({time_text(times[past.compacted])})" if times else ""
@@ -95,35 +95,35 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
     run_connected(read)
 
 
-def _revision_value(each: KeyRevision, author: str) -> dict[str, object]:
-    pair = each.event.kv
+def _revision_value(entry: KeyRevision, author: str) -> dict[str, object]:
+    pair = entry.event.kv
     value: dict[str, object] = {"revision": pair.mod_revision}
-    if each.time:
-        value["time"] = f"{each.time:%Y-%m-%dT%H:%M:%SZ}"
+    if entry.time:
+        value["time"] = f"{entry.time:%Y-%m-%dT%H:%M:%SZ}"
     if author:
         value["author"] = author
-    if each.change == "deleted":
+    if entry.change == "deleted":
         return value | {"deleted": True}
     return value | {"version": pair.version, "lease": pair.lease, "value": printable(pair.value)}
 
 
-def _revision_lines(each: KeyRevision, author: str) -> Iterator[str]:
+def _revision_lines(entry: KeyRevision, author: str) -> Iterator[str]:
     """A title, and how the value was changed."""
-    deleted = " (deleted)" if each.change == "deleted" else ""
-    title = f"revision {each.event.kv.mod_revision}{deleted}"
-    yield styled(f"{title}  {_time_cell(each)}  {author}".rstrip(), fg="yellow")
-    yield from (f"    {line}" for line in value_changes(each.value_before, each.event.kv.value))
+    deleted = " (deleted)" if entry.change == "deleted" else ""
+    title = f"revision {entry.event.kv.mod_revision}{deleted}"
+    yield styled(f"{title}  {_time_cell(entry)}  {author}".rstrip(), fg="yellow")
+    yield from (f"    {line}" for line in value_changes(entry.value_before, entry.event.kv.value))
 
 
-def _revision_row(each: KeyRevision, author: str, width: int | None) -> Sequence[str]:
+def _revision_row(entry: KeyRevision, author: str, width: int | None) -> Sequence[str]:
     """The cells of a table. ``width`` is that of the value; None prints all of it."""
-    pair = each.event.kv
+    pair = entry.event.kv
     value = printable(pair.value) if width is None else shortened(pair.value, width)
-    return str(pair.mod_revision), _time_cell(each), each.change, str(pair.version or ""), author, value
+    return str(pair.mod_revision), _time_cell(entry), entry.change, str(pair.version or ""), author, value
 
 
-def _time_cell(each: KeyRevision) -> str:
-    return time_text(each.time) if each.time else ""
+def _time_cell(entry: KeyRevision) -> str:
+    return time_text(entry.time) if entry.time else ""
 
 
 def _value_width() -> int:

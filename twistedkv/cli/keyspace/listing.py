@@ -147,7 +147,7 @@ def _read_directory(
 
 
 def _branch_value(name: bytes, branch: TreeNode) -> dict[str, object]:
-    below = [_branch_value(each, part) for each, part in branch.parts.items()]
+    below = [_branch_value(name, part) for name, part in branch.parts.items()]
     value: dict[str, object] = {"name": name.decode("utf-8", "backslashreplace"), "keys": branch.keys}
     if branch.size is not None:
         value["size"] = branch.size

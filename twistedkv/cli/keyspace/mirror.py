@@ -116,7 +116,7 @@ class _PrefixCopier:
         scan = RangeScan(self.source, self.prefix)
         with progress("Copying", "keys") as report:
             async for page in scan.pages():
-                await self._write([self._put(each) for each in page])
+                await self._write([self._put(pair) for pair in page])
                 report(self.copied, scan.count)
         return scan.revision
 
@@ -128,7 +128,7 @@ class _PrefixCopier:
             if response.canceled:
                 raise cancel_error(response)
             for _, events in groupby(response.events, lambda event: event.kv.mod_revision):
-                await self._write([self._change(each) for each in events])
+                await self._write([self._change(event) for event in events])
 
     async def _write(self, changes: Sequence[pb.RequestOp]) -> None:
         """Write to the destination. While none of its servers can be reached, try again."""

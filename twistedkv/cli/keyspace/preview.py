@@ -18,8 +18,8 @@ _INDENT: Final = "    "
 
 def change_lines(change: PlannedChange, *, hides_secrets: bool) -> Iterator[str]:
     """A change as ``diff`` prints it, and what happens to the key's lease."""
-    sides = [each for each in (change.before, change.after) if each is not None]
-    is_hidden = hides_secrets and any(looks_secret(change.key, each.value) for each in sides)
+    sides = [side for side in (change.before, change.after) if side is not None]
+    is_hidden = hides_secrets and any(looks_secret(change.key, side.value) for side in sides)
     is_same = len(sides) == 2 and sides[0].value == sides[1].value  # only its lease changes
     yield from difference_lines(KeyDifference(change.key, change.before, change.after), is_hidden or is_same)
     if is_hidden:

@@ -115,7 +115,7 @@ async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[K
                 batch = list(islice(records, _BATCH_KEYS))
             if not batch:
                 break
-            neighbours.add(source.old + each.key.removeprefix(source.new) for each in batch)
+            neighbours.add(source.old + pair.key.removeprefix(source.new) for pair in batch)
             yield batch
     warn_of_neighbours(neighbours)
 

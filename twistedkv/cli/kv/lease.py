@@ -81,9 +81,9 @@ def list_leases() -> None:
     """List the IDs of all leases."""
     with as_command_error(KVError, status=_REFUSED):
         response = ask(methods.LEASE_LEASES, pb.LeaseLeasesRequest())
-    ids = [each.ID for each in response.leases]
-    lines = [f"found {len(ids)} leases", *(f"{each:016x}" for each in ids)]
-    value = json_fields(response.header) | {"leases": [{"id": each} for each in ids]}
+    ids = [lease.ID for lease in response.leases]
+    lines = [f"found {len(ids)} leases", *(f"{lease_id:016x}" for lease_id in ids)]
+    value = json_fields(response.header) | {"leases": [{"id": lease_id} for lease_id in ids]}
     show(response, lines, value, _lease_fields(response))
 
 
@@ -133,8 +133,8 @@ def _lease_fields(
 ) -> Fields:
     yield from header_fields(response.header)
     if isinstance(response, pb.LeaseLeasesResponse):
-        for each in response.leases:
-            yield "ID", id_value(each.ID, "016x")
+        for lease in response.leases:
+            yield "ID", id_value(lease.ID, "016x")
         return
     yield "ID", id_value(response.ID, "016x")
     yield "TTL", response.TTL

@@ -74,7 +74,7 @@ def txn(interactive: bool) -> None:
         success=read("success requests (get, put, del):", parse_request),
         failure=read("failure requests (get, put, del):", parse_request),
     )
-    deletions = [each.request_delete_range for each in (*request.success, *request.failure)]
+    deletions = [operation.request_delete_range for operation in (*request.success, *request.failure)]
     show_response(ask_deleting(methods.TXN, request, deletions))
 
 
@@ -115,7 +115,7 @@ def parse_request(line: str) -> pb.RequestOp:
     if name not in _REQUESTS:
         raise _invalid_input(f"invalid txn request: {line}")
     command, field, build = _REQUESTS[name]
-    params = [each for each in command.params if each.name != "ttl"]  # a transaction cannot grant a lease
+    params = [param for param in command.params if param.name != "ttl"]  # a transaction cannot grant a lease
     parser = Command(name, params=params, callback=build)
     try:
         with parser.make_context(name, arguments, parent=click.get_current_context()) as context:

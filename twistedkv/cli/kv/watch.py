@@ -108,7 +108,7 @@ def parse_watch(
         raise _usage_error("bad number of arguments (found separator --, but no commands)")
     if keys and given:
         raise _usage_error("bad number of arguments (found conflicting environment key)")
-    keys = keys or [os.fsencode(each) for each in given]
+    keys = keys or [os.fsencode(argument) for argument in given]
     if not 1 <= len(keys) <= 2:
         raise _usage_error("bad number of arguments")
     key, range_end = keys[0], b"".join(keys[1:])
@@ -129,7 +129,7 @@ def _keys_from_environment() -> list[bytes]:
     )
     if range_end and not key:
         raise _usage_error(f"ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={quoted(range_end)}")
-    return [os.fsencode(each) for each in (key, range_end) if each]
+    return [os.fsencode(bound) for bound in (key, range_end) if bound]
 
 
 def _usage_error(text: str) -> CommandError:

@@ -51,13 +51,13 @@ def page_name(typed: str) -> str | None:
     name = typed.lower().removeprefix("docs/")
     if name.endswith(".md"):
         name = _name_of_file(name)
-    return next((each for each in (name, f"reference/{name}") if each in pages()), None)
+    return next((page for page in (name, f"reference/{name}") if page in pages()), None)
 
 
 def sections(name: str) -> list[ManualSection]:
     """All sections of a page. The first one is the whole page."""
     text = pages()[name].read_text(encoding="utf-8")
-    headings = [each for each in _HEADING.finditer(text) if each[1]]
+    headings = [heading for heading in _HEADING.finditer(text) if heading[1]]
     found = []
     for number, heading in enumerate(headings, start=1):
         ends = (later.start() for later in headings[number:] if len(later[1]) <= len(heading[1]))
@@ -80,13 +80,13 @@ def find_sections(name: str, words: Sequence[str]) -> list[ManualSection]:
 
     def has_words(section: ManualSection) -> bool:
         title = _words(section.title)
-        return all(any(each.startswith(word) for each in title) for word in wanted)
+        return all(any(title_word.startswith(word) for title_word in title) for word in wanted)
 
-    matching = [each for each in parts if [_anchor(each.title)] == list(words)] or list(filter(has_words, parts))
+    matching = [part for part in parts if [_anchor(part.title)] == list(words)] or list(filter(has_words, parts))
     if not matching:
-        titles = "; ".join(each.title for each in parts)
+        titles = "; ".join(part.title for part in parts)
         raise click.UsageError(f"The page {name!r} has no section {' '.join(words)!r}. It has these: {titles}.")
-    return sorted(matching, key=lambda each: len(each.title))
+    return sorted(matching, key=lambda part: len(part.title))
 
 
 def print_section(section: ManualSection) -> None:

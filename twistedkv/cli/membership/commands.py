@@ -79,7 +79,7 @@ def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool
     if not arguments:
         raise CommandError("member name not provided", ExitStatus.BAD_ARGUMENTS)
     if len(arguments) > 1:
-        urls = [each for each in arguments if each.lower().startswith("http")]
+        urls = [argument for argument in arguments if argument.lower().startswith("http")]
         hints = "".join(f", did you mean --peer-urls={url}" for url in urls)
         raise CommandError(f"too many arguments{hints}", ExitStatus.BAD_ARGUMENTS)
     request = pb.MemberAddRequest(peerURLs=_parse_peer_urls(peer_urls), isLearner=learner or replica)
@@ -106,12 +106,12 @@ async def _add_as(
     members = await _members(channel, linearizable=False)
     if _has_name(members, name) and _has_name(await _members(channel, linearizable=True), name):
         raise CommandError(f"the cluster already has a member {name}; choose another name, or remove it first")
-    loses_quorum = not request.isLearner and sum(not each.isLearner for each in members) == 1
+    loses_quorum = not request.isLearner and sum(not member.isLearner for member in members) == 1
     offer = await offer_to_join(channel, name, request.peerURLs, promotes=loses_quorum)
     if loses_quorum and offer.invitation is not None:
         request.isLearner = True  # redeeming the invitation takes a quorum
     elif loses_quorum:
-        is_on_loopback = all(is_local(parse_url(url)) for each in members for url in each.peerURLs)
+        is_on_loopback = all(is_local(parse_url(url)) for member in members for url in member.peerURLs)
         is_unreachable = is_on_loopback and not all(map(is_local, offer.peer_urls))
         if asks and offer.refusal and (is_unreachable or not all(url.secure for url in offer.peer_urls)):
             raise CommandError(offer.refusal, hint="the cluster would lose its quorum; --yes adds the member anyway")
@@ -137,7 +137,7 @@ async def _members(channel: Channel, *, linearizable: bool) -> Sequence[pb.Membe
 
 
 def _has_name(members: Sequence[pb.Member], name: str) -> bool:
-    return any(each.name and plain_name(each.name) == plain_name(name) for each in members)
+    return any(member.name and plain_name(member.name) == plain_name(name) for member in members)
 
 
 @member.command("settings", example="member settings m4")
@@ -152,10 +152,10 @@ async def show_settings(channel: Channel, name: str, peer_urls: str, replica: bo
     name that the member will have. If several members have not started yet, select one with --peer-urls.
     """
     members = await _members(channel, linearizable=True)
-    waiting = [each for each in members if not each.name]
-    found = [each for each in waiting if not peer_urls or set(each.peerURLs) == set(peer_urls.split(","))]
+    waiting = [member for member in members if not member.name]
+    found = [member for member in waiting if not peer_urls or set(member.peerURLs) == set(peer_urls.split(","))]
     if len(found) != 1:
-        urls = " or ".join(f"--peer-urls={','.join(each.peerURLs)}" for each in waiting)
+        urls = " or ".join(f"--peer-urls={','.join(member.peerURLs)}" for member in waiting)
         raise CommandError(f"specify which member you mean: {urls}" if urls else "all members have started")
     show_start_settings(members, found[0], name, replica)
     offer = await offer_to_join(channel, name, found[0].peerURLs, promotes=None)
@@ -195,7 +195,7 @@ async def promote(channel: Channel, text: str) -> None:
         found = find_member(listed.members, text)
     identity = _parse_member_id(text) if found is None else found.ID
     check_not_replica(listed.members, identity)
-    if any(identity == each.ID and each.isLearner and not each.name for each in listed.members):
+    if any(identity == member.ID and member.isLearner and not member.name for member in listed.members):
         raise LearnerNotReadyError  # it may be a replica, which etcd and earlier releases would not wait to learn
     response = await channel.unary(methods.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=identity))
     show_changed(response, identity, "promoted in")
@@ -228,7 +228,7 @@ def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> Non
     if len(arguments) not in (1, 2):
         text = "member replace needs the ID or name of the old member, and perhaps the name of the new member"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
-    given_urls = [each.strip() for each in _parse_peer_urls(peer_urls)] if peer_urls else []
+    given_urls = [url.strip() for url in _parse_peer_urls(peer_urls)] if peer_urls else []
     from twistedkv.admin.membership.changes import MembershipError  # slow to import
     from twistedkv.admin.membership.replacement import ReplacementResult, replace_member, with_defaults
 

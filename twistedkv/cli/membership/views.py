@@ -32,7 +32,7 @@ see tkv help clustering replicas."""
 
 
 def show_members(response: pb.MemberListResponse) -> None:
-    rows = [_member_row(each) for each in response.members]
+    rows = [_member_row(member) for member in response.members]
     show(response, map(", ".join, rows), _with_hex_ids(response), _member_fields(response), (_TITLES, rows))
 
 
@@ -83,12 +83,12 @@ def _member_row(member: pb.Member) -> list[str]:
 
 def _member_fields(response: pb.MemberListResponse) -> Fields:
     yield from header_fields(response.header)
-    for each in response.members:
-        yield "ID", id_value(each.ID)
-        yield "Name", each.name
-        yield from (("PeerURL", url) for url in each.peerURLs)
-        yield from (("ClientURL", url) for url in each.clientURLs)
-        yield "IsLearner", each.isLearner
+    for member in response.members:
+        yield "ID", id_value(member.ID)
+        yield "Name", member.name
+        yield from (("PeerURL", url) for url in member.peerURLs)
+        yield from (("ClientURL", url) for url in member.clientURLs)
+        yield "IsLearner", member.isLearner
         yield ""
 
 
@@ -99,7 +99,7 @@ def _with_hex_ids(response: MemberResponse) -> object:
     value: dict[str, object] = {"header": _in_hex(response.header, "cluster_id", "member_id")}
     if isinstance(response, pb.MemberAddResponse):
         value["member"] = _in_hex(response.member, "ID")
-    return value | {"members": [_in_hex(each, "ID") for each in response.members]}
+    return value | {"members": [_in_hex(member, "ID") for member in response.members]}
 
 
 def _in_hex(message: Message, *names: str) -> dict[str, object]:

@@ -59,7 +59,7 @@ _Completer = Callable[[click.Context, click.Parameter, str], list[CompletionItem
 
 def _complete_user(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
     async def names(channel: Channel) -> list[bytes]:
-        return [each.encode() for each in (await channel.unary(methods.USER_LIST, pb.AuthUserListRequest())).users]
+        return [user.encode() for user in (await channel.unary(methods.USER_LIST, pb.AuthUserListRequest())).users]
 
     return _starting_with(incomplete, quietly(context, names))
 
@@ -69,7 +69,7 @@ def _complete_quota(kind: QuotaKind) -> _Completer:
 
     async def names(channel: Channel) -> list[bytes]:
         report = await read_quotas(channel, ask_others=False)
-        return [each.name for each in report.subjects if each.kind is kind and each.has_quota]
+        return [subject.name for subject in report.subjects if subject.kind is kind and subject.has_quota]
 
     return lambda context, parameter, incomplete: _starting_with(incomplete, quietly(context, names))
 
@@ -174,10 +174,10 @@ def remove(arguments: Sequence[str], users: Sequence[str], every_user: bool) -> 
         report = await read_quotas(channel)
         # Also without a quota in the list, which shows only a part to those who may not remove any.
         await set_quota(channel, SetQuotaRequest(quota=subject, lifted=LIMITS))
-        if not any(each.has_quota and (each.kind, each.name) == (kind, name) for each in report.subjects):
+        if not any(subject.has_quota and (subject.kind, subject.name) == (kind, name) for subject in report.subjects):
             hint = _LOGIN if ":" in subject.user else "`tkv quota list` shows all quotas"
             raise CommandError(f"there is no quota for {_text_of(subject, may_be_login=True)}", hint=hint)
-        has_default = any(each.kind is QuotaKind.EVERY_USER for each in report.subjects)
+        has_default = any(subject.kind is QuotaKind.EVERY_USER for subject in report.subjects)
         return ["The limits for every user still apply."] if has_default and kind is QuotaKind.USER else []
 
     with _explained(subject):
@@ -238,7 +238,7 @@ def _change_of(subject: Quota, amounts: Mapping[str, str | None], warn: bool | N
             setattr(request.quota, name, amount)
     if warn is not None:
         request.quota.warn = warn
-    elif all(each is None for each in amounts.values()):
+    elif all(amount is None for amount in amounts.values()):
         raise _usage_error(f"name at least one limit: {options}")
     return request
 
@@ -293,7 +293,7 @@ def _show_removal(subject: Quota, notes: Sequence[str]) -> None:
 
 
 def _sentence(subject: QuotaSubject) -> str:
-    limits = _listed([_amount(each, each.limit or 0) for each in subject.limited], "and")
+    limits = _listed([_amount(meter, meter.limit or 0) for meter in subject.limited], "and")
     text = f"{subject.text[0].upper()}{subject.text[1:]} is limited to {limits}."
     return f"{text} The quota only warns." if subject.warn else text
 
@@ -308,12 +308,12 @@ def _listed(words: Sequence[str], conjunction: str) -> str:
 
 
 def _limit_notes(subject: QuotaSubject) -> Iterator[str]:
-    for each in subject.limited:
-        if each.limit == 0:
-            yield f"A limit of 0 allows nothing; {_LIMITS[each.name].option} {NONE} lifts it."
-        if each.is_over and each.name in PREFIX_LIMITS:
+    for meter in subject.limited:
+        if meter.limit == 0:
+            yield f"A limit of 0 allows nothing; {_LIMITS[meter.name].option} {NONE} lifts it."
+        if meter.is_over and meter.name in PREFIX_LIMITS:
             outcome = "only logged" if subject.warn else "refused"
-            yield f"The prefix already has {_amount(each, each.used)}, so writes that add to that are {outcome}."
+            yield f"The prefix already has {_amount(meter, meter.used)}, so writes that add to that are {outcome}."
 
 
 async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
@@ -324,7 +324,7 @@ async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
         return (await channel.unary(methods.RANGE, pb.RangeRequest(key=start, range_end=end, count_only=True))).count
 
     prefix = subject.name
-    keys = int(next(each.used for each in subject.meters if each.name == "keys"))
+    keys = int(next(meter.used for meter in subject.meters if meter.name == "keys"))
     notes = [] if keys else [f"No key starts with {quoted_name(prefix)} yet."]
     with suppress(KVError):  # the quota is set, and the exit status must say so
         if not keys:

@@ -19,7 +19,7 @@ _USER_TITLES: Final = ("USER", "WRITES/S", "READS/S", "WATCHES", "LEASES", "REFU
 
 def show_report(report: QuotaReport) -> None:
     """Print a row for each limit, with colours for those that are nearly or fully used."""
-    subjects = [each for each in report.subjects if each.has_quota or each.limited]
+    subjects = [subject for subject in report.subjects if subject.has_quota or subject.limited]
     rows: list[Sequence[str]] = []
     colours: list[str] = []
     for subject in subjects:
@@ -34,7 +34,7 @@ def show_report(report: QuotaReport) -> None:
     lines = zip(table_lines(titles, rows, numbers=(2, 3)), ["", *colours], strict=True)
     coloured = [styled(line, fg=colour) if colour else line for line, colour in lines]
     notes = [*report.notes, *report.gaps]
-    value = {"quotas": [subject_value(each) for each in subjects], "notes": notes}
+    value = {"quotas": [subject_value(subject) for subject in subjects], "notes": notes}
     show(None, coloured if rows else ["No quotas."], value, table=(titles, rows))
     show_notes(notes)
 
@@ -51,10 +51,10 @@ def subject_value(subject: QuotaSubject) -> dict[str, object]:
     value: dict[str, object] = {
         subject.kind.value: True if is_default else subject.name.decode("utf-8", "backslashreplace"),
         "warn": subject.warn,
-        "limits": {each.name: each.limit for each in subject.limited},
+        "limits": {meter.name: meter.limit for meter in subject.limited},
     }
     if not is_default:
-        value["use"] = {each.name: round(each.used, 1) for each in subject.meters}
+        value["use"] = {meter.name: round(meter.used, 1) for meter in subject.meters}
         value |= {"refused": subject.refused, "warned": subject.warned}
     return value | ({"exempt": True} if subject.is_exempt else {})
 
@@ -63,22 +63,22 @@ def busiest_users(report: QuotaReport) -> list[QuotaSubject]:
     """The users, those with the most requests first."""
 
     def order(user: QuotaSubject) -> tuple[float, float]:
-        writes, reads, watches, _ = (each.used for each in user.meters)
+        writes, reads, watches, _ = (meter.used for meter in user.meters)
         return -writes - reads, -watches
 
-    return sorted((each for each in report.subjects if each.kind is QuotaKind.USER), key=order)
+    return sorted((subject for subject in report.subjects if subject.kind is QuotaKind.USER), key=order)
 
 
 def user_lines(users: Sequence[QuotaSubject]) -> Iterator[str]:
     """A table with a line for each user."""
     rows = [
-        (printable(each.name), *map(_used_of_limit, each.meters), f"{each.refused:,}", f"{each.warned:,}")
-        for each in users
+        (printable(user.name), *map(_used_of_limit, user.meters), f"{user.refused:,}", f"{user.warned:,}")
+        for user in users
     ]
     lines = table_lines(_USER_TITLES, rows, numbers=range(1, len(_USER_TITLES)))
     yield next(lines)
     for user, line in zip(users, lines, strict=True):
-        yield styled(line, fg="yellow") if any(each.is_high for each in user.meters) else line
+        yield styled(line, fg="yellow") if any(meter.is_high for meter in user.meters) else line
 
 
 def _used_of_limit(meter: QuotaUsage) -> str:

@@ -49,7 +49,7 @@ def reading_instances(name: str = "") -> Iterator[None]:
 @click.option("--tag", "tags", multiple=True, metavar="TAG", help="List only instances with this tag. Can be repeated.")
 @click.option(
     "--state",
-    type=click.Choice([_ANY, *(each.value for each in State)], case_sensitive=False),
+    type=click.Choice([_ANY, *(state.value for state in State)], case_sensitive=False),
     help="List only instances in this state. The default is any for a table, and passing for JSON.",
 )
 @connected
@@ -67,10 +67,10 @@ async def list_instances(channel: Channel, name: str, tags: Sequence[str], state
     wanted_tags = set(filter(None, tags))
     with reading_instances(name):
         everything = statuses_of(await read_entries(channel, name, on_denied))
-    tagged = [each for each in everything if wanted_tags.issubset(each.instance.tags)]
+    tagged = [status for status in everything if wanted_tags.issubset(status.instance.tags)]
     # Scripts take the addresses in the JSON for instances that they can use.
     wanted = state or (State.PASSING if settings().write_out == "json" else _ANY)
-    shown = [each for each in tagged if wanted in (_ANY, each.state)]
+    shown = [status for status in tagged if wanted in (_ANY, status.state)]
     _show(shown)
     if not everything and name:
         say(f"the service {name} has no instances; `tkv service list` shows the services")
@@ -93,21 +93,21 @@ def _show(statuses: Sequence[Status]) -> None:
         return f"{status.state} for {age(status.since)}" if is_news else status.state
 
     columns: dict[str, Callable[[Status], str]] = {
-        "SERVICE": lambda each: each.instance.service,
-        "ADDRESS": lambda each: each.instance.address,
-        "TAGS": lambda each: ",".join(f'"{tag}"' if "," in tag else tag for tag in each.instance.tags),
-        "AGE": lambda each: age(each.instance.since),
+        "SERVICE": lambda status: status.instance.service,
+        "ADDRESS": lambda status: status.instance.address,
+        "TAGS": lambda status: ",".join(f'"{tag}"' if "," in tag else tag for tag in status.instance.tags),
+        "AGE": lambda status: age(status.instance.since),
         "STATE": state,
     }
-    if any(each.instance.weight != 1 for each in statuses):
-        columns["WEIGHT"] = lambda each: str(each.instance.weight)
-    if any(each.instance.meta for each in statuses):
-        columns["META"] = lambda each: ",".join(f"{name}={value}" for name, value in each.instance.meta.items())
+    if any(status.instance.weight != 1 for status in statuses):
+        columns["WEIGHT"] = lambda status: str(status.instance.weight)
+    if any(status.instance.meta for status in statuses):
+        columns["META"] = lambda status: ",".join(f"{name}={value}" for name, value in status.instance.meta.items())
     if any(map(_details, statuses)):
         columns["DETAILS"] = _details
-    rows = [[cell(each) for cell in columns.values()] for each in statuses]
+    rows = [[cell(status) for cell in columns.values()] for status in statuses]
     numbers = [at for at, title in enumerate(columns) if title in ("AGE", "WEIGHT")]
-    show_table(list(columns), rows, [described_status(each) for each in statuses], numbers)
+    show_table(list(columns), rows, [described_status(status) for status in statuses], numbers)
 
 
 def _details(status: Status) -> str:

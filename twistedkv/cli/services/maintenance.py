@@ -95,16 +95,16 @@ async def _chosen(channel: Channel, name: str, addresses: Sequence[str]) -> list
     if not name:
         raise CommandError("the name of the service is empty", ExitStatus.BAD_ARGUMENTS)
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
-        patterns = [Instance(name, each) for each in addresses]
+        patterns = [Instance(name, address) for address in addresses]
     known = statuses_of(await _read(channel, name))
     if not known:
         raise CommandError(f"the service {name} has no instances; `tkv service list` shows the services")
     for pattern in patterns:
-        if not any(_matches(pattern, each.instance) for each in known):
-            some = ", ".join(each.instance.address for each in known[:_NAMED])
+        if not any(_matches(pattern, status.instance) for status in known):
+            some = ", ".join(status.instance.address for status in known[:_NAMED])
             more = f" and {len(known) - _NAMED} more" if len(known) > _NAMED else ""
             raise CommandError(f"{name} has no instance at {pattern.address}, but at {some}{more}")
-    return [each for each in known if any(_matches(pattern, each.instance) for pattern in patterns)]
+    return [status for status in known if any(_matches(pattern, status.instance) for pattern in patterns)]
 
 
 def _matches(pattern: Instance, instance: Instance) -> bool:
@@ -119,7 +119,7 @@ async def _after_reaction(
     until_s = clock.seconds() + REACTION_S
     while True:
         entries = await _read(channel, name)
-        if clock.seconds() >= until_s or not any(is_awaited(each.instance, entries) for each in chosen):
+        if clock.seconds() >= until_s or not any(is_awaited(status.instance, entries) for status in chosen):
             return entries
         await deferLater(clock, _POLL_S)
 
@@ -132,21 +132,21 @@ def _has_yet_to_leave(instance: Instance, entries: Entries) -> bool:
 def _has_yet_to_return(instance: Instance, entries: Entries) -> bool:
     report = entries.get(report_key(instance))
     is_well = (
-        isinstance(report, HealthReport) and not report.is_leaving and all(each.is_passing for each in report.checks)
+        isinstance(report, HealthReport) and not report.is_leaving and all(check.is_passing for check in report.checks)
     )
     return is_well and not _keys_listing(instance, entries)
 
 
 def _keys_listing(instance: Instance, entries: Entries) -> list[bytes]:
     """Its keys below ``services/``."""
-    return [key for key, each in entries.items() if isinstance(each, Instance) and each.address == instance.address]
+    return [key for key, entry in entries.items() if isinstance(entry, Instance) and entry.address == instance.address]
 
 
 def _show(chosen: Sequence[Status], entries: Entries) -> None:
     """Say how the instances are doing now."""
-    now = {each.instance.address: each for each in statuses_of(entries)}
+    now = {status.instance.address: status for status in statuses_of(entries)}
     lines, described = [], []
-    for instance in (each.instance for each in chosen):
+    for instance in (status.instance for status in chosen):
         status = now.get(instance.address)
         lines.append(f"{instance.service} {instance.address} is {_state_text(status)}")
         if status is not None:

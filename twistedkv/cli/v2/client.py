@@ -119,7 +119,7 @@ class V2Client:
             if found.value is not None or not (children or found.path == "/"):
                 yield found
             below = []
-            for child in sorted(children, key=lambda each: each.path):
+            for child in sorted(children, key=lambda child: child.path):
                 if child.value is None and is_text(child.path):
                     below.append(child)
                 else:
@@ -188,7 +188,7 @@ class V2Client:
         """A key or directory, and its children. They expire with the directory at the latest."""
         node = (await self.request("GET", f"/v2/keys{quote(asked.path)}?hidden=true"))["node"]
         found = _key_of(node, asked.end_s)
-        return found, [_key_of(each, found.end_s) for each in node.get("nodes") or ()]
+        return found, [_key_of(child, found.end_s) for child in node.get("nodes") or ()]
 
 
 async def current_endpoint(channel: Channel) -> Endpoint:

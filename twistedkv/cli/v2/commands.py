@@ -150,22 +150,22 @@ async def delete(channel: Channel, key: str, yes: bool) -> None:
 
 async def _contents(client: V2Client, top: str) -> list[int]:
     """A hash of the name and value of each key."""
-    return [hash((each.path, each.value)) async for each in client.keys(top)]
+    return [hash((key.path, key.value)) async for key in client.keys(top)]
 
 
 async def _delete_all(client: V2Client, yes: bool) -> None:
-    users = [each["user"] for each in (await client.request("GET", "/v2/auth/users")).get("users") or ()]
-    roles = [each["role"] for each in (await client.request("GET", "/v2/auth/roles")).get("roles") or ()]
+    users = [user["user"] for user in (await client.request("GET", "/v2/auth/users")).get("users") or ()]
+    roles = [role["role"] for role in (await client.request("GET", "/v2/auth/roles")).get("roles") or ()]
     roles.remove("root")  # always exists
     seen = await _contents(client, "/")
     everything = f"all data of the v2 API (keys: {len(seen):,}, users: {len(users):,}, roles: {len(roles):,})"
     await _confirm_deletion(client, "/", seen, everything, yes)
     unnamed = []
-    for each in await client.top_keys():
-        if is_text(each.path):
-            await client.delete(each.path)
+    for key in await client.top_keys():
+        if is_text(key.path):
+            await client.delete(key.path)
         else:
-            unnamed.append(each.shown_path)
+            unnamed.append(key.shown_path)
     if (await client.request("GET", "/v2/auth/enable"))["enabled"]:  # only now: others could have read the keys
         await client.request("DELETE", "/v2/auth/enable")
     for kind, names in (("users", users), ("roles", roles)):
@@ -187,7 +187,7 @@ async def _confirm_deletion(client: V2Client, top: str, seen: list[int], what: s
         raise click.exceptions.Exit(ExitStatus.ERROR)
     with prompting():
         click.confirm(f"Delete {what}?", abort=True)
-    now = {hash((each.path, each.value)) async for each in client.keys(top) if each.value is not None}
+    now = {hash((key.path, key.value)) async for key in client.keys(top) if key.value is not None}
     if not now.issubset(seen):
         raise CommandError("nothing was changed: somebody else has written a key in the meantime", hint=AGAIN)
 

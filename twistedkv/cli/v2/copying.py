@@ -214,8 +214,8 @@ class V2Importer:
         try:
             await gatherResults(working, consumeErrors=True)
         except FirstError as error:
-            for each in working:
-                each.cancel()
+            for worker in working:
+                worker.cancel()
             error.subFailure.raiseException()
         if refusals:
             raise refusals[0]

@@ -134,7 +134,7 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
                 # Only now, so that the block begins with a mirror that is current.
                 if not self._begun or self._was_beyond_quota:
                     self._succeeded()
-                for _, changes_of_revision in groupby(map(change_of, response.events), lambda each: each.revision):
+                for _, changes_of_revision in groupby(map(change_of, response.events), lambda change: change.revision):
                     self._apply(list(changes_of_revision))
 
     async def _clean_up(self) -> None:
@@ -145,10 +145,10 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
 
     def _apply(self, changes: list[Change]) -> None:
         """Make the changes of one revision in one step, because another thread may be reading."""
-        changes = [replace(each, previous=self._values.get(each.key)) for each in changes]
-        deleted = [each.key for each in changes if each.value is None]
+        changes = [replace(change, previous=self._values.get(change.key)) for change in changes]
+        deleted = [change.key for change in changes if change.value is None]
         values = self._values.copy() if deleted and len(changes) > 1 else self._values
-        values.update({each.key: each.value for each in changes if each.value is not None})
+        values.update({change.key: change.value for change in changes if change.value is not None})
         for key in deleted:
             values.pop(key, None)
         self._values, self.revision = values, changes[0].revision

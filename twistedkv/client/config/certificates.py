@@ -30,7 +30,7 @@ def certificates_for(port: int) -> Found | None:
     for pid in _lock_holders():
         with suppress(OSError, ValueError):  # the process has ended, or belongs to another user
             home = _PROC / str(pid)
-            opened = [os.readlink(each.path) for each in os.scandir(home / "fd")]
+            opened = [os.readlink(descriptor.path) for descriptor in os.scandir(home / "fd")]
             sockets = {link[8:-1] for link in opened if link.startswith("socket:[")}
             if sockets & listeners:
                 named = _option_values(home, _CERTIFICATES)
@@ -46,7 +46,7 @@ def _candidates(home: Path, opened: Iterable[str], named: Sequence[str]) -> Iter
     """The files that may be a client's certificates, best first. ``named`` are the member's options."""
     if all(named):
         directory = os.readlink(home / "cwd")
-        certificate, key, authority = (os.path.join(directory, each) for each in named)
+        certificate, key, authority = (os.path.join(directory, path) for path in named)
         yield _client_files(Path(certificate).parent)  # made by tkv certs
         yield authority, certificate, key
     elif not any(named):
@@ -71,7 +71,7 @@ def _lock_holders() -> list[int]:
         return []
     # 1: FLOCK  ADVISORY  WRITE 4711 08:01:1234 0 EOF
     fields = [line.split() for line in lines]
-    return list(dict.fromkeys(int(each[4]) for each in fields if "FLOCK" in each and each[4].isdigit()))
+    return list(dict.fromkeys(int(row[4]) for row in fields if "FLOCK" in row and row[4].isdigit()))
 
 
 def _listeners(port: int) -> Iterator[str]:
@@ -101,7 +101,7 @@ def _option_values(home: Path, names: Iterable[str]) -> list[str]:
     """The values of options in a member's command line or environment; "" if they are not set."""
     arguments = (home / "cmdline").read_bytes().decode(errors="surrogateescape").split("\0")
     variables = (home / "environ").read_bytes().decode(errors="surrogateescape").split("\0")
-    environment = dict(each.partition("=")[::2] for each in variables)
+    environment = dict(variable.partition("=")[::2] for variable in variables)
     values = []
     for option in names:
         flags = (f"--{option}", f"-{option}")  # Go's flags may have one dash

@@ -46,7 +46,7 @@ class ConnectionOptions:
 def from_environment(**options: str) -> ConnectionOptions:
     """The choices in the variables of ``tkv``, which options override unless they are empty."""
     chosen = ConnectionOptions()
-    for name in {each.name for each in fields(ConnectionOptions)} - {"is_complete", "given"}:
+    for name in {option.name for option in fields(ConnectionOptions)} - {"is_complete", "given"}:
         variables = (os.environ.get(prefix + name.upper()) for prefix in PREFIXES)
         if not (text := options.get(name) or next(filter(None, variables), "")):
             continue

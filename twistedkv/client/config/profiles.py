@@ -91,7 +91,7 @@ def load_profiles() -> ProfileStore:
                     f"other users can read the passwords in {path}; run `chmod 600 {shlex.quote(str(path))}`", "file"
                 )
             read = json.load(file)
-        known = {each.name for each in fields(Profile)}  # ignore fields of later versions
+        known = {field.name for field in fields(Profile)}  # ignore fields of later versions
         saved = {}
         for name, values in read["profiles"].items():
             chosen = {key: value for key, value in values.items() if key in known}

@@ -60,7 +60,7 @@ class ConnectionTarget:
             password = chosen.password
         elif user and not colon:
             password = chosen.password = ask_password()
-        if any(each.secure for each in endpoints):
+        if any(endpoint.secure for endpoint in endpoints):
             _check_certificate_options(chosen)
         tls = TLSConfig(chosen.cert, chosen.key, chosen.cacert)
         verify = not chosen.insecure_skip_tls_verify
@@ -142,8 +142,8 @@ def use_own_certificates(settings: ConnectionOptions) -> None:
         endpoints = [Endpoint.parse(text, secure=True) for text in texts]
     except ValueError:
         return  # reported when the endpoint is used
-    if all(each.host in LOOPBACK_HOSTS and each.secure for each in endpoints):
-        found = next(filter(None, (certificates_for(each.port) for each in endpoints)), None)  # some may be down
+    if all(endpoint.host in LOOPBACK_HOSTS and endpoint.secure for endpoint in endpoints):
+        found = next(filter(None, (certificates_for(server.port) for server in endpoints)), None)  # some may be down
         if found is not None:
             settings.endpoints = texts
             settings.cacert, settings.cert, settings.key = found
@@ -161,5 +161,5 @@ def own_certificates_now(
         use_own_certificates(settings)
     if lacks_certificates(settings):
         return None
-    secured = [Endpoint.parse(each.text, secure=True) for each in endpoints]
+    secured = [Endpoint.parse(endpoint.text, secure=True) for endpoint in endpoints]
     return secured, TLSConfig(settings.cert, settings.key, settings.cacert)

@@ -284,7 +284,7 @@ def _times(status: Status | None) -> list[datetime | None]:
     """What comparing two statuses ignores."""
     if status is None:
         return []
-    return [each.since for each in (status.instance, status.maintenance, *status.checks) if each is not None]
+    return [record.since for record in (status.instance, status.maintenance, *status.checks) if record is not None]
 
 
 async def _pairs_of(reader: RangeReader) -> list[KeyValue]:

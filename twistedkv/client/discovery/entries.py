@@ -115,7 +115,7 @@ class CatalogEntries:
     def take_changes(self) -> dict[InstanceIdentity, Status | None]:
         """The status of each instance whose keys have changed since the last call; None if it is gone."""
         changed, self._changed = self._changed, set()
-        return {each: next(iter(statuses_of(self._by_identity.get(each, {}))), None) for each in changed}
+        return {identity: next(iter(statuses_of(self._by_identity.get(identity, {}))), None) for identity in changed}
 
     def _unaffected_by(self, pair: KeyValue, before: _Known | None) -> Outage | None:
         outage = self._contact.outage

@@ -152,7 +152,7 @@ class Instance:
 
 def json_fields(text: str) -> dict[str, Any]:
     """The fields of a JSON object, with names in lower case, because Go ignores their case."""
-    return {name.lower(): each for name, each in json.loads(text).items()}
+    return {name.lower(): member for name, member in json.loads(text).items()}
 
 
 def time_of(text: str | None) -> datetime | None:
@@ -209,7 +209,7 @@ def counted_keys(by_key: Mapping[bytes, Instance]) -> list[bytes]:
     chosen: dict[tuple[str, str], bytes] = {}
     for key in sorted(by_key, key=lambda key: (key.endswith(b"/" + by_key[key].address.encode()), key)):
         chosen[by_key[key].service, by_key[key].address] = key
-    return [chosen[each] for each in sorted(chosen)]
+    return [chosen[identity] for identity in sorted(chosen)]
 
 
 def _checked_tags(tags: Iterable[str]) -> tuple[str, ...]:

@@ -74,7 +74,7 @@ class MergedWatch:
             self._held.extend(response.events)
             if len(self._held) > MAX_HELD_EVENTS:
                 self._release_all()
-            self._release(min(each.next_revision for each in self._watchers))
+            self._release(min(watcher.next_revision for watcher in self._watchers))
             self._ask_for_progress()
 
     def _release(self, end_revision: int) -> None:
@@ -85,14 +85,14 @@ class MergedWatch:
             self._on_events(sorted(ready, key=lambda event: event.kv.mod_revision))
 
     def _release_all(self) -> None:
-        self._release(max(each.next_revision for each in self._watchers))
+        self._release(max(watcher.next_revision for watcher in self._watchers))
 
     def _ask_for_progress(self) -> None:
         if not self._held:
             return
         if self._timer is None:
             self._timer = self._clock.callLater(MAX_HOLD_S, self._waited, self.is_connected)
-        newest = max(each.next_revision for each in self._watchers)
+        newest = max(watcher.next_revision for watcher in self._watchers)
         for watcher in self._watchers:
             if watcher.next_revision < newest and watcher not in self._asked:
                 self._asked.add(watcher)

@@ -86,8 +86,8 @@ class HealthReport:
     def encoded(self) -> bytes:
         """The value of :func:`report_key`."""
         checks = [
-            {"Name": each.name, "Passing": each.is_passing, "Output": each.output, "Since": time_text(each.since)}
-            for each in self.checks
+            {"Name": check.name, "Passing": check.is_passing, "Output": check.output, "Since": time_text(check.since)}
+            for check in self.checks
         ]
         return json.dumps(self.instance.fields() | {"Checks": checks, "Leaving": self.is_leaving}).encode()
 
@@ -139,9 +139,9 @@ class Status:
         if self.maintenance is not None:
             return self.maintenance.since
         if self.state is State.PASSING:
-            return max(filter(None, [self.instance.since, *(each.since for each in self.checks)]), default=None)
+            return max(filter(None, [self.instance.since, *(check.since for check in self.checks)]), default=None)
         if self.state is State.FAILING:
-            return min((each.since for each in self.checks if each.since and not each.is_passing), default=None)
+            return min((check.since for check in self.checks if check.since and not check.is_passing), default=None)
         return None
 
     @property
@@ -149,7 +149,7 @@ class Status:
         """Why the instance gets no requests: the reason for its maintenance, or the output of its failing checks."""
         if self.maintenance is not None:
             return self.maintenance.reason
-        return "\n".join(f"{each.name}: {each.output}" for each in self.checks if not each.is_passing)
+        return "\n".join(f"{check.name}: {check.output}" for check in self.checks if not check.is_passing)
 
 
 def report_key(instance: Instance) -> bytes:
@@ -223,10 +223,10 @@ def statuses_of(entries: Mapping[bytes, Entry]) -> list[Status]:
     An instance is passing if it has a key below ``services/`` and no maintenance, whatever its report says. So a reader
     whose two watches are not at the same revision still agrees with readers that know only ``services/``.
     """
-    instances = {key: each for key, each in entries.items() if isinstance(each, Instance)}
+    instances = {key: entry for key, entry in entries.items() if isinstance(entry, Instance)}
     listed = {_identity(instances[key]): instances[key] for key in counted_keys(instances)}
-    reports = {_identity(each.instance): each for each in entries.values() if isinstance(each, HealthReport)}
-    disabled = {_identity(each): each for each in entries.values() if isinstance(each, Maintenance)}
+    reports = {_identity(entry.instance): entry for entry in entries.values() if isinstance(entry, HealthReport)}
+    disabled = {_identity(entry): entry for entry in entries.values() if isinstance(entry, Maintenance)}
     return [
         _status(identity, listed.get(identity), reports.get(identity), disabled.get(identity))
         for identity in sorted(listed.keys() | reports.keys() | disabled.keys())
@@ -256,7 +256,7 @@ def _status(
 
 def passing(statuses: Iterable[Status]) -> list[Instance]:
     """The instances that may get requests."""
-    return [each.instance for each in statuses if each.state is State.PASSING]
+    return [status.instance for status in statuses if status.state is State.PASSING]
 
 
 async def read_entries(
@@ -283,7 +283,7 @@ async def read_entries(
 async def read_statuses(channel: Channel, service: str = "", tag: str = "") -> list[Status]:
     """All instances of a service, or of all services, that have a tag if one is given. See :func:`read_entries`."""
     found = statuses_of(await read_entries(channel, service))
-    return [each for each in found if not tag or tag in each.instance.tags]
+    return [status for status in found if not tag or tag in status.instance.tags]
 
 
 async def begin_maintenance(channel: Channel, status: Status, reason: str) -> None:

@@ -91,8 +91,8 @@ async def replay_in_parallel(
     try:
         await all_of(reading)
     finally:
-        for each in reading:
-            each.cancel()
+        for reader in reading:
+            reader.cancel()
 
 
 def _count_revisions(events: Sequence[Event]) -> int:

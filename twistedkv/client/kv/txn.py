@@ -136,8 +136,8 @@ class Outcome:
     def __init__(self, response: TxnResponse) -> None:
         self.succeeded = response.succeeded
         self.revision: int = response.header.revision
-        ranges = (each.response_range for each in response.responses if each.HasField("response_range"))
-        self.found: Sequence[KeyValue | None] = [each.kvs[0] if each.kvs else None for each in ranges]
+        ranges = (result.response_range for result in response.responses if result.HasField("response_range"))
+        self.found: Sequence[KeyValue | None] = [result.kvs[0] if result.kvs else None for result in ranges]
 
     def __repr__(self) -> str:
         return f"<transaction that {'succeeded' if self else 'did not succeed'} at revision {self.revision}>"

@@ -53,12 +53,12 @@ class KnownMembers:
     def endpoints(self, given: Sequence[Endpoint]) -> list[Endpoint]:
         """The given endpoints, and then the other members. Given endpoints of removed members come last."""
         removed, known = set(map(_address, self._removed)), set(map(_address, given))
-        others = [each for each in self._current if _address(each) not in known]
-        return sorted([*given, *others], key=lambda each: _address(each) in removed)
+        others = [endpoint for endpoint in self._current if _address(endpoint) not in known]
+        return sorted([*given, *others], key=lambda endpoint: _address(endpoint) in removed)
 
     def without_removed(self, given: Sequence[Endpoint]) -> list[Endpoint]:
         """The given endpoints, except those of removed members. If none is left, those of the current members."""
-        return [each for each in given if _address(each) not in map(_address, self._removed)] or self._current
+        return [server for server in given if _address(server) not in map(_address, self._removed)] or self._current
 
     def expected_cluster(self, given: Sequence[Endpoint], endpoint: Endpoint) -> int:
         """The ID that the cluster at a learned endpoint must have, whose address may have been reused; otherwise 0."""
@@ -68,10 +68,10 @@ class KnownMembers:
         """Take over a member list, which a given endpoint or a member of the expected cluster has returned."""
         if response.header.cluster_id != self._cluster_id:
             self._cluster_id, self._current, self._removed = response.header.cluster_id, [], []
-        listed = _parsed(url for each in response.members if not each.isLearner for url in each.clientURLs)
+        listed = _parsed(url for member in response.members if not member.isLearner for url in member.clientURLs)
         current = _usable(listed, given, self.endpoints(given))
         gone = set(map(_address, (*self._current, *self._removed))) - set(map(_address, current))
-        removed = [each for each in given if _address(each) in gone]
+        removed = [endpoint for endpoint in given if _address(endpoint) in gone]
         if current:
             self._current, self._removed = current, removed
         self._save()
@@ -125,11 +125,11 @@ class AutoSync:
 
 def _usable(listed: Sequence[Endpoint], given: Sequence[Endpoint], known: Sequence[Endpoint]) -> list[Endpoint]:
     """The listed endpoints that lead to the same cluster from here, and that use TLS if the given ones do."""
-    secure = any(each.secure for each in given)
-    usable = [each for each in listed if each.secure == secure and not each.socket]
+    secure = any(endpoint.secure for endpoint in given)
+    usable = [endpoint for endpoint in listed if endpoint.secure == secure and not endpoint.socket]
     # Loopback addresses of a cluster on another machine would lead to other servers on this one.
-    is_here = not {_address(each) for each in usable if _is_local(each)}.isdisjoint(map(_address, known))
-    return [each for each in usable if is_here or not _is_local(each)]
+    is_here = not {_address(endpoint) for endpoint in usable if _is_local(endpoint)}.isdisjoint(map(_address, known))
+    return [endpoint for endpoint in usable if is_here or not _is_local(endpoint)]
 
 
 def _is_local(endpoint: Endpoint) -> bool:
@@ -154,4 +154,4 @@ def _parsed(urls: Iterable[str]) -> list[Endpoint]:
 
 
 def _urls(endpoints: Iterable[Endpoint]) -> list[str]:
-    return [each.text for each in endpoints]
+    return [endpoint.text for endpoint in endpoints]

@@ -30,12 +30,12 @@ def known_file(certificate: str | Path) -> Path:
 
 def ids_of(authorities: Sequence[x509.Certificate]) -> set[str]:
     """The IDs of their keys."""
-    return {key_id(each.public_key()) for each in authorities}
+    return {key_id(authority.public_key()) for authority in authorities}
 
 
 def authorities_in(trusted: bytes) -> list[x509.Certificate]:
     """The CAs in a CA file that twistedkv has created, for whichever cluster."""
-    return [each for each in map(_parsed, _BLOCK.findall(trusted)) if each is not None]
+    return [certificate for certificate in map(_parsed, _BLOCK.findall(trusted)) if certificate is not None]
 
 
 def issuer_ids(certificate: str | Path, trusted: bytes) -> set[str]:
@@ -62,7 +62,7 @@ def cluster_ids(certificate: str | Path, trusted: bytes, sent: Sequence[x509.Cer
 
 def encoded_ids(ids: Collection[str]) -> bytes:
     """The content of :func:`known_file`."""
-    return "".join(f"{each}\n" for each in sorted(ids)).encode("latin-1")
+    return "".join(f"{identifier}\n" for identifier in sorted(ids)).encode("latin-1")
 
 
 def updated(trusted: bytes, sent: Sequence[x509.Certificate], replaced_ids: Collection[str]) -> bytes:
@@ -75,7 +75,7 @@ def updated(trusted: bytes, sent: Sequence[x509.Certificate], replaced_ids: Coll
             kept.append(part)
         elif position is None:
             position = len(kept)
-    kept.insert(position or 0, b"".join(each.public_bytes(PEM) for each in sent))
+    kept.insert(position or 0, b"".join(certificate.public_bytes(PEM) for certificate in sent))
     return b"".join(kept)
 
 

@@ -435,7 +435,7 @@ class _ServerLink:
     def retire(self) -> None:
         """Use the connection for no more calls."""
         client, self.client = self.client, None
-        self._retired = [each for each in (*self._retired, client) if each is not None and not each.is_lost]
+        self._retired = [old for old in (*self._retired, client) if old is not None and not old.is_lost]
         if client is not None:
             client.close_when_answered()
 

@@ -105,7 +105,7 @@ class GrpcClient(protocol.Protocol):
         """Start a streaming call; ``on_end`` is called with its status."""
         stream = self._grpc.open_stream(path, on_message, on_end, metadata, timeout_s)
         if path in _DOWNLOADS:
-            self._downloads = [*(each for each in self._downloads if not each.done), stream]
+            self._downloads = [*(download for download in self._downloads if not download.done), stream]
         return stream
 
     def close(self) -> Deferred[None]:
@@ -116,7 +116,7 @@ class GrpcClient(protocol.Protocol):
 
     def close_when_answered(self) -> None:
         """Close the connection as soon as no unary call or download is in progress. Make no more calls on it."""
-        if any(isinstance(each, UnaryCall) or each in self._downloads for each in self._grpc.streams.values()):
+        if any(isinstance(stream, UnaryCall) or stream in self._downloads for stream in self._grpc.streams.values()):
             self._closing = self._reactor.callLater(_CLOSING_CHECK_S, self.close_when_answered)
         elif self.is_lost:
             return

@@ -98,7 +98,7 @@ def split_endpoints(given: Iterable[str | Iterable[str]]) -> list[str]:
     Raises:
         ValueError: there is none.
     """
-    texts = [text for each in given for text in ([each] if isinstance(each, str) else each)]
+    texts = [text for group in given for text in ([group] if isinstance(group, str) else group)]
     urls = [url.strip() for text in texts for url in str(text).split(",") if url.strip()]
     if not urls:
         raise ValueError("at least one endpoint is needed")
@@ -197,7 +197,7 @@ _WRONG_NAMES: Final = (62, 64)
 
 def _standard_error(error: Exception) -> ssl.SSLError:
     """The standard library's exception for one of pyOpenSSL, whose argument lists (library, function, reason)."""
-    reasons = [each[-1] for each in error.args[0]] if error.args else []
+    reasons = [entry[-1] for entry in error.args[0]] if error.args else []
     standard = ssl.SSLError(1, "; ".join(reasons))
     standard.reason = reasons[0].upper().replace(" ", "_") if reasons else ""
     return standard
@@ -219,7 +219,7 @@ def _explain_tls(error: ssl.SSLError, names: SettingNames) -> tuple[str, str]:
             return f"{reason} Only subject alternative names are checked, not the common name.", ""
         return f"the server's certificate was refused: {error.verify_message}", ""
     reason = error.reason or ""
-    if any(each in reason for each in ("WRONG_VERSION", "HTTP_REQUEST", "RECORD_LAYER", "PACKET_LENGTH")):
+    if any(marker in reason for marker in ("WRONG_VERSION", "HTTP_REQUEST", "RECORD_LAYER", "PACKET_LENGTH")):
         return "the server does not use TLS; use http://", "http"
     if "CERTIFICATE_REQUIRED" in reason or "HANDSHAKE_FAILURE" in reason:
         return f"the server requires a client certificate ({names.pair})", "cert"

@@ -39,7 +39,7 @@ async def ask_all(
     def give_up(result: object, timeout_s: float) -> T:
         raise RPCError(Code.DEADLINE_EXCEEDED, f"no response within {timeout_s:g} s")
 
-    asked = [(each, Deferred.fromCoroutine(ask_one(each))) for each in endpoints]
+    asked = [(endpoint, Deferred.fromCoroutine(ask_one(endpoint))) for endpoint in endpoints]
     if timeout_s is not None:
         for _, answer in asked:
             answer.addTimeout(timeout_s, channel.reactor, give_up)

@@ -56,7 +56,7 @@ def openssl_context(config: TLSConfig, verify: bool = True) -> SSL.Context:
             _load_trust(context, config.trusted_ca_file)
     except SSL.Error as error:  # for example, a file has been replaced since it was checked
         raise CertificateError(f"cannot load the certificates: {error}") from error
-    ciphers = [each["name"] for each in standard.get_ciphers()]
+    ciphers = [cipher["name"] for cipher in standard.get_ciphers()]
     context.set_cipher_list(":".join([*ciphers, f"@SECLEVEL={standard.security_level}"]).encode())
     return context
 

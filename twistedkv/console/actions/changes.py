@@ -51,9 +51,9 @@ async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) 
     else:
         start = await _start(session.channel, ranges[0], earlier)
     requests = [pb.WatchCreateRequest(key=key, range_end=end, start_revision=start) for key, end in ranges]
-    watchers = [Watcher(session.channel, each) for each in requests]
-    for each in watchers:
-        Deferred.fromCoroutine(_collect(each, batch)).addErrback(lambda failure: batch.fail(failure.value))
+    watchers = [Watcher(session.channel, request) for request in requests]
+    for watcher in watchers:
+        Deferred.fromCoroutine(_collect(watcher, batch)).addErrback(lambda failure: batch.fail(failure.value))
     problem = ""
     try:
         while True:
@@ -66,8 +66,8 @@ async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) 
                 problem = found
                 yield {"problem": problem}
     finally:
-        for each in watchers:
-            each.cancel()
+        for watcher in watchers:
+            watcher.cancel()
 
 
 async def _start(channel: Channel, keys: tuple[bytes, bytes], earlier: int) -> int:
@@ -97,11 +97,11 @@ async def _can_resume(channel: Channel, key: bytes, after: int) -> bool:
 async def _wait_for_all(watchers: Sequence[Watcher], revision: int, clock: IReactorTime) -> None:
     """Wait until each watch has reported its changes up to a revision. Changes are only ordered within one watch."""
     for _ in range(_PROGRESS_REQUESTS):
-        behind = [each for each in watchers if each.next_revision <= revision]
+        behind = [watcher for watcher in watchers if watcher.next_revision <= revision]
         if not behind:
             return
-        for each in behind:
-            each.request_progress()
+        for watcher in behind:
+            watcher.request_progress()
         await deferLater(clock, _PROGRESS_PAUSE_S)
 
 
@@ -133,12 +133,12 @@ class _Batch:
             self._revision = max(self._revision, revision)
             self._events += events
         else:
-            for each in events:
-                (self._events if each.kv.mod_revision <= self._revision else self._later).append(each)
-        self._events.sort(key=lambda each: each.kv.mod_revision)
+            for event in events:
+                (self._events if event.kv.mod_revision <= self._revision else self._later).append(event)
+        self._events.sort(key=lambda event: event.kv.mod_revision)
         excess = len(self._events) - _MAX_BATCH
         if excess > 0:
-            self._skipped_leases |= {each.kv.lease for each in self._events[:excess] if each.kv.version == 1}
+            self._skipped_leases |= {event.kv.lease for event in self._events[:excess] if event.kv.version == 1}
             del self._events[:excess]
             self._skipped += excess
         self._wake()
@@ -171,13 +171,13 @@ class _Batch:
         taken = {
             "revision": str(self._revision),
             "skipped": self._skipped,
-            "skippedLeases": [str(each) for each in self._skipped_leases - {0}],
-            "changes": [_change_of(each) for each in self._events],
+            "skippedLeases": [str(lease) for lease in self._skipped_leases - {0}],
+            "changes": [_change_of(event) for event in self._events],
         }
         self._events, self._skipped, self._skipped_leases, self._revision = [], 0, set(), 0
         later, self._later = self._later, None
         if later:
-            self.add(max(each.kv.mod_revision for each in later), later)
+            self.add(max(event.kv.mod_revision for event in later), later)
         return taken
 
     def _wake(self) -> None:

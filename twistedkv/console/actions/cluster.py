@@ -50,20 +50,21 @@ async def check_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) 
     """What ``doctor`` finds, except by :func:`compare_members` and :func:`rehearse_restore`."""
     facts = await collect_facts(session.channel, TIMEOUT_S)
     found = await has_v2_keys(session, {})
-    return [each.fields for each in examine(replace(facts, has_v2_keys=bool(found)))]
+    return [finding.fields for finding in examine(replace(facts, has_v2_keys=bool(found)))]
 
 
 async def compare_members(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Whether all members have the same data. Each has to read all of it."""
     members = await ask_members(session.channel, TIMEOUT_S)
-    return [each.fields for each in await compare_data(session.channel, members)]
+    return [finding.fields for finding in await compare_data(session.channel, members)]
 
 
 async def rehearse_restore(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Whether the newest backup can be restored. A member has to restore it."""
     members = await ask_members(session.channel, TIMEOUT_S)
     findings = await rehearse_restores(session.channel, members, PATIENCE_S)
-    return [each.fields for each in findings or [Finding(Severity.WARNING, "no member reports automatic backups")]]
+    findings = findings or [Finding(Severity.WARNING, "no member reports automatic backups")]
+    return [finding.fields for finding in findings]
 
 
 async def add_member(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:

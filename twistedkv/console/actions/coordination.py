@@ -37,7 +37,7 @@ async def read_leases(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     """
     ids = numbers_of(parameters, "ids")
     found = await _for_each(ids, lambda lease_id: _read_lease(session.channel, lease_id))
-    return [each for each in found if each is not None]
+    return [result for result in found if result is not None]
 
 
 async def read_times_left(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
@@ -154,11 +154,11 @@ def _queue_range(name: bytes, **options: Any) -> pb.RangeRequest:
 async def _for_each(items: Iterable[T], read: Callable[[T], Coroutine[Any, Any, object]]) -> list[object]:
     """Call ``read`` for all items, a few at a time, and return the results in order."""
     slots = DeferredSemaphore(_CALLS_AT_ONCE)
-    running = [slots.run(read, each) for each in items]
+    running = [slots.run(read, item) for item in items]
     try:
         return await gatherResults(running, consumeErrors=True)
     except FirstError as error:
         error.subFailure.raiseException()
     finally:
-        for each in running:
-            each.cancel()
+        for reading in running:
+            reading.cancel()

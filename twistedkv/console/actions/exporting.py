@@ -25,8 +25,8 @@ async def export_file(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     async with aclosing(export_keys(reader, yaml_format() if is_yaml else json_format())) as pieces:
         async for text, page in pieces:
             done += len(page)
-            names = [base64_of(each.key) for each in page if is_preview]
-            secret = next((each.key for each in page if is_preview and looks_secret(each.key, each.value)), b"")
+            names = [base64_of(pair.key) for pair in page if is_preview]
+            secret = next((pair.key for pair in page if is_preview and looks_secret(pair.key, pair.value)), b"")
             yield {"text": text, "done": done, "of": reader.count, "names": names, "secret": base64_of(secret)}
             if names:
                 return

@@ -60,15 +60,15 @@ async def read_table(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
         del found[limit:]
 
     async with aclosing(matching_keys(channel, left, right, words)) as keys:
-        async for each in keys:
-            if not isinstance(each, KeyDifference):
+        async for entry in keys:
+            if not isinstance(entry, KeyDifference):
                 keep_first()
-                yield each
+                yield entry
                 continue
-            differs = right is not None and each.differs
+            differs = right is not None and entry.differs
             count, differing = count + 1, differing + differs
-            rank = differs == is_descending, _ORDERS[order](each.left or each.right or KeyValue()), each.key
-            found.append((rank, row_of(each) | {"differs": differs}))
+            rank = differs == is_descending, _ORDERS[order](entry.left or entry.right or KeyValue()), entry.key
+            found.append((rank, row_of(entry) | {"differs": differs}))
             if is_in_order and count == limit:
                 count = left.count
                 break
@@ -85,23 +85,23 @@ async def matching_keys(
     """The keys whose name or values contain all words of a text, and between them the progress for the page."""
     words, done = words_of(text), 0
     async with aclosing(side_by_side(left, right)) as keys:
-        async for each in keys:
-            if not words or is_shown(words, each):
-                yield each
+        async for difference in keys:
+            if not words or is_shown(words, difference):
+                yield difference
             done += 1
             if done % _PAUSE_KEYS == 0:
                 yield {"done": done, "of": max(left.count, right.count if right else 0, done)}
                 await deferLater(channel.reactor, _PAUSE_S)
 
 
-def is_shown(words: list[str], each: KeyDifference) -> bool:
+def is_shown(words: list[str], diff: KeyDifference) -> bool:
     """Whether a key passes the table's filter."""
-    return matches(words, each.key, *(pair.value for pair in (each.left, each.right) if pair))
+    return matches(words, diff.key, *(pair.value for pair in (diff.left, diff.right) if pair))
 
 
-def row_of(each: KeyDifference) -> dict[str, Any]:
+def row_of(diff: KeyDifference) -> dict[str, Any]:
     """A key for the page, with the beginning of its value on each side."""
-    return {"name": base64_of(each.key), "left": _cell_of(each.left), "right": _cell_of(each.right)}
+    return {"name": base64_of(diff.key), "left": _cell_of(diff.left), "right": _cell_of(diff.right)}
 
 
 def _cell_of(pair: KeyValue | None) -> object:

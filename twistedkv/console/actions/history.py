@@ -21,7 +21,7 @@ async def read_history(session: ConsoleSession, parameters: Mapping[str, Any]) -
     past = KeyHistory(session.channel, bytes_of(parameters, "key"))
     async with aclosing(past.pages()) as pages:
         async for page in pages:
-            yield [_revision_of(each) for each in page]
+            yield [_revision_of(change) for change in page]
     times = await known_times(session.channel, [past.compacted] if past.compacted else [])
     when = times.get(past.compacted)
     yield {"compacted": str(past.compacted), "time": when.timestamp() if when else 0}
@@ -40,12 +40,12 @@ async def read_authors(session: ConsoleSession, parameters: Mapping[str, Any]) -
     return {str(revision): author for revision, author in authors.items()}
 
 
-def _revision_of(each: KeyRevision) -> object:
-    pair = each.event.kv
+def _revision_of(entry: KeyRevision) -> object:
+    pair = entry.event.kv
     return {
         "revision": str(pair.mod_revision),
-        "time": each.time.timestamp() if each.time else 0,
-        "change": each.change,
+        "time": entry.time.timestamp() if entry.time else 0,
+        "change": entry.change,
         "bytes": len(pair.value),
         "preview": preview_of(pair.value),
     }

@@ -119,12 +119,12 @@ async def _latest(
     )
     await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
     async for _ in search.windows():
-        times = await known_times(session.channel, {each.revision for each in search.found})
+        times = await known_times(session.channel, {summary.revision for summary in search.found})
         changes = []
-        for each in search.found:
-            time = times[each.revision].timestamp() if each.revision in times else 0
-            for change, group in each.groups.items():
-                common = {"revision": str(each.revision), "change": change, "time": time}
+        for summary in search.found:
+            time = times[summary.revision].timestamp() if summary.revision in times else 0
+            for change, group in summary.groups.items():
+                common = {"revision": str(summary.revision), "change": change, "time": time}
                 changes += [common | line for line in group.lines()]
         yield search.answer(changes[:SHOWN])
 
@@ -158,9 +158,9 @@ async def find_deletions(session: ConsoleSession, parameters: Mapping[str, Any])
             await _add_times(channel, search.found[steps:])
             steps = len(search.found)
             deletions = await DeletionGrouper(channel).deletions(search.found)
-            lines = {each: await _describe_deletion(channel, each) for each in _listed(deletions)}
+            lines = {deletion: await _describe_deletion(channel, deletion) for deletion in _listed(deletions)}
             unlisted = len(deletions) - len(lines)
-        changes = [line | {"isCut": is_cut(each)} for each, line in lines.items()]
+        changes = [line | {"isCut": is_cut(deletion)} for deletion, line in lines.items()]
         yield search.answer(changes) | {"unlisted": unlisted}
 
 
@@ -171,13 +171,13 @@ async def read_marks(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     await search.begin()
     async for _ in search.windows():
         pass
-    revisions = {each.revision for each in search.found}
+    revisions = {summary.revision for summary in search.found}
     is_complete = search.end in (StopReason.COMPLETE, StopReason.COMPACTED)
     if not is_complete:  # the keys tell when they were last written, however long ago that is
         key, range_end = ranges[0]
         request = pb.RangeRequest(key=key, range_end=range_end, keys_only=True, limit=MAX_MARKS)
-        revisions |= {each.mod_revision for each in (await session.channel.unary(methods.RANGE, request)).kvs}
-    return {"revisions": [str(each) for each in sorted(revisions)], "isComplete": is_complete}
+        revisions |= {pair.mod_revision for pair in (await session.channel.unary(methods.RANGE, request)).kvs}
+    return {"revisions": [str(revision) for revision in sorted(revisions)], "isComplete": is_complete}
 
 
 def glance_for(parameters: Mapping[str, Any]) -> SearchLimits:
@@ -188,7 +188,7 @@ def glance_for(parameters: Mapping[str, Any]) -> SearchLimits:
 async def last_of(answers: AsyncGenerator[Answer, None]) -> Answer:
     """The final answer of a search."""
     async with aclosing(answers):
-        return [each async for each in answers][-1]
+        return [answer async for answer in answers][-1]
 
 
 async def _ranges_below(session: ConsoleSession, prefix: bytes) -> list[KeyRange]:
@@ -199,15 +199,15 @@ async def _ranges_below(session: ConsoleSession, prefix: bytes) -> list[KeyRange
 
 async def _add_times(channel: Channel, steps: Sequence[DeletionStep]) -> None:
     async for some in slices_of(steps, channel.reactor):
-        times = await known_times(channel, [each.revision for each in some])
+        times = await known_times(channel, [deletion.revision for deletion in some])
         for step in some:
             step.time_s = times[step.revision].timestamp() if step.revision in times else 0
 
 
 def _listed(deletions: Sequence[Deletion]) -> list[Deletion]:
     """The latest ones, and the largest of the others: keys that a program deletes all the time must hide no folder."""
-    largest = nlargest(SHOWN, deletions[SHOWN:], key=lambda each: each.count)
-    return [*deletions[:SHOWN], *sorted(largest, key=lambda each: each.last.revision, reverse=True)]
+    largest = nlargest(SHOWN, deletions[SHOWN:], key=lambda deletion: deletion.count)
+    return [*deletions[:SHOWN], *sorted(largest, key=lambda deletion: deletion.last.revision, reverse=True)]
 
 
 async def _describe_deletion(channel: Channel, deletion: Deletion) -> dict[str, object]:
@@ -220,7 +220,7 @@ async def _describe_deletion(channel: Channel, deletion: Deletion) -> dict[str, 
         "prefix": base64_of(prefix),
         "isBack": await deletion.is_back(channel),
     }
-    return line if names is None else line | {"names": [base64_of(each[len(prefix) :]) for each in names]}
+    return line if names is None else line | {"names": [base64_of(name[len(prefix) :]) for name in names]}
 
 
 def _describe(name: bytes, count: int, value: bytes = b"") -> dict[str, object]:

@@ -56,15 +56,15 @@ async def open_level(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
         revision = revision or found.header.revision
         if not found.kvs:
             break
-        for each in found.kvs:
-            name = entry_of(each.key, prefix)
+        for pair in found.kvs:
+            name = entry_of(pair.key, prefix)
             if is_level(name, prefix):
                 entries.setdefault(name, None)
             else:
-                entries[name] = each
+                entries[name] = pair
             last = name
         limit = 1 if is_level(last, prefix) else min(4 * limit, LEVEL_ENTRIES)
-    keys = await key_entries(session.channel, [each for each in entries.values() if each is not None])
+    keys = await key_entries(session.channel, [pair for pair in entries.values() if pair is not None])
     lines = [keys.get(name) or {"name": base64_of(name), "isLevel": True} for name in entries]
     return _answer(lines, len(entries) >= LEVEL_ENTRIES, revision)
 
@@ -84,7 +84,7 @@ async def _readable_parts(channel: Channel, readable: Sequence[tuple[bytes, byte
         for first in range(0, len(parts), _MAX_OPERATIONS):
             asked = parts[first : first + _MAX_OPERATIONS]
             requests = [pb.RangeRequest(key=start, range_end=end, count_only=True) for start, end in asked]
-            operations = [pb.RequestOp(request_range=each) for each in requests]
+            operations = [pb.RequestOp(request_range=request) for request in requests]
             response = await channel.unary(methods.TXN, pb.TxnRequest(success=operations))
             answers = zip(asked, response.responses, strict=True)
             found += [part for part, answer in answers if answer.response_range.count]
@@ -124,16 +124,16 @@ def _range_ends(entry: bytes, prefix_bytes: int) -> Iterator[bytes]:
 
 async def measure_levels(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
     """Yield the number of keys below each of ``prefixes``, and their size in bytes, estimated if there are many."""
-    samples = [_Sample(each) for each in bytes_list_of(parameters, "prefixes")]
+    samples = [_Sample(prefix) for prefix in bytes_list_of(parameters, "prefixes")]
     for first in range(0, len(samples), _MEASURED_AT_ONCE):
         measured = samples[first : first + _MEASURED_AT_ONCE]
-        while reading := [each for each in measured if each.limit > 0]:
-            operations = [pb.RequestOp(request_range=each.next_request()) for each in reading]
+        while reading := [sample for sample in measured if sample.limit > 0]:
+            operations = [pb.RequestOp(request_range=sample.next_request()) for sample in reading]
             response = await session.channel.unary(methods.TXN, pb.TxnRequest(success=operations))
-            for each, answer in zip(reading, response.responses, strict=True):
-                each.add(answer.response_range)
-        for each in measured:
-            yield each.result()
+            for sample, answer in zip(reading, response.responses, strict=True):
+                sample.add(answer.response_range)
+        for sample in measured:
+            yield sample.result()
 
 
 class _Sample:
@@ -155,7 +155,7 @@ class _Sample:
     def add(self, response: pb.RangeResponse) -> None:
         self._count = self._keys + response.count
         self._keys += len(response.kvs)
-        self._bytes += sum(len(each.key) + len(each.value) for each in response.kvs)
+        self._bytes += sum(len(pair.key) + len(pair.value) for pair in response.kvs)
         self.limit = 0
         if self._keys < self._count and response.kvs:
             self._start = response.kvs[-1].key + b"\0"
@@ -173,15 +173,15 @@ async def key_entries(channel: Channel, pairs: Sequence[KeyValue]) -> dict[bytes
     etcd 3.7 returns no leases with ``keys_only``, unless it sorts by values:
     https://github.com/etcd-io/etcd/issues/22209
     """
-    leases = {each.key: each.lease for each in pairs}
+    leases = {pair.key: pair.lease for pair in pairs}
     if not any(leases.values()):
         for first in range(0, len(pairs), _MAX_OPERATIONS):
             operations = [
-                pb.RequestOp(request_range=pb.RangeRequest(key=each.key, keys_only=True, sort_target=_BY_VALUE))
-                for each in pairs[first : first + _MAX_OPERATIONS]
+                pb.RequestOp(request_range=pb.RangeRequest(key=pair.key, keys_only=True, sort_target=_BY_VALUE))
+                for pair in pairs[first : first + _MAX_OPERATIONS]
             ]
             response = await channel.unary(methods.TXN, pb.TxnRequest(success=operations))
-            leases |= {pair.key: pair.lease for each in response.responses for pair in each.response_range.kvs}
+            leases |= {pair.key: pair.lease for result in response.responses for pair in result.response_range.kvs}
     return {key: {"name": base64_of(key), "lease": str(lease) if lease else ""} for key, lease in leases.items()}
 
 

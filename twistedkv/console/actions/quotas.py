@@ -18,7 +18,7 @@ async def list_quotas(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     """
     report = await read_quotas(session.channel, ask_others=not session.is_certified, timeout_s=TIMEOUT_S)
     return {
-        "subjects": [_describe(each) for each in report.subjects],
+        "subjects": [_describe(subject) for subject in report.subjects],
         "notes": [*report.notes, *report.gaps],
         "isOneMember": session.is_certified,
     }
@@ -34,13 +34,13 @@ def _describe(subject: QuotaSubject) -> object:
         "warned": subject.warned,
         "meters": [
             {
-                "name": each.name,
-                "used": each.used,
-                "limit": each.limit,
-                "isHigh": each.is_high,
-                "isDefault": each.is_default,
-                "member": each.member,
+                "name": meter.name,
+                "used": meter.used,
+                "limit": meter.limit,
+                "isHigh": meter.is_high,
+                "isDefault": meter.is_default,
+                "member": meter.member,
             }
-            for each in subject.meters
+            for meter in subject.meters
         ],
     }

@@ -37,7 +37,7 @@ async def describe_session(session: ConsoleSession, parameters: Mapping[str, Any
         "user": session.user,
         "hasPassword": session.has_password,
         "isReadOnly": session.is_read_only,
-        "servers": [str(each) for each in session.channel.endpoints],
+        "servers": [str(endpoint) for endpoint in session.channel.endpoints],
         "version": twistedkv.__version__,  # a page of another version has to be loaded again
     }
 

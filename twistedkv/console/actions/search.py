@@ -61,11 +61,11 @@ async def search_keys(session: ConsoleSession, parameters: Mapping[str, Any]) ->
             async for pairs, left in pages:
                 entries: Iterable[object]
                 if words is None:
-                    matching = [each for each in pairs if part in each.key.lower()][: PAGE_ENTRIES - found]
+                    matching = [pair for pair in pairs if part in pair.key.lower()][: PAGE_ENTRIES - found]
                     entries = (await key_entries(channel, matching)).values()
                 else:
-                    matching = [each for each in pairs if matches(words, each.key, each.value)][: PAGE_ENTRIES - found]
-                    entries = [_entry(each, words) for each in matching]
+                    matching = [pair for pair in pairs if matches(words, pair.key, pair.value)][: PAGE_ENTRIES - found]
+                    entries = [_entry(pair, words) for pair in matching]
                 found += len(matching)
                 if found == PAGE_ENTRIES:
                     yield _line(entries, matching[-1].key, 0) | {"more": True}
@@ -100,7 +100,7 @@ async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> A
     clock = channel.reactor
     limit, folder_end = _FIRST_VALUES, FROM_KEY
     async for page, left in pages:
-        names = [each.key for each in page]
+        names = [pair.key for pair in page]
         at, start = 0, names[0]
         while at < len(names):
             if folder_end != FROM_KEY and names[at] >= folder_end:
@@ -117,7 +117,7 @@ async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> A
                 continue
             if len(pairs) == MAX_VALUES:
                 folder_end = prefix_end(_common_folder(pairs[0].key, pairs[-1].key))
-            largest_bytes = max(len(each.value) for each in pairs)
+            largest_bytes = max(len(pair.value) for pair in pairs)
             limit = max(min(2 * limit, MAX_VALUES, PAGE_BYTES // (largest_bytes + 1)), 1)
             busy_s = clock.seconds() - began_s
             yield pairs, left + len(names) - at

@@ -82,7 +82,7 @@ async def read_services(session: ConsoleSession, parameters: Mapping[str, Any]) 
         ((key, pair.value) for key, pair in pairs.items()),
         lambda key, error: malformed.append({"name": base64_of(key), "reason": str(error)}),
     )
-    by_key = {key: each for key, each in entries.items() if isinstance(each, Instance)}
+    by_key = {key: entry for key, entry in entries.items() if isinstance(entry, Instance)}
     listing = {(by_key[key].service, by_key[key].address): key for key in counted_keys(by_key)}
     shown: dict[bytes, Status] = {}
     for status in statuses_of(entries):
@@ -95,7 +95,7 @@ async def read_services(session: ConsoleSession, parameters: Mapping[str, Any]) 
             if key in pairs:  # a key that was written by hand may spell the address in another way
                 shown[key] = status
     times = await known_times(
-        channel, {pairs[key].create_revision for key, each in shown.items() if not each.instance.since}
+        channel, {pairs[key].create_revision for key, status in shown.items() if not status.instance.since}
     )
     instances = []
     for key, status in shown.items():
@@ -152,11 +152,11 @@ async def _changes(
     if ranges:
         await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
     async for _ in search.windows():
-        times = await known_times(session.channel, {each.revision for each in search.found})
+        times = await known_times(session.channel, {summary.revision for summary in search.found})
         changes = []
         for moves in search.found:
             time = times[moves.revision].timestamp() if moves.revision in times else 0
-            changes += [each | {"time": time} for each in moves.changes]
+            changes += [change | {"time": time} for change in moves.changes]
         yield search.answer(changes[:_CHANGES])
 
 
@@ -177,7 +177,7 @@ async def _readable(session: ConsoleSession, prefix: bytes) -> list[KeyRange]:
 
 async def _read(channel: Channel, ranges: Sequence[tuple[bytes, bytes]], revision: int = 0) -> _Read:
     found = _Read(ranges, revision)
-    for start, end in sorted(part for each in ranges for part in split_into_prefixes(*each)):
+    for start, end in sorted(part for bounds in ranges for part in split_into_prefixes(*bounds)):
         reader = RangeReader(channel, start, found.revision, is_prefix=bool(end))
         async with aclosing(reader.pages()) as pages:
             async for page in pages:

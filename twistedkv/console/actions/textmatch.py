@@ -33,15 +33,15 @@ def piece_of(words: Sequence[str], value: bytes) -> list[str]:
     found = [(at, at + len(word)) for word in words if (at := folded.find(word)) >= 0]
     if not found:
         return []
-    first, last = (_unfolded(text, each) for each in min(found))
+    first, last = (_unfolded(text, offset) for offset in min(found))
     start, end = max(first - _BEFORE, 0), last + _AFTER
     shown = text[start:end]
     pattern = "|".join(map(re.escape, sorted(words, key=len, reverse=True)))
-    edges = [_unfolded(shown, at) for each in re.finditer(pattern, shown.casefold()) for at in each.span()]
+    edges = [_unfolded(shown, at) for match in re.finditer(pattern, shown.casefold()) for at in match.span()]
     parts = [shown[left:right] for left, right in zip([0, *edges], [*edges, len(shown)], strict=True)]
     parts[0] = "…" * (start > 0) + parts[0]
     parts[-1] += "…" * (end < len(text))
-    return [re.sub(r"\s+", " ", _UNPRINTABLE.sub("·", each)) for each in parts]
+    return [re.sub(r"\s+", " ", _UNPRINTABLE.sub("·", part)) for part in parts]
 
 
 def _decoded(data: bytes) -> str:

@@ -55,14 +55,14 @@ async def check_access(session: ConsoleSession, parameters: Mapping[str, Any]) -
     if ROOT not in roles:
         for role in roles:
             response = await channel.unary(methods.ROLE_GET, pb.AuthRoleGetRequest(role=role))
-            grants += [_Grant(role, each) for each in response.perm]
+            grants += [_Grant(role, permission) for permission in response.perm]
 
     def explain(excluded: Permission.Type) -> object:
         if ROOT in roles:
             return {"isAllowed": True, "grants": []}
-        usable = [each for each in grants if each.permission.permType != excluded]
+        usable = [grant for grant in grants if grant.permission.permType != excluded]
         needed = _needed(usable, key, range_end)
-        return {"isAllowed": bool(needed), "grants": [each.as_json() for each in needed]}
+        return {"isAllowed": bool(needed), "grants": [grant.as_json() for grant in needed]}
 
     read, write = explain(Permission.WRITE), explain(Permission.READ)
     return {"roles": roles, "isRoot": ROOT in roles, "read": read, "write": write}
@@ -84,19 +84,19 @@ class _Grant(NamedTuple):
 
 def _needed(grants: Sequence[_Grant], key: bytes, range_end: bytes) -> Sequence[_Grant]:
     """The grants that cover all keys of a range, without those that are not needed for it. Empty if there is a gap."""
-    for each in grants:
-        if _cover([each], key, range_end):
-            return [each]
+    for grant in grants:
+        if _cover([grant], key, range_end):
+            return [grant]
     if not _cover(grants, key, range_end):
         return []
     needed = list(grants)
-    for each in grants:
-        others = [other for other in needed if other is not each]
+    for grant in grants:
+        others = [other for other in needed if other is not grant]
         if _cover(others, key, range_end):
             needed = others
     return needed
 
 
 def _cover(grants: Sequence[_Grant], key: bytes, range_end: bytes) -> bool:
-    ranges = ((each.permission.key, each.permission.range_end) for each in grants)
+    ranges = ((grant.permission.key, grant.permission.range_end) for grant in grants)
     return KeySet(ranges).covers(key, range_end)

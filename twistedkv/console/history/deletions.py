@@ -99,7 +99,7 @@ class Deletion:
 
     def __init__(self, steps: Sequence[DeletionStep]) -> None:
         self.steps = steps
-        self.count = sum(each.count for each in steps)
+        self.count = sum(step.count for step in steps)
 
     @property
     def first(self) -> DeletionStep:
@@ -111,7 +111,7 @@ class Deletion:
 
     def may_begin_before(self, revision: int, time_s: float) -> bool:
         """Whether it may have steps before a revision, which was reached at that time."""
-        return _is_near(revision, time_s, self.first) and all(each.written < revision for each in self.steps)
+        return _is_near(revision, time_s, self.first) and all(step.written < revision for step in self.steps)
 
     def prefix(self) -> bytes:
         """The longest prefix of all its keys."""
@@ -119,9 +119,9 @@ class Deletion:
 
     def names(self) -> list[bytes] | None:
         """Its keys; None if they are too many."""
-        if self.count > MAX_NAMES or any(each.others is None for each in self.steps):
+        if self.count > MAX_NAMES or any(step.others is None for step in self.steps):
             return None
-        return sorted({key for each in self.steps for key in (each.lowest, *(each.others or ()), each.highest)})
+        return sorted({key for step in self.steps for key in (step.lowest, *(step.others or ()), step.highest)})
 
     async def is_back(self, channel: Channel) -> bool:
         """Whether all of its keys exist again."""
@@ -135,8 +135,8 @@ class Deletion:
         sides = side_by_side(then, RangeReader(channel, then.prefix, keys_only=True))
         try:
             async with aclosing(missing_in(spared, sides)) as keys:
-                async for each in keys:
-                    if each.right is None and each.left is not None and not each.left.lease:
+                async for difference in keys:
+                    if difference.right is None and difference.left is not None and not difference.left.lease:
                         return False
         except CompactedError:
             return False
@@ -171,9 +171,9 @@ class DeletionGrouper:
 
     async def deletions(self, steps: Sequence[DeletionStep]) -> list[Deletion]:
         """Both are ordered newest first. A deletion stays within one range, so that its prefix can be read."""
-        for each in (await self._sorted_by(steps[::-1], lambda step: step.keys)).values():
-            await self._group(each)
-        return sorted(self._found, key=lambda each: each.last.revision, reverse=True)
+        for related in (await self._sorted_by(steps[::-1], lambda step: step.keys)).values():
+            await self._group(related)
+        return sorted(self._found, key=lambda deletion: deletion.last.revision, reverse=True)
 
     async def _group(self, steps: Sequence[DeletionStep]) -> None:
         """Divide steps, oldest first, until no rule divides them any further."""
@@ -183,8 +183,8 @@ class DeletionGrouper:
             if len(parts) == 1:
                 self._found.append(Deletion(burst))
             else:
-                for each in parts:
-                    await self._group(each)
+                for part in parts:
+                    await self._group(part)
             await self._pace(len(burst))
 
     async def _by_folder(self, steps: Sequence[DeletionStep]) -> list[list[DeletionStep]] | None:
@@ -207,7 +207,7 @@ class DeletionGrouper:
 
     async def _by_lifetime(self, steps: Sequence[DeletionStep]) -> list[Sequence[DeletionStep]]:
         """Separate the most steps whose keys existed at the same time from the others, such as those of a queue."""
-        written = sorted(each.written for each in steps)
+        written = sorted(step.written for step in steps)
         if written[-1] < steps[0].revision:
             return [steps]
         existing: list[int] = []  # before each step: how many steps' keys were written, and not yet deleted
@@ -236,7 +236,7 @@ class DeletionGrouper:
                 left = await self._channel.unary(methods.RANGE, request)
         except CompactedError:
             return True
-        return left.more or any(not each.lease and each.create_revision < steps[0].revision for each in left.kvs)
+        return left.more or any(not pair.lease and pair.create_revision < steps[0].revision for pair in left.kvs)
 
     async def _cut(
         self, steps: Sequence[DeletionStep], continues: Callable[[list[DeletionStep], DeletionStep], bool]
@@ -267,13 +267,13 @@ class DeletionGrouper:
 
 
 def _prefix_of(steps: Sequence[DeletionStep]) -> bytes:
-    return common_prefix(min(each.lowest for each in steps), max(each.highest for each in steps))
+    return common_prefix(min(step.lowest for step in steps), max(step.highest for step in steps))
 
 
 async def _all_exist(channel: Channel, keys: Sequence[bytes]) -> bool:
     for batch in split_into_txns(keys, len, MAX_TXN_OPS):
         reads = [pb.RequestOp(request_range=pb.RangeRequest(key=key, count_only=True)) for key in batch]
         response = await channel.unary(REPEATABLE_TXN, pb.TxnRequest(success=reads))
-        if not all(each.response_range.count for each in response.responses):
+        if not all(result.response_range.count for result in response.responses):
             return False
     return True

@@ -205,7 +205,7 @@ class HistorySearch(Generic[S]):
             return
 
         async def take_deletions(events: Sequence[Event]) -> None:
-            deleting = [each.kv.mod_revision for each in events if each.type == Event.DELETE]
+            deleting = [event.kv.mod_revision for event in events if event.type == Event.DELETE]
             if deleting:
                 request = self._watch_for(keys, deleting[0])
                 await self._pass_on(replay(self._channel, request, deleting[-1], has_event_at_last=True), keys, window)
@@ -263,16 +263,16 @@ class _Window(Generic[S]):
         """Newest first."""
         ranges = self._summaries.values()
         revisions = sorted(self._revisions, reverse=True)
-        return [each[revision] for revision in revisions for each in ranges if revision in each]
+        return [summaries[revision] for revision in revisions for summaries in ranges if revision in summaries]
 
     def _admit(self, revision: int) -> bool:
-        if revision >= self.first and not any(revision in each for each in self._summaries.values()):
+        if revision >= self.first and not any(revision in summaries for summaries in self._summaries.values()):
             heappush(self._revisions, revision)
         if len(self._revisions) > self._kept:
             dropped = heappop(self._revisions)
             self.first = dropped + 1
-            for each in self._summaries.values():
-                each.pop(dropped, None)
+            for summaries in self._summaries.values():
+                summaries.pop(dropped, None)
         return revision >= self.first
 
 
@@ -290,7 +290,7 @@ def within(ranges: Sequence[KeyRange], prefix: bytes) -> list[KeyRange]:
     found = []
     for key, range_end in ranges:
         start = max(key, lowest)
-        end = min((each for each in (range_end or key + b"\0", last) if each != FROM_KEY), default=FROM_KEY)
+        end = min((end for end in (range_end or key + b"\0", last) if end != FROM_KEY), default=FROM_KEY)
         if start < end or end == FROM_KEY:
             found.append((start, end if range_end else b""))
     return found

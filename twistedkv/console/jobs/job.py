@@ -114,8 +114,8 @@ class PlanJob:
     def drop_receipt(self) -> None:
         """Free the job's memory. It cannot be undone any more."""
         self.receipt = None
-        for each in self.omitted.values():
-            each.keys.clear()
+        for group in self.omitted.values():
+            group.keys.clear()
 
     def describe_stop(self) -> str:
         """How far a stopped job has got, and how to take it back without the console."""

@@ -110,7 +110,7 @@ class JobRegistry:
 
     def latest(self) -> list[PlanJob]:
         """The jobs, the newest first."""
-        return [each.job for each in reversed(self._entries.values())]
+        return [entry.job for entry in reversed(self._entries.values())]
 
     def running(self) -> list[PlanJob]:
         """The jobs that have not ended."""
@@ -200,4 +200,4 @@ class JobRegistry:
 def _size_of(job: PlanJob) -> int:
     """About how much memory :meth:`PlanJob.drop_receipt` frees."""
     assert job.receipt is not None
-    return job.receipt.size_bytes + sum(len(key) for each in job.omitted.values() for key in each.keys)
+    return job.receipt.size_bytes + sum(len(key) for group in job.omitted.values() for key in group.keys)

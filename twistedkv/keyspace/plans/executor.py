@@ -137,7 +137,7 @@ class PlanExecutor:
     async def _grant_leases(self, request: pb.TxnRequest) -> None:
         """Give the keys that expire their leases. Keys that expire at the same time share one."""
         ends_s = self._plan.ends_s
-        for put in (each.request_put for each in request.success if ends_s and each.request_put.key in ends_s):
+        for put in (op.request_put for op in request.success if ends_s and op.request_put.key in ends_s):
             now_s = time.monotonic()
             end_s = max(ends_s[put.key], math.ceil(now_s) + 1)  # the time may have passed since the key was read
             if end_s not in self._granted:
@@ -181,7 +181,7 @@ class PlanExecutor:
         if not response.succeeded:
             return None
         results = zip(request.compare, response.responses, strict=True)
-        deleted = {each.key: result.response_delete_range.deleted for each, result in results if each.range_end}
+        deleted = {run.key: result.response_delete_range.deleted for run, result in results if run.range_end}
         return _Commit(response.header.revision, deleted)
 
     async def _send_again(self, request: pb.TxnRequest, outcome: TransactionProbe, earlier: int) -> _Commit | None:
@@ -200,7 +200,7 @@ class PlanExecutor:
             key = await outcome.changed_key()
             if key is not None:
                 return f"somebody else has changed {name_of(key)}"
-            leased = {each.request_put.lease: each.request_put.key for each in request.success}
+            leased = {operation.request_put.lease: operation.request_put.key for operation in request.success}
             for lease in filter(None, leased):
                 response = await self._channel.unary(methods.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease))
                 if response.TTL < 0:

@@ -37,7 +37,7 @@ class KeySelection:
     """
 
     names: Sequence[bytes] | None = None
-    accepts: Callable[[KeyDifference], bool] = lambda each: True
+    accepts: Callable[[KeyDifference], bool] = lambda _: True
 
 
 EVERYTHING: Final = KeySelection()
@@ -75,8 +75,8 @@ class ValueEdit:
 async def plan_revert(planner: Planner, prefix: bytes, revision: int, choice: KeySelection = EVERYTHING) -> Plan:
     """Give keys the values that they had at a revision, and delete those that were created since."""
     async with aclosing(_sides(planner, prefix, prefix, revision, choice)) as sides:
-        async for each in sides:
-            await planner.set(prefix + each.key, each.left, each.right, is_own_lease=True)
+        async for state in sides:
+            await planner.set(prefix + state.key, state.left, state.right, is_own_lease=True)
     return await planner.finish()
 
 
@@ -92,31 +92,31 @@ async def plan_bring_back(
     if gone_at:
         sides = missing_in(RangeReader(planner.channel, prefix, gone_at, keys_only=True), sides)
     async with aclosing(sides):
-        async for each in sides:
-            if each.left is None:
-                await planner.set(prefix + each.key, None, each.right, is_own_lease=True)
+        async for state in sides:
+            if state.left is None:
+                await planner.set(prefix + state.key, None, state.right, is_own_lease=True)
     return await planner.finish()
 
 
 async def plan_copy_over(planner: Planner, source: bytes, target: bytes, choice: KeySelection = EVERYTHING) -> Plan:
     """Give the keys below ``target`` the values of those below ``source``. Only keys that are named are deleted."""
     async with aclosing(_sides(planner, target, source, 0, choice)) as sides:
-        async for each in sides:
-            if target + each.key and (each.right is not None or choice.names is not None):
-                await planner.set(target + each.key, each.left, each.right, is_own_lease=False)
+        async for state in sides:
+            if target + state.key and (state.right is not None or choice.names is not None):
+                await planner.set(target + state.key, state.left, state.right, is_own_lease=False)
     return await planner.finish()
 
 
 async def plan_copy(planner: Planner, source: bytes, target: bytes, choice: KeySelection, *, moves: bool) -> Plan:
     """Copy or rename keys, but replace none. A key that is renamed keeps its lease."""
     async with aclosing(_sides(planner, target, source, 0, choice)) as sides:
-        async for each in sides:
-            original, key = each.right, target + each.key
+        async for state in sides:
+            original, key = state.right, target + state.key
             if original is None:
                 continue
             if not key:
                 raise RPCError(Code.INVALID_ARGUMENT, f"the new name of {name_of(original.key)} would be empty")
-            if each.left is not None:
+            if state.left is not None:
                 planner.plan.omit(key, OmissionReason.EXISTS)
             elif moves:
                 await _set_together(
@@ -155,7 +155,7 @@ async def plan_import(
     remaining = iter(numbers)
     for _ in range(0, len(numbers), _IMPORT_KEYS):
         chosen = list(islice(remaining, _IMPORT_KEYS))
-        async with aclosing(_current(planner, [records.key(each) for each in chosen])) as current:
+        async with aclosing(_current(planner, [records.key(number) for number in chosen])) as current:
             for number in chosen:
                 now, wanted = await anext(current), records.take(number)
                 if isinstance(now, OmissionReason):
@@ -206,12 +206,12 @@ async def plan_undo(planner: Planner, receipt: PlanReceipt) -> Plan:
         for key in keys:
             together = [key, partners[key]] if key in partners else [key]
             found = [await anext(firsts), await anext(seconds)] if key in partners else [await anext(firsts)]
-            states = [each for each in found if each is not None]
+            states = [state for state in found if state is not None]
             if len(states) < len(found):
                 _omit_all(planner, together, OmissionReason.FORBIDDEN)
-            elif all(_content(each.left) == _content(each.right) for each in states):
+            elif all(_content(state.left) == _content(state.right) for state in states):
                 planner.plan.same += len(states)
-            elif any(_digest_of(each.left) != receipt.written[each.key] for each in states):
+            elif any(_digest_of(state.left) != receipt.written[state.key] for state in states):
                 _omit_all(planner, together, OmissionReason.CHANGED_SINCE)
             else:
                 await _set_together(planner, *states)
@@ -225,12 +225,12 @@ async def missing_in(
     """Those of the sorted ``sides`` whose keys the reader does not have below its prefix."""
     async with aclosing(sides), aclosing(reader.pairs()) as pairs:
         pair = await anext(pairs, None)
-        async for each in sides:
-            key = reader.prefix + each.key
+        async for state in sides:
+            key = reader.prefix + state.key
             while pair is not None and pair.key < key:
                 pair = await anext(pairs, None)
             if pair is None or pair.key != key:
-                yield each
+                yield state
 
 
 class _Records:
@@ -341,7 +341,7 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
 
 async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int]) -> list[bytes]:
     """The deepest folder that has all keys of a file, or else its top folders, in order."""
-    first, last = (records.key(each).split(b"/")[:-1] for each in (numbers[0], numbers[-1]))
+    first, last = (records.key(number).split(b"/")[:-1] for number in (numbers[0], numbers[-1]))
     common = b""
     for one, other in zip(first, last, strict=False):
         if one != other or one == b"0":  # a list with one item may have had more
@@ -379,11 +379,11 @@ def _omit_all(planner: Planner, keys: Sequence[bytes], reason: OmissionReason) -
 
 async def _set_together(planner: Planner, *states: KeyDifference) -> None:
     """Give whole keys their right sides, all or none. So a key that moves is never under both names, or neither."""
-    decisions = [await planner.decide(each.key, each.left, each.right, is_own_lease=True) for each in states]
-    reasons = [each for each in decisions if isinstance(each, OmissionReason)]
-    changes = [each for each in decisions if isinstance(each, PlannedChange)]
+    decisions = [await planner.decide(state.key, state.left, state.right, is_own_lease=True) for state in states]
+    reasons = [decision for decision in decisions if isinstance(decision, OmissionReason)]
+    changes = [decision for decision in decisions if isinstance(decision, PlannedChange)]
     if reasons:
-        existing = next((each for each in states if each.left is not None), states[0])
+        existing = next((state for state in states if state.left is not None), states[0])
         planner.plan.omit(existing.key, reasons[0])
     elif changes:
         planner.add(*changes)
@@ -424,7 +424,7 @@ async def _named_sides(
     planner: Planner, target: bytes, source: bytes, revision: int, names: Sequence[bytes]
 ) -> AsyncGenerator[KeyDifference, None]:
     """Like :func:`_sides`. The keys that must not be read are noted as left out."""
-    async with aclosing(_current(planner, [target + each for each in names])) as current:
+    async with aclosing(_current(planner, [target + name for name in names])) as current:
         skipped = 0
         here = await anext(current, None)
         while isinstance(here, OmissionReason):  # the revision may not be known yet
@@ -432,7 +432,7 @@ async def _named_sides(
             skipped += 1
             here = await anext(current, None)
         rest = names[skipped:]
-        originals = planner.access.read([source + each for each in rest], revision or planner.plan.revision)
+        originals = planner.access.read([source + name for name in rest], revision or planner.plan.revision)
         async with aclosing(originals):
             for name in rest:
                 there = await anext(originals)
@@ -452,15 +452,15 @@ async def _sides(
     if choice.names is not None:
         names = sorted(set(choice.names))
         async with aclosing(_named_sides(planner, target, source, revision, names)) as keys:
-            async for each in keys:
-                if choice.accepts(each):
-                    yield each
+            async for state in keys:
+                if choice.accepts(state):
+                    yield state
                 await planner.advance(len(names))
         return
     channel, now = planner.channel, await planner.begin(target)
     left, right = RangeReader(channel, target, now), RangeReader(channel, source, revision or now)
     async with aclosing(side_by_side(left, right)) as keys:
-        async for each in keys:
-            if choice.accepts(each):
-                yield each
+        async for state in keys:
+            if choice.accepts(state):
+                yield state
             await planner.advance(max(left.count, right.count))

@@ -25,7 +25,7 @@ class TransactionProbe:
     async def changed_key(self, revision: int = 0) -> bytes | None:
         """A key that makes a condition false at a revision, or now; None if all conditions are true."""
         conditions = self._request.compare
-        reads = [_first(each, revision) for each in conditions]
+        reads = [_first(condition, revision) for condition in conditions]
         for read in reads:
             if read.range_end:
                 read.min_mod_revision = self._planned + 1
@@ -48,8 +48,8 @@ class TransactionProbe:
         Raises:
             CompactedError: the revisions that would show it have been compacted.
         """
-        response = await self._read([_first(each, 0) for each in self._request.compare])
-        if any(each.mod_revision for each in self._request.compare):
+        response = await self._read([_first(condition, 0) for condition in self._request.compare])
+        if any(condition.mod_revision for condition in self._request.compare):
             candidates = {await self._last_replaced_at(earlier, response.header.revision)}
         else:  # it only creates keys
             candidates = {pair.create_revision for pair in _pairs(response) if pair is not None}
@@ -71,21 +71,21 @@ class TransactionProbe:
         return high
 
     async def _has_old_keys(self, revision: int) -> bool:
-        reads = [_first(each, revision) for each in self._request.compare]
+        reads = [_first(condition, revision) for condition in self._request.compare]
         for read in reads:
             read.max_mod_revision = self._planned
         return any(pair is not None for pair in _pairs(await self._read(reads)))
 
     async def _is_result(self, revision: int) -> bool:
         """Whether this revision has written what the transaction writes, and lacks what it deletes."""
-        reads = [_first(each, revision) for each in self._request.compare]
+        reads = [_first(condition, revision) for condition in self._request.compare]
         for read in reads:
             read.keys_only = False
         results = zip(self._request.success, _pairs(await self._read(reads)), strict=True)
         return all(_has_caused(operation, pair, revision) for operation, pair in results)
 
     async def _read(self, reads: Sequence[pb.RangeRequest]) -> pb.TxnResponse:
-        request = pb.TxnRequest(success=[pb.RequestOp(request_range=each) for each in reads])
+        request = pb.TxnRequest(success=[pb.RequestOp(request_range=read) for read in reads])
         return await self._channel.unary(REPEATABLE_TXN, request)
 
 
@@ -104,4 +104,4 @@ def _has_caused(operation: pb.RequestOp, pair: KeyValue | None, revision: int) -
 
 
 def _pairs(response: pb.TxnResponse) -> list[KeyValue | None]:
-    return [next(iter(each.response_range.kvs), None) for each in response.responses]
+    return [next(iter(result.response_range.kvs), None) for result in response.responses]

@@ -183,4 +183,4 @@ class Plan:
 def name_of(key: bytes) -> str:
     """A key for a message. Characters that could control a terminal are escaped."""
     text = key.decode(errors="backslashreplace")
-    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
+    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)

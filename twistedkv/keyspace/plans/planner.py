@@ -66,7 +66,7 @@ class _Unit:
     @property
     def name(self) -> bytes:
         """The key; of a move, the one that exists."""
-        return next((each for each in self.changes if each.before is not None), self.changes[0]).key
+        return next((change for change in self.changes if change.before is not None), self.changes[0]).key
 
 
 @dataclass(kw_only=True, eq=False)
@@ -174,7 +174,8 @@ class Planner:
 
         They reach the plan and ``on_change`` in :meth:`advance` or :meth:`finish`, if the server would accept them.
         """
-        self._wait(_Unit([replace(each, before=_detached(each.before)) if each.before else each for each in changes]))
+        copies = [replace(change, before=_detached(change.before)) if change.before else change for change in changes]
+        self._wait(_Unit(copies))
 
     def delete_next(self, pair: KeyValue) -> None:
         """Delete a key of a range, all of whose keys are passed in order. Neighbours are deleted by one operation."""
@@ -196,7 +197,7 @@ class Planner:
             if not joined:
                 return plan
             longest, largest = max(joined, key=len), max(joined, key=units.request_bytes)
-            keys = [each.key for each in units.request(longest).compare]
+            keys = [compare.key for compare in units.request(longest).compare]
             if not await self._allows_operations(keys):
                 usual = USUAL_TXN_OPS * len(longest) // len(keys)
                 max_units = usual if len(longest) > usual else len(longest) // 2
@@ -223,8 +224,8 @@ class Planner:
     async def _admit(self) -> None:
         """Move the waiting units into the plan, except those that the server would refuse."""
         units, self._waiting, self._waiting_bytes = self._waiting, [], 0
-        has_runs = any(each.is_next for each in units) and all(map(_is_deletion, units))
-        if has_runs and await self.access.may_write_span([each.name for each in units]):
+        has_runs = any(unit.is_next for unit in units) and all(map(_is_deletion, units))
+        if has_runs and await self.access.may_write_span([unit.name for unit in units]):
             self._add_runs(units)
         elif units:
             await self._add_each(await self._permitted(units))
@@ -234,8 +235,8 @@ class Planner:
     async def _permitted(self, units: Sequence[_Unit]) -> list[_Unit]:
         """The units for which the user has the permissions. The others are noted as left out."""
         # The two names of a move are tried separately, because the user may lack the keys between their folders.
-        refused = await self.access.unwritable([each.changes[0].key for each in units])
-        refused |= await self.access.unwritable([other.key for each in units for other in each.changes[1:]])
+        refused = await self.access.unwritable([unit.changes[0].key for unit in units])
+        refused |= await self.access.unwritable([other.key for unit in units for other in unit.changes[1:]])
         attached = {
             change.key: change.after.lease
             for unit in units
@@ -246,7 +247,7 @@ class Planner:
         refused |= {key for key, lease in attached.items() if lease in unusable}
         permitted = []
         for unit in units:
-            if refused and any(each.key in refused for each in unit.changes):
+            if refused and any(change.key in refused for change in unit.changes):
                 self.plan.omit(unit.name, OmissionReason.FORBIDDEN)
             else:
                 permitted.append(unit)
@@ -254,7 +255,7 @@ class Planner:
 
     async def _add_each(self, units: Sequence[_Unit]) -> None:
         """Add the units that fit into a request."""
-        requests = [_request(each.changes) for each in units]
+        requests = [_request(unit.changes) for unit in units]
         max_bytes = await self.access.largest_fitting(set(map(len, requests)), units[0].name) if units else 0
         for unit, request in zip(units, requests, strict=True):
             if len(request) > max_bytes:
@@ -265,7 +266,7 @@ class Planner:
                 self._note(change)
                 await self._pause_after_check(change)
             if len(unit.changes) > 1:
-                self.plan.pair(*(each.key for each in unit.changes))
+                self.plan.pair(*(change.key for change in unit.changes))
 
     def _add_runs(self, units: Sequence[_Unit]) -> None:
         """Add deletions. A condition fails if a key in its range was changed or created since the plan's revision."""
@@ -323,7 +324,7 @@ def _detached(pair: KeyValue) -> KeyValue:
 
 
 def _is_deletion(unit: _Unit) -> bool:
-    return all(each.after is None for each in unit.changes)
+    return all(change.after is None for change in unit.changes)
 
 
 def _request(changes: Sequence[PlannedChange]) -> bytes:

@@ -53,8 +53,8 @@ class OutputSanitizer:
     """
 
     def __init__(self, secrets: Iterable[str] = ()) -> None:
-        hidden = {each for each in secrets if len(each) >= _MIN_SECRET_LENGTH}
-        self._patterns = [re.compile("".join(map(_spellings, each)), re.IGNORECASE) for each in hidden]
+        hidden = {secret for secret in secrets if len(secret) >= _MIN_SECRET_LENGTH}
+        self._patterns = [re.compile("".join(map(_spellings, secret)), re.IGNORECASE) for secret in hidden]
         self.needed_bytes = MAX_OUTPUT_BYTES + _MARGIN + _MAX_ESCAPE_BYTES * max(map(len, hidden), default=0)
 
     def of(self, summary: str, output: bytes = b"") -> str:

@@ -64,15 +64,15 @@ class CheckTarget:
     def secrets(self) -> Iterator[str]:
         """The query, long parts of the path and the values of the headers, and the parts that a server may repeat."""
         parameters = self.query.split("&")
-        values = [each.partition("=")[2] for each in parameters]
+        values = [parameter.partition("=")[2] for parameter in parameters]
         tokens = _TOKEN_IN_PATH.findall(self.path) if self.kind == "http" else []
-        for each in (self.query, *parameters, *values, *tokens):
-            yield from (each, unquote(each), unquote_plus(each))
-        for each in self.headers.values():
-            yield each
-            for part in re.split("[,;]", each):  # of a list, such as cookies
+        for secret in (self.query, *parameters, *values, *tokens):
+            yield from (secret, unquote(secret), unquote_plus(secret))
+        for header in self.headers.values():
+            yield header
+            for part in re.split("[,;]", header):  # of a list, such as cookies
                 yield from (part.strip(), part.partition("=")[2].strip('"= '))
-            scheme, _, credentials = each.partition(" ")
+            scheme, _, credentials = header.partition(" ")
             yield credentials.strip("= ")
             if scheme.lower() == "basic":  # RFC 7617
                 with suppress(ValueError):

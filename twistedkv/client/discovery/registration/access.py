@@ -80,17 +80,19 @@ class RegistrationPermissions:
 
     async def may_register(self, offers: Sequence[RegistrationSpec]) -> bool:
         """Whether the user may write the keys of these offers, which are of one service."""
-        return await self._may_write([each.key for each in offers])
+        return await self._may_write([spec.key for spec in offers])
 
     async def examine(self, by_service: Mapping[str, Sequence[RegistrationSpec]]) -> set[str]:
         """Ask the cluster about these services, log what is new, and return the services for which it is."""
         services, found = list(by_service), dict[str, ServiceAccess]()
         for start in range(0, len(services), _MAX_ASKED):
             asked = services[start : start + _MAX_ASKED]
-            answers = await all_of([Deferred.fromCoroutine(self._ask(each, by_service[each])) for each in asked])
+            answers = await all_of([Deferred.fromCoroutine(self._ask(name, by_service[name])) for name in asked])
             found.update(zip(asked, answers, strict=True))
         changed = {service: access for service, access in found.items() if access is not self.of(service)}
-        self._limited = {name: each for name, each in (self._limited | found).items() if each is not ServiceAccess.ALL}
+        self._limited = {
+            name: level for name, level in (self._limited | found).items() if level is not ServiceAccess.ALL
+        }
         for service, access in found.items():
             if access is ServiceAccess.ALL:
                 self._due_s.pop(service, None)
@@ -103,7 +105,7 @@ class RegistrationPermissions:
     async def _ask(self, service: str, offers: Sequence[RegistrationSpec]) -> ServiceAccess:
         if not await self.may_register(offers):
             return ServiceAccess.NONE
-        if service and not await self._may_write([key for each in offers for key in each.status_keys]):
+        if service and not await self._may_write([key for spec in offers for key in spec.status_keys]):
             return ServiceAccess.NO_STATUS
         return ServiceAccess.ALL
 
@@ -139,6 +141,6 @@ def _log_changes(changed: Mapping[str, ServiceAccess]) -> None:
 
 
 def _prefixes(folder: str, services: Iterable[str]) -> str:
-    prefixes = [f"{folder}/{each}/" for each in sorted(services)]
+    prefixes = [f"{folder}/{service}/" for service in sorted(services)]
     more = f" and {len(prefixes) - _MAX_NAMED} more" if len(prefixes) > _MAX_NAMED else ""
     return f"the prefix{'es' if len(prefixes) > 1 else ''} {', '.join(prefixes[:_MAX_NAMED])}{more}"

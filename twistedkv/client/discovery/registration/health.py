@@ -71,12 +71,12 @@ class HealthAggregator:
     @property
     def is_passing(self) -> bool:
         """Whether all checks pass."""
-        return all(each.is_passing for each in self.results)
+        return all(result.is_passing for result in self.results)
 
     @property
     def has_results(self) -> bool:
         """Whether each check has run at least once."""
-        return all(each.health.has_result for each in self._running)
+        return all(running.health.has_result for running in self._running)
 
     def run(self, checks: Sequence[Check], is_trusted: bool) -> None:
         """Run these checks from now on. Those that are already running go on undisturbed.
@@ -87,7 +87,7 @@ class HealthAggregator:
         """
         before, self._running = self._running, []
         for check in checks:
-            running = next((each for each in before if each.check == check), None)
+            running = next((running for running in before if running.check == check), None)
             if running is None:
                 running = self._prepare(check, is_trusted)
             else:
@@ -122,7 +122,7 @@ class HealthAggregator:
             if running.health.result.is_passing:
                 _cancel(running.trial)
         results = self._current()
-        if [each.is_passing for each in results] != [each.is_passing for each in self.results]:
+        if [result.is_passing for result in results] != [result.is_passing for result in self.results]:
             self._publish(results)
         elif _faults(results) != _faults(self.results) and not _is_active(self._resting):
             self._resting = self._reactor.callLater(OUTPUT_INTERVAL_S, self._update)
@@ -134,13 +134,13 @@ class HealthAggregator:
 
     def _current(self) -> tuple[CheckResult, ...]:
         """The results, in which a name that is taken gets a number: ``http``, ``http-2``."""
-        own_names = {each.result.name for each in self._running}
+        own_names = {running.result.name for running in self._running}
         by_name: dict[str, CheckResult] = {}
         for running in self._running:
             name = running.result.name
             if name in by_name:
                 numbered = (f"{running.result.name}-{number}" for number in count(2))
-                name = next(each for each in numbered if each not in by_name and each not in own_names)
+                name = next(name for name in numbered if name not in by_name and name not in own_names)
             by_name[name] = replace(running.result, name=name)
         return tuple(by_name.values())
 
@@ -150,7 +150,7 @@ class HealthAggregator:
 
 
 def _faults(results: Sequence[CheckResult]) -> list[str]:
-    return [each.output for each in results if not each.is_passing]
+    return [result.output for result in results if not result.is_passing]
 
 
 def _is_active(call: IDelayedCall | None) -> bool:

@@ -74,13 +74,13 @@ class _Registrar(PersistentTask):
         self._in_task = runs_in_task()
         self._writer = RegistrationWriter(self._channel, self._ttl_s)
         self._has_failed_to_leave = False
-        if any(each.checks for each in self._offers):
+        if any(spec.checks for spec in self._offers):
             await self.check_permission()
         self._is_running = True
         try:
             for offer in self._offers:
                 self._add(offer)
-            if any(each.checks for each in self._offers):
+            if any(spec.checks for spec in self._offers):
                 self._succeeded()  # the program may only pass its checks inside the block
             await super()._persist()
         except CancelledError:
@@ -183,13 +183,13 @@ class _Registrar(PersistentTask):
         if watched == self._watched or not self._is_running:
             return
         self._watched = watched
-        self._by_key = {key: each for each in claims.values() for key in (each.offer.key, *each.offer.status_keys)}
+        self._by_key = {key: state for state in claims.values() for key in (state.offer.key, *state.offer.status_keys)}
         keys, status_keys = [], []
         for service, offers in self._writer.offers_by_service().items():
             if permissions.of(service) is not ServiceAccess.NONE:
-                keys.append([each.key for each in offers])
+                keys.append([spec.key for spec in offers])
             if service and permissions.of(service) is ServiceAccess.ALL:
-                status_keys.append([key for each in offers for key in each.status_keys])
+                status_keys.append([key for spec in offers for key in spec.status_keys])
         self._key_watches.follow(keys)
         self._status_watches.follow(status_keys)
 
@@ -289,7 +289,7 @@ class RegistrationSet(_Registrar):
         if not self._is_running:
             return
         claims = self._writer.claims
-        for key in claims.keys() - {each.key for each in offers}:
+        for key in claims.keys() - {spec.key for spec in offers}:
             claim = claims[key]
             if claim.phase is RegistrationPhase.OFFERED:
                 claim.leave()
@@ -312,8 +312,8 @@ class RegistrationSet(_Registrar):
         """
         while True:
             await self._flushes.add()
-            verdicts = [each.verdict for each in self._writer.claims.values()]
-            if all(each.is_passing if must_pass else each.has_results for each in verdicts):
+            verdicts = [state.verdict for state in self._writer.claims.values()]
+            if all(health.is_passing if must_pass else health.has_results for health in verdicts):
                 return
 
     async def leave(self) -> None:
@@ -345,4 +345,4 @@ def _checks_in(check: Checks) -> tuple[Check, ...]:
         return ()
     is_one = isinstance(check, str) or callable(check) or not isinstance(check, Iterable)
     several: Iterable[_OneCheck] = [check] if is_one else check  # type: ignore[assignment, list-item]
-    return tuple(each if isinstance(each, Check) else Check(each) for each in several)
+    return tuple(check if isinstance(check, Check) else Check(check) for check in several)

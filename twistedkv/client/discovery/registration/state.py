@@ -102,7 +102,7 @@ class RegistrationState:
     @property
     def leases(self) -> set[int]:
         """Those of the key and its report."""
-        return {each.lease for each in self._known.values()}
+        return {pair.lease for pair in self._known.values()}
 
     @property
     def _is_disabled(self) -> bool:
@@ -167,14 +167,14 @@ class RegistrationState:
 
     def request(self, operations: Sequence[RequestOp], has_status: bool) -> TxnRequest:
         """The transaction for these operations. Pass its response to :meth:`answered`."""
-        if any(each.request_put.key == self.offer.key for each in operations):
+        if any(operation.request_put.key == self.offer.key for operation in operations):
             self._put = None
         self.revision = 0  # the response may get lost
-        keys = [Key(each) for each in (self.offer.key, *(self.offer.status_keys if has_status else ()))]
+        keys = [Key(name) for name in (self.offer.key, *(self.offer.status_keys if has_status else ()))]
         return TxnRequest(
-            compare=[each.mod_revision == self._known.get(each.name, KeyValue()).mod_revision for each in keys],
+            compare=[key.mod_revision == self._known.get(key.name, KeyValue()).mod_revision for key in keys],
             success=operations,
-            failure=[each.get() for each in keys],
+            failure=[key.get() for key in keys],
         )
 
     def answered(self, request: TxnRequest, response: TxnResponse, revision: int) -> None:
@@ -186,7 +186,7 @@ class RegistrationState:
             return
         was_disabled = self._is_disabled
         # Copies, because a part of a message keeps the whole message in memory.
-        found = (pair for each in response.responses for pair in each.response_range.kvs)
+        found = (pair for result in response.responses for pair in result.response_range.kvs)
         self._known = {pair.key: KeyValue.FromString(pair.SerializeToString()) for pair in found}
         if self._is_disabled and not was_disabled:
             _log.info("{what} is in maintenance; `tkv service enable` ends that", what=self._what)

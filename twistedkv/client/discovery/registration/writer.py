@@ -104,7 +104,7 @@ class RegistrationWriter:
                     break
                 await self._write(batch)
             self._forget_unused()
-        if self.claims and all(self._access(each) is ServiceAccess.NONE for each in self.claims.values()):
+        if self.claims and all(self._access(state) is ServiceAccess.NONE for state in self.claims.values()):
             raise PermissionDeniedError
 
     async def revoke(self) -> None:
@@ -118,12 +118,12 @@ class RegistrationWriter:
 
     def when_lease_is_lost(self) -> Deferred[None]:
         """Never fires if there is nothing that needs a lease."""
-        is_needed = any(self._access(each) is not ServiceAccess.NONE for each in self.claims.values())
+        is_needed = any(self._access(state) is not ServiceAccess.NONE for state in self.claims.values())
         return self.lease.when_lost() if is_needed else Deferred()
 
     def _forget_unused(self) -> None:
         if len(self._own_leases) > 1:
-            self._own_leases &= {self.lease.id}.union(*(each.leases for each in self.claims.values()))
+            self._own_leases &= {self.lease.id}.union(*(state.leases for state in self.claims.values()))
         if self.permissions.limits:
             self.permissions.keep_only(self.offers_by_service())
 
@@ -136,7 +136,7 @@ class RegistrationWriter:
 
     async def _next_batch(self) -> list[_Write]:
         """The next writes. They are chosen only when there is a lease, so that they have the checks' latest results."""
-        if not self.lease.is_alive and any(self._access(each) is not ServiceAccess.NONE for each in self._due):
+        if not self.lease.is_alive and any(self._access(state) is not ServiceAccess.NONE for state in self._due):
             await self._replace_lease()
         batch: list[_Write] = []
         for claim in list(self._due):
@@ -177,8 +177,8 @@ class RegistrationWriter:
         except LeaseNotFoundError:  # somebody has revoked it, or a backup was restored
             self.lease.abandon()
         except PermissionDeniedError:
-            if not await self._examine({each.claim.offer.service for each in batch}):
-                if any(self.lease.id in each.leases for each in self.claims.values()):
+            if not await self._examine({write.claim.offer.service for write in batch}):
+                if any(self.lease.id in state.leases for state in self.claims.values()):
                     # A put needs the permission for all keys of its lease, so the fault is with another service.
                     self.lease.abandon()
                 raise
@@ -187,7 +187,7 @@ class RegistrationWriter:
             raise
 
     async def _send(self, batch: Sequence[_Write]) -> None:
-        request = TxnRequest(success=[RequestOp(request_txn=each.request) for each in batch])
+        request = TxnRequest(success=[RequestOp(request_txn=write.request) for write in batch])
         try:
             response = await self._channel.unary(TXN, request)
         except (TooManyOpsError, RequestTooLargeError):  # the server has lower limits than usual
@@ -206,7 +206,7 @@ class RegistrationWriter:
         writes = []
         for claim in self._due:
             if self._access(claim) is not ServiceAccess.NONE and not claim.is_wanted:
-                deletes = [each for each in self._operations(claim) if each.HasField("request_delete_range")]
+                deletes = [op for op in self._operations(claim) if op.HasField("request_delete_range")]
                 writes.append(self._prepare(claim, deletes))
         for start in range(0, len(writes), _MAX_BATCH):
             with suppress(KVError):
@@ -219,7 +219,7 @@ class RegistrationWriter:
         offers = self.offers_by_service()
         if not self.permissions.limits:  # all services at once, so that one line names them
             services = offers
-        changed = await self.permissions.examine({each: offers[each] for each in services if each in offers})
+        changed = await self.permissions.examine({name: offers[name] for name in services if name in offers})
         for claim in self.claims.values():
             if claim.offer.service not in changed:
                 continue

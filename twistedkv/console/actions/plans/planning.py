@@ -93,8 +93,8 @@ class PlanRequest:
             yield line
             return
         async with aclosing(follow(self._session, self._session.jobs.apply(line["plan"]))) as states:
-            async for each in states:
-                yield each
+            async for state in states:
+                yield state
 
     def reserve(self, size_bytes: int) -> None:
         """Account for input of the plan, such as a file. Raises an error if the console does not have the memory."""

@@ -47,8 +47,8 @@ def describe_subject(subject: JobSubject, place: bytes) -> dict[str, object]:
 def describe_omitted(omitted: Mapping[OmissionReason, OmittedKeys]) -> list[object]:
     """The keys that are left out, for each reason."""
     return [
-        {"reason": reason.value, "count": each.count, "names": [base64_of(key) for key in each.keys]}
-        for reason, each in omitted.items()
+        {"reason": reason.value, "count": group.count, "names": [base64_of(key) for key in group.keys]}
+        for reason, group in omitted.items()
     ]
 
 

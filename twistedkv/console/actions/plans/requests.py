@@ -33,11 +33,13 @@ def restore_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Line
     if other == prefix:
         past = _past_of(revision, prefix, choice)
         return planning.lines(
-            JobSubject(JobKind.REVERT), lambda each: kinds.plan_revert(each, prefix, revision, choice), past
+            JobSubject(JobKind.REVERT), lambda planner: kinds.plan_revert(planner, prefix, revision, choice), past
         )
     if revision:
         raise RPCError(Code.INVALID_ARGUMENT, "keys can be copied from another folder only as they are now")
-    return planning.lines(JobSubject(JobKind.COPY), lambda each: kinds.plan_copy_over(each, other, prefix, choice))
+    return planning.lines(
+        JobSubject(JobKind.COPY), lambda planner: kinds.plan_copy_over(planner, other, prefix, choice)
+    )
 
 
 def bring_back(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
@@ -63,7 +65,9 @@ def import_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines
         target=bytes_of(parameters, "to"),
         nested=parameter_of(parameters, "nested", str, "") or None,
     )
-    return planning.lines(JobSubject(JobKind.IMPORT), lambda each: plan_upload(each, session, upload, planning.reserve))
+    return planning.lines(
+        JobSubject(JobKind.IMPORT), lambda planner: plan_upload(planner, session, upload, planning.reserve)
+    )
 
 
 def copy_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
@@ -75,24 +79,24 @@ def copy_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     if not target:
         raise RPCError(Code.INVALID_ARGUMENT, "the new name is empty")
     subject = JobSubject(JobKind.RENAME if moves else JobKind.COPY, source=source, target=target)
-    return planning.lines(subject, lambda each: kinds.plan_copy(each, source, target, choice, moves=moves))
+    return planning.lines(subject, lambda planner: kinds.plan_copy(planner, source, target, choice, moves=moves))
 
 
 def delete_level(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Delete all keys with ``prefix``."""
     planning = PlanRequest(session, parameters)
     prefix = bytes_of(parameters, "prefix")
-    return planning.lines(JobSubject(JobKind.DELETE), lambda each: kinds.plan_delete(each, prefix))
+    return planning.lines(JobSubject(JobKind.DELETE), lambda planner: kinds.plan_delete(planner, prefix))
 
 
 def save_edits(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Save ``edits``. Each has a ``name``, a ``value`` or null to delete the key, and maybe ``seen`` and ``lease``."""
     planning = PlanRequest(session, parameters)
-    edits = {bytes_of(each, "name"): _edit_of(each) for each in objects_of(parameters, "edits")}
+    edits = {bytes_of(edit, "name"): _edit_of(edit) for edit in objects_of(parameters, "edits")}
     if b"" in edits:
         raise RPCError(Code.INVALID_ARGUMENT, "the name of a key is empty")
-    kind = JobKind.DELETE if all(each.value is None for each in edits.values()) else JobKind.SAVE
-    return planning.lines(JobSubject(kind), lambda each: kinds.plan_edits(each, edits))
+    kind = JobKind.DELETE if all(edit.value is None for edit in edits.values()) else JobKind.SAVE
+    return planning.lines(JobSubject(kind), lambda planner: kinds.plan_edits(planner, edits))
 
 
 def undo_job(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
@@ -102,7 +106,7 @@ def undo_job(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     receipt = session.jobs.receipt_of(job)
     subject = replace(job.subject, undone=job.subject.undone + 1, undoes=job.id)
     past = SourceRevision(receipt.revision, next(iter(receipt.written), job.place))
-    return planning.lines(subject, lambda each: kinds.plan_undo(each, receipt), past)
+    return planning.lines(subject, lambda planner: kinds.plan_undo(planner, receipt), past)
 
 
 def _choice_of(parameters: Mapping[str, Any]) -> KeySelection:
@@ -110,7 +114,7 @@ def _choice_of(parameters: Mapping[str, Any]) -> KeySelection:
     if "names" in parameters:
         return KeySelection(names=bytes_list_of(parameters, "names"))
     words = words_of(bytes_of(parameters, "filter", ""))
-    return KeySelection(accepts=lambda each: is_shown(words, each)) if words else EVERYTHING
+    return KeySelection(accepts=lambda difference: is_shown(words, difference)) if words else EVERYTHING
 
 
 def _past_of(revision: int, prefix: bytes, choice: KeySelection) -> SourceRevision:
