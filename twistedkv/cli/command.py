@@ -209,7 +209,7 @@ class LazyGroup(Group):
 
 
 def _synopsis_of_global_options(ctx: click.Context, width: int) -> list[str]:
-    """Their names and defaults, for readers and programs that search the help. ``tkv options`` explains them."""
+    """The global options' names and defaults, for those who search the help. ``tkv options`` explains them."""
     with_values, flags, with_defaults = [], [], []
     for option in GLOBAL_OPTIONS:
         usage, text = option.get_help_record(ctx) or ("", "")

@@ -1,4 +1,4 @@
-"""How a command fails: etcdctl's exit statuses, and errors in one line."""
+"""Reports a command's failure with etcdctl's exit status and a one-line error."""
 
 from __future__ import annotations
 

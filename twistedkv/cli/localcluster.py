@@ -63,7 +63,7 @@ class _StopRequested(BaseException):
 
 
 class ClusterMember(NamedTuple):
-    """One member and its files."""
+    """One member of a local cluster, and its files."""
 
     name: str
     directory: Path  # absolute
@@ -92,7 +92,7 @@ class ClusterMember(NamedTuple):
 
     @property
     def pid_file(self) -> Path:
-        """Has the process id of the last start."""
+        """The file with the process id of the last start."""
         return self.directory / "pid"
 
 

@@ -58,7 +58,7 @@ def member_settings() -> Mapping[str, RawSetting]:
 
 
 def taken_settings() -> Mapping[str, RawSetting]:
-    """Those of :func:`member_settings` that the command has got as options."""
+    """The subset of :func:`member_settings` that the command has received as options."""
     settings: Mapping[str, RawSetting] = click.get_current_context().meta.get(_TAKEN, {})
     return settings
 

@@ -120,5 +120,5 @@ def table_lines(titles: Sequence[str], rows: Sequence[Sequence[str]], numbers: S
 
 
 def key_count(count: int) -> str:
-    """Such as ``1 key`` and ``1,000 keys``."""
+    """Format a number of keys, such as ``1 key`` and ``1,000 keys``."""
     return f"{count:,} {'key' if count == 1 else 'keys'}"

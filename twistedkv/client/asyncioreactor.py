@@ -29,7 +29,7 @@ def _log_client(event: LogEvent) -> None:
 
 
 class LoopReactor(AsyncioSelectorReactor):
-    """Runs on the asyncio loop that is running now, from the start until :meth:`close`. It never stops that loop."""
+    """A reactor on the current asyncio loop, from its creation until :meth:`close`. It never stops that loop."""
 
     _registerAsIOThread = False  # of twisted.python.threadable: another reactor may be the one of the process
     seconds = staticmethod(steady_seconds)
@@ -116,7 +116,7 @@ class ChannelPerLoop:
 
 
 async def _close_with_loop(channel: Channel) -> AsyncGenerator[None, None]:
-    """``asyncio.run`` closes all generators after its tasks have ended. A loop has no other hook for its end."""
+    """Clean up when the loop ends. Its only hook for that: ``asyncio.run`` closes all generators after its tasks."""
     try:
         yield
     finally:

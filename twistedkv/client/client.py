@@ -1,4 +1,4 @@
-"""The client that programs use."""
+"""The asynchronous :class:`Client`, for programs on asyncio or Twisted."""
 
 from __future__ import annotations
 

@@ -110,7 +110,7 @@ class _Reader:
 
 
 def _scalar(event: yaml.ScalarEvent) -> object:
-    """Source: go-yaml ``resolve.go``."""
+    """Resolve a scalar to its type. Source: go-yaml ``resolve.go``."""
     text = event.value
     if event.tag == _TAG + "binary":
         try:

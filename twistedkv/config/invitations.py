@@ -37,7 +37,7 @@ _PIECE: Final = r"[\w-]{40}"  # hardly the name of a file, but perhaps a part of
 
 @dataclass(frozen=True, slots=True)
 class InvitationToken:
-    """An invitation, which ``repr`` does not show."""
+    """The token of an invitation, which ``repr`` does not show."""
 
     invitation: Invitation = field(repr=False)
     is_replica: bool = False  # the line that was read has --replica
@@ -45,7 +45,7 @@ class InvitationToken:
 
     @property
     def text(self) -> str:
-        """One word that needs no quotes."""
+        """The token as one word that needs no quotes."""
         content = self.invitation.SerializeToString()
         return TOKEN_PREFIX + urlsafe_b64encode(content + _checksum(content)).decode().rstrip("=")
 
@@ -73,7 +73,7 @@ class InvitationToken:
 
 @dataclass(frozen=True, slots=True)
 class JoinRecord:
-    """What a member keeps of its join, so that the same options start it again."""
+    """The record that a member keeps of its join, so that the same options start it again."""
 
     invitation: str  # a hash of its certificate
     address: str
@@ -82,12 +82,12 @@ class JoinRecord:
 
     @staticmethod
     def file(data_dir: Path) -> Path:
-        """The member writes this file when it has its certificates."""
+        """The path of the record. The member writes it when it has its certificates."""
         return data_dir / "pki" / "joined.json"
 
     @classmethod
     def read(cls, data_dir: Path) -> JoinRecord | None:
-        """None if the member has not joined.
+        """Read the record; None if the member has not joined.
 
         Raises:
             ValueError: the file cannot be read.
@@ -131,7 +131,7 @@ def urls_at(address: str) -> dict[str, str]:
 
 
 def _decode(encoded: str) -> Invitation | None:
-    """The invitation in a token without its prefix; None if the token is incomplete or damaged."""
+    """The invitation in a token without its prefix; None if the token is incomplete or corrupt."""
     from google.protobuf.message import DecodeError
 
     from twistedkv.pb.certificates_pb2 import Invitation

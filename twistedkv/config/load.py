@@ -307,7 +307,7 @@ class _Checks:
             self._require(flag, f"{prefix}trusted-ca-file")
 
     def _check_certificates(self, prefix: str, urls: Iterable[MemberURL]) -> None:
-        """Source: etcd ``client/pkg/transport/listener.go``."""
+        """Check the options for certificates. Source: etcd ``client/pkg/transport/listener.go``."""
         self._require_both(f"{prefix}cert-file", f"{prefix}key-file")
         if any(url.secure for url in urls):
             self._require(f"{prefix}trusted-ca-file", f"{prefix}cert-file")

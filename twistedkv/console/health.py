@@ -1,4 +1,4 @@
-"""Says in a word and in a sentence whether the cluster is healthy."""
+"""Summarizes the cluster's health in one word and one sentence."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from twistedkv.admin.servers import ALARM
 
 
 class ClusterHealth(NamedTuple):
-    """The word for the header of the page, and the reason for it."""
+    """The cluster's health as one word for the header of the page, and the reason for it."""
 
     state: Literal["healthy", "degraded", "no quorum", "alarm", "unreachable"]
     text: str

@@ -33,8 +33,8 @@ FRESH_S: Final = 4.0  # for so long, all pages get the same answer about the hea
 MAX_ROUNDS: Final = 360  # that are kept; then the old ones are merged
 TIMEOUT_S: Final = 3.0  # for a member that hangs, while the page needs the state of the others
 
-_RECENT_ROUNDS: Final = 150  # are never merged
-_OLD_ROUNDS: Final = 120  # at most, after merging
+_RECENT_SAMPLES: Final = 150  # are never merged
+_OLD_SAMPLES: Final = 120  # at most, after merging
 _STANDBY_TIMEOUT_S: Final = 1.0
 _HANDLED: Final = "grpc_server_handled_total"
 _NOT_COUNTED: Final = ("etcdserverpb.Maintenance", "etcdserverpb.Cluster")  # services that the monitor itself calls
@@ -43,7 +43,7 @@ _EVENTS: Final = "etcd_debugging_mvcc_events_total"
 
 
 class MemberCounters(NamedTuple):
-    """Counters of a member at one moment. Those that its metrics lack are None."""
+    """Counters of a member at one point in time. Those that its metrics lack are None."""
 
     time_s: float
     requests: float | None
@@ -66,7 +66,7 @@ class MemberCounters(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class MemberSample:
-    """What a member did since the previous sample; None: no data."""
+    """A member's rates and latencies since the previous sample; None: no data."""
 
     requests_per_s: float | None = None
     latency_ms: float | None = None  # of a read that a majority confirms
@@ -100,21 +100,21 @@ class ClusterSample(NamedTuple):
     members: Mapping[str, MemberSample]
 
 
-def thin_out(rounds: Sequence[ClusterSample]) -> list[ClusterSample]:
-    """Replace all but the latest rounds by their means over periods of equal length."""
-    old, recent = rounds[:-_RECENT_ROUNDS], rounds[-_RECENT_ROUNDS:]
+def thin_out(history: Sequence[ClusterSample]) -> list[ClusterSample]:
+    """Replace all but the latest samples by their means over periods of equal length."""
+    old, recent = history[:-_RECENT_SAMPLES], history[-_RECENT_SAMPLES:]
     # With powers of two, a period consists of whole periods of the last time.
-    period_s = 2 ** math.ceil(math.log2(max(1, (old[-1].time - old[0].time) / (_OLD_ROUNDS - 1))))
+    period_s = 2 ** math.ceil(math.log2(max(1, (old[-1].time - old[0].time) / (_OLD_SAMPLES - 1))))
     return [*(_merged(list(some)) for _, some in groupby(old, lambda sample: sample.time // period_s)), *recent]
 
 
-def _merged(rounds: Sequence[ClusterSample]) -> ClusterSample:
+def _merged(history: Sequence[ClusterSample]) -> ClusterSample:
     members = {}
-    for member in {member for sample in rounds for member in sample.members}:
-        spans = [sample.span for sample in rounds if member in sample.members]
-        columns = zip(*(astuple(sample.members[member]) for sample in rounds if member in sample.members), strict=True)
+    for member in {member for sample in history for member in sample.members}:
+        spans = [sample.span for sample in history if member in sample.members]
+        columns = zip(*(astuple(sample.members[member]) for sample in history if member in sample.members), strict=True)
         members[member] = MemberSample.rounded(*(_mean(values, spans) for values in columns))
-    return ClusterSample(rounds[-1].time, rounds[-1].time - rounds[0].time + rounds[0].span, members)
+    return ClusterSample(history[-1].time, history[-1].time - history[0].time + history[0].span, members)
 
 
 def _mean(values: Iterable[float | None], weights: Iterable[float]) -> float | None:
@@ -147,7 +147,7 @@ class ClusterMonitor:
         self._waiting = DeferredGroup[None]()  # for the next round
         self._connections: dict[Endpoint, Channel] = {}  # for measuring the latency
         self._counters: dict[int, MemberCounters] = {}
-        self._rounds: list[ClusterSample] = []
+        self._history: list[ClusterSample] = []
         self._numbers: Mapping[int, int] = {}  # see number_members
         self._names: Sequence[str] = ()
         self._state: dict[str, object] = {}
@@ -174,16 +174,16 @@ class ClusterMonitor:
     async def follow(self) -> AsyncGenerator[object, None]:
         """Yield the state of the cluster every two seconds, with the new ``samples``, or with all if ``isComplete``."""
         self._followers += 1
-        rounds: list[ClusterSample] | None = None
+        history: list[ClusterSample] | None = None
         sent = 0
         try:
             if self._age_s() >= INTERVAL_S or self._is_refused:
                 await self._next_round()
             while True:
-                if rounds is not self._rounds:  # they have been thinned out
-                    rounds, sent = self._rounds, 0
-                if new := [sample._asdict() for sample in rounds[sent:]]:
-                    is_complete, sent = not sent, len(rounds)
+                if history is not self._history:  # they have been thinned out
+                    history, sent = self._history, 0
+                if new := [sample._asdict() for sample in history[sent:]]:
+                    is_complete, sent = not sent, len(history)
                     yield self._state | {"samples": new, "isComplete": is_complete}
                 else:
                     await self._next_round()
@@ -192,7 +192,7 @@ class ClusterMonitor:
             self._pause.cancel()
 
     def _age_s(self) -> float:
-        return self._channel.reactor.seconds() - self._rounds[-1].time if self._rounds else math.inf
+        return self._channel.reactor.seconds() - self._history[-1].time if self._history else math.inf
 
     def _next_round(self) -> Deferred[None]:
         waiting = self._waiting.add()
@@ -221,9 +221,9 @@ class ClusterMonitor:
     async def _take_samples(self) -> None:
         samples = await self._ask()
         span_s = min(max(self._age_s(), 0.1), 2 * IDLE_INTERVAL_S)  # a longer time is a gap
-        self._rounds.append(ClusterSample(self._channel.reactor.seconds(), round(span_s, 1), samples))
-        if len(self._rounds) > MAX_ROUNDS:
-            self._rounds = thin_out(self._rounds)
+        self._history.append(ClusterSample(self._channel.reactor.seconds(), round(span_s, 1), samples))
+        if len(self._history) > MAX_ROUNDS:
+            self._history = thin_out(self._history)
         self._waiting.fire(None)
 
     async def _ask(self) -> Mapping[str, MemberSample]:

@@ -1,4 +1,4 @@
-"""What the user of a session may do."""
+"""Finds the roles and the readable key ranges of a console session's user."""
 
 from __future__ import annotations
 

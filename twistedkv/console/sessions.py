@@ -1,4 +1,4 @@
-"""Browsers that have signed in."""
+"""The console's sessions: logins, tokens and cookies of browsers."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class SignedOutError(KVError):
 
 @dataclass(eq=False)
 class ConsoleSession:
-    """What a browser may use after it has signed in.
+    """The connection to the cluster and the state that a browser uses after it has signed in.
 
     Attributes:
         channel: makes the calls, as the browser's user.
@@ -197,7 +197,7 @@ class SessionStore:
                 Deferred.fromCoroutine(self._close(session))
 
     async def _close(self, session: ConsoleSession) -> None:
-        """A change that the user has confirmed is completed first."""
+        """Close a session. A change that the user has confirmed is completed first."""
         session.monitor.stop()
         self._closing.add(session)
         await session.jobs.close()

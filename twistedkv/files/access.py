@@ -1,4 +1,4 @@
-"""Who may access a file, so that a file that replaces it gets the same rules."""
+"""Reads and copies file permissions, so that a file that replaces another gets the same ones."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ class FilePermissions:
 
 
 def _known_id(number: int, kind: str) -> int | None:
-    """A user namespace shows each ID that it lacks as that of ``nobody``, who must not be given the file for that."""
+    """Treat the ID of ``nobody`` as unknown: a user namespace shows it for each ID that it lacks."""
     with suppress(OSError):  # there is no /proc
         is_nobody = number == int(Path(f"/proc/sys/kernel/overflow{kind}").read_text())
         if is_nobody and Path(f"/proc/self/{kind}_map").read_text().split() != _ALL_IDS:
@@ -146,6 +146,6 @@ def _change_owner(descriptor: int, user: int, group: int) -> bool:
 
 
 def _raise_unless_refused(error: OSError) -> None:
-    """A full disk is no reason to give up a rule."""
+    """Raise an error unless it is a refusal. A full disk is no reason to give up a permission."""
     if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
         raise error

@@ -71,8 +71,8 @@ def _escaped_like_go(match: re.Match[str]) -> str:
 def timestamp(since_1970_ns: int) -> str:
     """Format a time like Go's RFC3339Nano, in UTC, without trailing zeros."""
     seconds, ns = divmod(since_1970_ns, _NS)
-    moment = (_EPOCH + timedelta(seconds=seconds)).isoformat()[:19]
-    return f"{moment}.{ns:09d}".rstrip("0") + "Z" if ns else moment + "Z"
+    text = (_EPOCH + timedelta(seconds=seconds)).isoformat()[:19]
+    return f"{text}.{ns:09d}".rstrip("0") + "Z" if ns else text + "Z"
 
 
 def loads(text: str) -> Any:

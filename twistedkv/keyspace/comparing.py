@@ -22,7 +22,7 @@ _REPORT_KEYS: Final = 500  # between two reports of progress
 
 @dataclass(frozen=True, slots=True)
 class KeyDifference:
-    """A key on two sides; None where it does not exist."""
+    """A key on both sides of a comparison; None where it does not exist."""
 
     key: bytes  # without the prefix, which may differ, too
     left: KeyValue | None
@@ -79,7 +79,7 @@ async def differences(
 
 
 async def read_keys(channel: Channel, keys: Iterable[bytes], revision: int = 0) -> dict[bytes, KeyValue]:
-    """Those of these keys that exist at a revision; 0 is the latest."""
+    """Read the given keys that exist at a revision; 0 is the latest."""
     found: dict[bytes, KeyValue] = {}
     for batch in split_into_txns(keys, len, MAX_TXN_OPS):
         reads = [pb.RequestOp(request_range=pb.RangeRequest(key=key, revision=revision)) for key in batch]

@@ -20,7 +20,7 @@ class RecordError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class _Foreign:
-    """A format that is not read.
+    """A file format that ``import`` does not read.
 
     Attributes:
         start: matches the beginning of such a file.

@@ -1,7 +1,7 @@
-"""How two values differ, line by line, for the command line and the console.
+"""Computes a line-by-line diff of two values, for the command line and the console.
 
 Different values never look the same, and a diff that leaves out a difference says so. The text has only printable
-characters. Its size is limited by an :class:`DiffLimits`, and the time is linear in the size of the values.
+characters. Its size is limited by a :class:`DiffLimits`, and the time is linear in the size of the values.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _LOOKALIKES: Final = str.maketrans(
 
 
 class DiffMark(StrEnum):
-    """What a line of a diff is."""
+    """The kind of a line in a diff."""
 
     SAME = "same"
     REMOVED = "removed"
@@ -48,7 +48,7 @@ class DiffMark(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class DiffLine:
-    """A line without its end.
+    """A line of a diff, without its line ending.
 
     Attributes:
         pieces: its text in parts, of which every second one is marked as the part that differs.
@@ -60,7 +60,7 @@ class DiffLine:
 
 @dataclass(frozen=True, slots=True)
 class DiffLimits:
-    """How much a diff shows."""
+    """Limits how many lines and characters a diff shows."""
 
     context_lines: int  # before and after changed lines
     changed_lines: int
@@ -73,7 +73,7 @@ PREVIEW: Final = DiffLimits(
 )
 
 
-def line_diff(before: bytes | None, after: bytes | None, extent: DiffLimits = PREVIEW) -> list[DiffLine]:
+def line_diff(before: bytes | None, after: bytes | None, limits: DiffLimits = PREVIEW) -> list[DiffLine]:
     """The lines that differ, with a little context; none for equal values. None is a key that does not exist."""
     if before == after:
         return []
@@ -82,7 +82,7 @@ def line_diff(before: bytes | None, after: bytes | None, extent: DiffLimits = PR
     except UnicodeDecodeError:
         lines = list(_binary_diff(before, after))
     else:
-        lines = _text_diff(old, new, extent)
+        lines = _text_diff(old, new, limits)
     if before == b"":
         lines.insert(0, _note("the old value is empty"))
     if after == b"":
@@ -114,7 +114,7 @@ def _binary_diff(before: bytes | None, after: bytes | None) -> Iterator[DiffLine
         yield _note("more bytes differ")
 
 
-def _text_diff(old: str, new: str, extent: DiffLimits) -> list[DiffLine]:
+def _text_diff(old: str, new: str, limits: DiffLimits) -> list[DiffLine]:
     """Line endings are described in notes, unless a value mixes them. Then each CR is shown in its line."""
     old_ending, new_ending = _ending_of(old), _ending_of(new)
     remarks = []
@@ -127,7 +127,7 @@ def _text_diff(old: str, new: str, extent: DiffLimits) -> list[DiffLine]:
     if old and new and old.endswith("\n") != new.endswith("\n"):
         change = "added" if new.endswith("\n") else "removed"
         remarks.append(f"the line break at the end is {change}")
-    lines = list(_changed_lines(_lines_of(old, old_ending), _lines_of(new, new_ending), extent))
+    lines = list(_changed_lines(_lines_of(old, old_ending), _lines_of(new, new_ending), limits))
     if remarks and not lines:
         remarks.insert(0, "only the line endings differ")
     return [*lines, *map(_note, remarks)]
@@ -144,43 +144,43 @@ def _lines_of(text: str, ending: str) -> list[str]:
     return text.removesuffix(ending).split(ending or "\n") if text else []
 
 
-def _changed_lines(old: list[str], new: list[str], extent: DiffLimits) -> Iterator[DiffLine]:
-    room = extent.changed_lines
+def _changed_lines(old: list[str], new: list[str], limits: DiffLimits) -> Iterator[DiffLine]:
+    room = limits.changed_lines
     passed = 0  # lines of the old value
-    head = 0  # lines of context that the previous gap still needs
-    for gap in gaps(old, new):
+    head = 0  # lines of context that the previous hunk still needs
+    for hunk in gaps(old, new):
         if room < 2:
-            yield _note(f"more lines differ, from line {gap.new_start + 1:,} on")
+            yield _note(f"more lines differ, from line {hunk.new_start + 1:,} on")
             return
-        yield from _context(old[passed : gap.old_start], head, extent.context_lines, extent)
-        removed, added = gap.old_of(old), gap.new_of(new)
-        yield from _replacement(removed, added, room, extent)
+        yield from _context(old[passed : hunk.old_start], head, limits.context_lines, limits)
+        removed, added = hunk.old_of(old), hunk.new_of(new)
+        yield from _replacement(removed, added, room, limits)
         room -= len(removed) + len(added)
-        passed, head = gap.old_end, extent.context_lines
+        passed, head = hunk.old_end, limits.context_lines
     if head:
-        yield from _context(old[passed:], head, 0, extent)
+        yield from _context(old[passed:], head, 0, limits)
 
 
-def _context(lines: list[str], head: int, tail: int, extent: DiffLimits) -> Iterator[DiffLine]:
+def _context(lines: list[str], head: int, tail: int, limits: DiffLimits) -> Iterator[DiffLine]:
     """The first and the last of some unchanged lines."""
     hidden = max(0, len(lines) - head - tail)
-    yield from (_plain(DiffMark.SAME, line, extent) for line in lines[:head])
-    if hidden and extent.counts_unchanged:
+    yield from (_plain(DiffMark.SAME, line, limits) for line in lines[:head])
+    if hidden and limits.counts_unchanged:
         yield _note(_count(hidden, "unchanged line"))
-    yield from (_plain(DiffMark.SAME, line, extent) for line in lines[head + hidden :])
+    yield from (_plain(DiffMark.SAME, line, limits) for line in lines[head + hidden :])
 
 
-def _replacement(removed: list[str], added: list[str], room: int, extent: DiffLimits) -> Iterator[DiffLine]:
+def _replacement(removed: list[str], added: list[str], room: int, limits: DiffLimits) -> Iterator[DiffLine]:
     """Lines and those that take their place. Each side gets at least half of the ``room``."""
     shown_old = removed[: max(room // 2, room - len(added))]
     shown_new = added[: room - len(shown_old)]
-    pairs = [_compared(old, new, extent) for old, new in zip(shown_old, shown_new, strict=False)]
+    pairs = [_compared(old, new, limits) for old, new in zip(shown_old, shown_new, strict=False)]
     yield from (pair.removed for pair in pairs)
-    yield from (_plain(DiffMark.REMOVED, line, extent) for line in shown_old[len(pairs) :])
+    yield from (_plain(DiffMark.REMOVED, line, limits) for line in shown_old[len(pairs) :])
     if len(removed) > len(shown_old):
         yield _note(f"{_count(len(removed) - len(shown_old), 'more line')} removed")
     yield from (pair.added for pair in pairs)
-    yield from (_plain(DiffMark.ADDED, line, extent) for line in shown_new[len(pairs) :])
+    yield from (_plain(DiffMark.ADDED, line, limits) for line in shown_new[len(pairs) :])
     if len(added) > len(shown_new):
         yield _note(f"{_count(len(added) - len(shown_new), 'more line')} added")
     if not all(pair.is_complete for pair in pairs):
@@ -195,9 +195,9 @@ class _Kept:
     tail: int
 
 
-def _plain(mark: DiffMark, text: str, extent: DiffLimits) -> DiffLine:
+def _plain(mark: DiffMark, text: str, limits: DiffLimits) -> DiffLine:
     """A line that is not compared with another one."""
-    half = extent.line_characters // 2
+    half = limits.line_characters // 2
     return _line(mark, [text], [_Kept(half, half)], is_exact=False)
 
 
@@ -208,20 +208,20 @@ class _Pair:
     is_complete: bool  # all parts that differ are marked
 
 
-def _compared(old: str, new: str, extent: DiffLimits) -> _Pair:
+def _compared(old: str, new: str, limits: DiffLimits) -> _Pair:
     """A line and the one that takes its place."""
-    is_long = max(len(old), len(new)) > extent.line_characters
+    is_long = max(len(old), len(new)) > limits.line_characters
     parts = list(islice(_differing_parts(old, new), _MAX_PARTS + 1)) if is_long else [narrowed(old, new)]
     shown = parts[:_MAX_PARTS]
     old_pieces = _split(old, [at for part in shown for at in (part.old_start, part.old_end)])
     new_pieces = _split(new, [at for part in shown for at in (part.new_start, part.new_end)])
     if is_long:
         near = _CONTEXT_CHARACTERS
-        half = max(near, extent.line_characters // len(old_pieces))
+        half = max(near, limits.line_characters // len(old_pieces))
         inner = [_Kept(half, half), _Kept(near, near)] * len(shown)
         kept = [_Kept(0, near), *inner[:-1], _Kept(near, 0)]
     else:
-        kept = [_Kept(extent.line_characters, 0)] * len(old_pieces)
+        kept = [_Kept(limits.line_characters, 0)] * len(old_pieces)
     for is_exact in (False, True):
         removed = _line(DiffMark.REMOVED, old_pieces, kept, is_exact)
         added = _line(DiffMark.ADDED, new_pieces, kept, is_exact)
@@ -235,14 +235,14 @@ def _differing_parts(old: str, new: str) -> Iterator[DiffHunk]:
     separator = "," if "," in old else " "
     old_fields, new_fields = (text.replace(separator, f"{separator}\n").split("\n") for text in (old, new))
     passed = old_at = new_at = 0
-    for gap in gaps(old_fields, new_fields):
-        same = len("".join(old_fields[passed : gap.old_start]))
-        removed, added = "".join(gap.old_of(old_fields)), "".join(gap.new_of(new_fields))
+    for hunk in gaps(old_fields, new_fields):
+        same = len("".join(old_fields[passed : hunk.old_start]))
+        removed, added = "".join(hunk.old_of(old_fields)), "".join(hunk.new_of(new_fields))
         if removed != added:
             yield narrowed(removed, added).moved(old_at + same, new_at + same)
         old_at += same + len(removed)
         new_at += same + len(added)
-        passed = gap.old_end
+        passed = hunk.old_end
 
 
 def _split(text: str, offsets: list[int]) -> list[str]:

@@ -1,4 +1,4 @@
-"""Finds where two sequences differ, one place at a time.
+"""Finds where two sequences differ, one hunk at a time.
 
 ``difflib`` takes up to cubic time, so it only gets a few items at once. The result is always correct, but for
 repetitive input it may not be the shortest.
@@ -34,7 +34,7 @@ class DiffHunk:
         return new[self.new_start : self.new_end]
 
     def moved(self, old_by: int, new_by: int) -> DiffHunk:
-        """The same gap in sequences that have more items in front."""
+        """The same hunk in sequences that have more items in front."""
         return DiffHunk(self.old_start + old_by, self.old_end + old_by, self.new_start + new_by, self.new_end + new_by)
 
 
@@ -59,42 +59,42 @@ def narrowed(old: Sequence[object], new: Sequence[object]) -> DiffHunk:
 
 
 def gaps(old: list[str], new: list[str]) -> Iterator[DiffHunk]:
-    """The places that differ, in order. Between two of them, at least one item is equal."""
+    """Yield the hunks that differ, in order. Between two of them, at least one item is equal."""
     whole = narrowed(old, new)
     old, new = whole.old_of(old), whole.new_of(new)
     old_at = new_at = 0
     while old_at < len(old) or new_at < len(new):
-        gap = _gap_at(old, new, old_at, new_at)
-        if gap.old_end > old_at or gap.new_end > new_at:
-            yield gap.moved(whole.old_start, whole.new_start)
-        same = common_length(old, new, gap.old_end, gap.new_end)
-        old_at, new_at = gap.old_end + same, gap.new_end + same
+        hunk = _hunk_at(old, new, old_at, new_at)
+        if hunk.old_end > old_at or hunk.new_end > new_at:
+            yield hunk.moved(whole.old_start, whole.new_start)
+        same = common_length(old, new, hunk.old_end, hunk.new_end)
+        old_at, new_at = hunk.old_end + same, hunk.new_end + same
 
 
-def _gap_at(old: list[str], new: list[str], old_at: int, new_at: int) -> DiffHunk:
-    """The gap from these positions to the next equal items, or to the end."""
-    gap = DiffHunk(0, len(old) - old_at, 0, len(new) - new_at)
+def _hunk_at(old: list[str], new: list[str], old_at: int, new_at: int) -> DiffHunk:
+    """The hunk from these positions to the next equal items, or to the end."""
+    hunk = DiffHunk(0, len(old) - old_at, 0, len(new) - new_at)
     for count in _LOOKAHEADS:
         nearest = _until_unique(old[old_at : old_at + count], new[new_at : new_at + count])
         if nearest:
-            gap = nearest
+            hunk = nearest
             break
-    removed = old[old_at : old_at + min(gap.old_end, _MATCHED_ITEMS)]
-    added = new[new_at : new_at + min(gap.new_end, _MATCHED_ITEMS)]
+    removed = old[old_at : old_at + min(hunk.old_end, _MATCHED_ITEMS)]
+    added = new[new_at : new_at + min(hunk.new_end, _MATCHED_ITEMS)]
     match = SequenceMatcher(None, removed, added, autojunk=False).get_matching_blocks()[0]
     if match.size:
-        gap = DiffHunk(0, match.a, 0, match.b)
-    return gap.moved(old_at, new_at)
+        hunk = DiffHunk(0, match.a, 0, match.b)
+    return hunk.moved(old_at, new_at)
 
 
 def _until_unique(old: list[str], new: list[str]) -> DiffHunk | None:
-    """The gap up to the nearest item that occurs once on each side. A frequent one, like "}", often misleads."""
+    """The hunk up to the nearest item that occurs once on each side. A frequent one, like "}", often misleads."""
     old_counts, new_counts = Counter(old), Counter(new)
-    places = {item: at for at, item in enumerate(new) if new_counts[item] == 1 and old_counts.get(item) == 1}
+    positions = {item: at for at, item in enumerate(new) if new_counts[item] == 1 and old_counts.get(item) == 1}
     nearest = None
     for at, item in enumerate(old):
         if nearest and at >= nearest.old_end + nearest.new_end:
             break
-        if item in places and (not nearest or at + places[item] < nearest.old_end + nearest.new_end):
-            nearest = DiffHunk(0, at, 0, places[item])
+        if item in positions and (not nearest or at + positions[item] < nearest.old_end + nearest.new_end):
+            nearest = DiffHunk(0, at, 0, positions[item])
     return nearest

@@ -90,7 +90,7 @@ def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[Par
 
 
 def _utf_8_or_latin_1(data: bytes, warn: Warn) -> TextIO:
-    """Source: ``java.util.PropertyResourceBundle``."""
+    """Decode as UTF-8, or else as Latin-1. Source: ``java.util.PropertyResourceBundle``."""
     try:
         text = data.decode()
     except UnicodeDecodeError:

@@ -95,7 +95,7 @@ def _parse_date_and_clock(words: str, now: datetime, default_zone: timezone | No
 
 
 def _zone(text: str | None) -> timezone | None:
-    """None stands for the local zone, as in :meth:`datetime.astimezone`."""
+    """Parse a time zone. None stands for the local zone, as in :meth:`datetime.astimezone`."""
     if text is None:
         return None
     if text in ("z", "utc"):

@@ -105,15 +105,15 @@ def _yaml_mistake(value: bytes) -> str:
         return f"{_line_at(value, error.position)}: a character is not allowed"
     except yaml.MarkedYAMLError as error:
         # The parser's own message may quote the value.
-        place = _place(error.problem_mark)
-        if error.context_mark and _place(error.context_mark) != place:
-            return f"{place}, in the part that begins in line {error.context_mark.line + 1}"
-        return place
+        position = _position(error.problem_mark)
+        if error.context_mark and _position(error.context_mark) != position:
+            return f"{position}, in the part that begins in line {error.context_mark.line + 1}"
+        return position
     except (ValueError, OverflowError):  # PyYAML does not check the escapes in tags and strings
         return "an escape stands for no character"
 
 
-def _place(mark: Any) -> str:
+def _position(mark: Any) -> str:
     return f"line {mark.line + 1}, column {mark.column + 1}"
 
 

@@ -1,4 +1,4 @@
-"""Who a client is, whether a member is shared by several, and a queue in which they take turns.
+"""Fair scheduling of clients: their identity, the detection of contention, and a round-robin queue.
 
 Wherever work waits in a member, it waits in the queue of its client. So a client that sends a thousand requests delays
 another client no more than one that sends one. A client that is alone gets the whole member.
@@ -60,7 +60,7 @@ class ContentionDetector:
         self._last_change_s = 0.0
 
     def note(self, client: Client) -> None:
-        """``client`` has sent something."""
+        """Record that ``client`` has sent something."""
         if client in (self.last, MEMBER):
             return
         if self.last != MEMBER:
@@ -77,7 +77,7 @@ class ContentionDetector:
 
 
 class FairQueue(Generic[T]):
-    """Items in the order of their arrival for each client, and the clients in turns.
+    """A round-robin queue: clients take turns, and each client's items keep the order of their arrival.
 
     A client that had nothing waiting goes before those that were served and have more, as a new flow does in RFC 8290
     §4.2. To be new again, a client has to miss a turn, so nobody gains by sending one item at a time.

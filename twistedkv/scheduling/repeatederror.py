@@ -17,5 +17,5 @@ class RepeatedError:
         return self.text != last
 
     def clear(self) -> None:
-        """The operation has succeeded, so any error is new."""
+        """Forget the last error after a success, so that any error is new."""
         self.text = None

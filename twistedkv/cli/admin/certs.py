@@ -80,7 +80,7 @@ def _check_user(_: click.Context, __: click.Parameter, user: str) -> str:
 
 
 class _CreateByDefault(Group):
-    """``certs DIRECTORY`` is short for ``certs create DIRECTORY``."""
+    """A command group in which ``certs DIRECTORY`` is short for ``certs create DIRECTORY``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         words = [arg for before, arg in pairwise(["", *args]) if before not in ("--ca", "--host", "--user")]
@@ -186,7 +186,7 @@ def _create_for_member(directory: str, authority: str | None, hosts: tuple[str, 
         # If there are other certificates, the CA may have a wrong name, which is reported below.
         click.echo(f"Creating a new CA in {authority}.", err=True)
     before = _read_certificates(directory)
-    with suppress(OSError, ValueError):  # a missing or damaged certificate has no hosts to keep
+    with suppress(OSError, ValueError):  # a missing or corrupt certificate has no hosts to keep
         old = read_certificate(CertificateFiles.at(Path(directory)).server)
         hosts = (*host_names(old), *hosts)
     now = datetime.now(UTC)
@@ -288,8 +288,8 @@ def show_certificates(places: tuple[str, ...]) -> None:
     now = datetime.now(UTC)
     rows = [
         _certificate_row(name, certificate, now)
-        for place in places or _current_places()
-        for name, certificate in load_certificates(place)
+        for source in places or _current_sources()
+        for name, certificate in load_certificates(source)
     ]
     if not rows:
         raise CommandError("no certificates found")
@@ -297,7 +297,7 @@ def show_certificates(places: tuple[str, ...]) -> None:
     show_table(titles, rows, [dict(zip(_FIELDS, row, strict=True)) for row in rows], numbers=(2, 3))
 
 
-def _current_places() -> Iterator[str]:
+def _current_sources() -> Iterator[str]:
     """The files and URLs of the current connection's certificates."""
     chosen = settings()
     fill_in(chosen)
@@ -308,17 +308,17 @@ def _current_places() -> Iterator[str]:
     yield from filter(None, (chosen.cert, chosen.cacert))
 
 
-def load_certificates(place: str) -> Iterator[tuple[str, x509.Certificate]]:
+def load_certificates(source: str) -> Iterator[tuple[str, x509.Certificate]]:
     """The certificates in a file or directory, or of a server."""
     from cryptography import x509
 
     try:
-        if "://" in place:
-            endpoint = Endpoint.parse(place)
+        if "://" in source:
+            endpoint = Endpoint.parse(source)
             text = ssl.get_server_certificate((endpoint.host, endpoint.port), timeout=_TIMEOUT_S)
-            yield place, x509.load_pem_x509_certificate(text.encode())
+            yield source, x509.load_pem_x509_certificate(text.encode())
             return
-        path = Path(place)
+        path = Path(source)
         files = sorted(file for file in path.iterdir() if file.suffix in (".crt", ".pem")) if path.is_dir() else [path]
         for file in files:
             content = file.read_bytes()
@@ -327,7 +327,7 @@ def load_certificates(place: str) -> Iterator[tuple[str, x509.Certificate]]:
             for certificate in x509.load_pem_x509_certificates(content):
                 yield str(file), certificate
     except (OSError, ValueError) as error:
-        raise CommandError(f"cannot read certificates from {place}: {error}", ExitStatus.IO) from None
+        raise CommandError(f"cannot read certificates from {source}: {error}", ExitStatus.IO) from None
 
 
 def subject_text(certificate: x509.Certificate) -> str:
@@ -335,13 +335,13 @@ def subject_text(certificate: x509.Certificate) -> str:
     return common_name(certificate) or certificate.subject.rfc4514_string()
 
 
-def _certificate_row(place: str, certificate: x509.Certificate, now: datetime) -> tuple[str, str, str, str, str]:
+def _certificate_row(source: str, certificate: x509.Certificate, now: datetime) -> tuple[str, str, str, str, str]:
     from twistedkv.app.pki.files.signing import hosts_of
 
     end = certificate.not_valid_after_utc
     left = (end - now) // timedelta(days=1)
     return (
-        place,
+        source,
         subject_text(certificate),
         f"{end:%Y-%m-%d}",
         str(left) if left >= 0 else "expired",

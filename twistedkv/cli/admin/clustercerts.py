@@ -164,7 +164,7 @@ async def invite_user(channel: Channel, name: str) -> None:
 
 
 async def _warn_of_earlier_certificates(channel: Channel, name: str) -> None:
-    """A new user has certificates if they were made by hand, or if an earlier release has deleted its namesake."""
+    """Warn if a new user has certificates: made by hand, or left when an earlier release deleted its namesake."""
     now_s = datetime.now(UTC).timestamp()
     with suppress(KVError):  # the invitation has to be printed in any case
         for cert in (await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())).issued:
@@ -192,7 +192,7 @@ async def list_certificates(channel: Channel) -> None:
 
 
 def _rows(response: pb.RegisterResponse, now_s: float) -> list[_Row]:
-    """First the CAs, then the certificates of members, and then those of clients and the open invitations."""
+    """The rows of ``certs list``: CAs, then members' certificates, then clients' and the open invitations."""
     from cryptography import x509
 
     from twistedkv.protocols.tls.certificates import common_name, key_id
@@ -294,17 +294,17 @@ async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confi
             "the revocation is recorded, but this member runs an earlier release, which does not ask for confirmations",
             hint="run the command again with the endpoint of an upgraded member",
         )
-    doubtful = []
+    unconfirmed = []
     for reply in confirmations:
         if reply.outcome == pb.Confirmation.CONFIRMED:
             continue
         if reply.outcome == pb.Confirmation.PORT_CLOSED and await _are_closed(channel, reply.client_urls):
             _say(f"Warning: {reply.member} is not running. It learns of the revocation before it serves clients again.")
         else:
-            doubtful.append(f"{reply.member} ({_UNCONFIRMED.get(reply.outcome, 'unknown answer')})")
-    if doubtful:
+            unconfirmed.append(f"{reply.member} ({_UNCONFIRMED.get(reply.outcome, 'unknown answer')})")
+    if unconfirmed:
         raise CommandError(
-            f"the revocation is recorded, but the certificates may still be accepted by {', '.join(doubtful)}",
+            f"the revocation is recorded, but the certificates may still be accepted by {', '.join(unconfirmed)}",
             hint="reconnect, upgrade or stop each of these members; then run this command again",
         )
     confirmed = [reply.member for reply in confirmations if reply.outcome == pb.Confirmation.CONFIRMED]
@@ -385,7 +385,7 @@ async def rotate_ca(channel: Channel, force: bool, restarted: bool, yes: bool, t
 
 
 class RotationMonitor:
-    """Begins or continues the replacement of the CA, and shows its progress until it has ended.
+    """Starts or resumes a CA rotation, and shows its progress until it has ended.
 
     Args:
         cert_file: the certificate of ``channel``, which may need a renewal, too.
@@ -416,7 +416,7 @@ class RotationMonitor:
         self._print_news(_notes(status))
 
     async def _follow(self, status: pb.RegisterResponse) -> pb.RegisterResponse:
-        """Follow the replacement until it has ended, or the cluster has to be told to drop the old CA."""
+        """Follow the rotation until it has ended, or the cluster has to be told to drop the old CA."""
         from twisted.internet.task import deferLater
 
         clock = self._channel.reactor
@@ -477,7 +477,7 @@ def _notes(status: pb.RegisterResponse) -> list[str]:
 
 
 def _awaited(status: pb.RegisterResponse) -> list[str]:
-    """The first of those that the replacement waits for."""
+    """The first few names that the CA rotation waits for."""
     names = [printable(name.encode()) for name in status.waiting_for[:_MAX_NAMES]]
     more = len(status.waiting_for) - len(names)
     if more:

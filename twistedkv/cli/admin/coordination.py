@@ -1,4 +1,4 @@
-"""``lock`` and ``elect``, which work together with those of etcdctl."""
+"""``lock`` and ``elect``, which are compatible with etcdctl's commands."""
 
 from __future__ import annotations
 

@@ -162,7 +162,7 @@ async def _alarm_text(server: Channel) -> str:
 
 
 def _health_lines(rows: Sequence[tuple[str, str, str, str]]) -> Iterable[str]:
-    """A line for each healthy server. The lines for the others go to standard error."""
+    """A line for each healthy server. The lines for unhealthy ones go to standard error."""
     for name, _, took, error in rows:
         if error.startswith(_STANDBY):
             click.echo(f"{name} is a {error}", err=True)

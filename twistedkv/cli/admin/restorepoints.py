@@ -46,17 +46,19 @@ def list_spans(place: str) -> None:
     from twistedkv.server.backup.windows import recovery_windows
 
     with as_command_error(BackupError):
-        spans = recovery_windows(BackupArchive(open_store(place), keyring=None))  # listing the backups needs no key
-    if not spans:
+        windows = recovery_windows(BackupArchive(open_store(place), keyring=None))  # listing the backups needs no key
+    if not windows:
         raise CommandError(f"{place} has no backups", hint="check the name: it is the members' --backup-dir")
     rows, values = [], []
-    for span in spans:
-        rows.append([span.series, str(span.start), str(span.end), str(len(span.snapshots) or "none: follows a gap")])
+    for window in windows:
+        rows.append(
+            [window.series, str(window.start), str(window.end), str(len(window.snapshots) or "none: follows a gap")]
+        )
         ends = {
-            name: {"timeMs": moment.time_ms, "revision": moment.revision, "index": moment.last}
-            for name, moment in (("from", span.start), ("to", span.end))
+            name: {"timeMs": point.time_ms, "revision": point.revision, "index": point.last}
+            for name, point in (("from", window.start), ("to", window.end))
         }
-        values.append({"series": span.series, **ends, "snapshots": [base.backup.name for base in span.snapshots]})
+        values.append({"series": window.series, **ends, "snapshots": [base.backup.name for base in window.snapshots]})
     lines = ["series {}: {} to {}, snapshots: {}".format(*row) for row in rows]
     show(None, lines, values, table=(("series", "from", "to", "snapshots"), rows))
 
@@ -74,16 +76,16 @@ def time_ms(text: str) -> int:
         raise CommandError(f"--at: {error}", ExitStatus.BAD_ARGUMENTS) from None
 
 
-def newest_location(place: BackupStore, series: str) -> BackupLocation:
-    """The newest snapshot in a place. Asks for the series as :func:`asking_if_ambiguous` does."""
+def newest_location(store: BackupStore, series: str) -> BackupLocation:
+    """The newest snapshot in a backup store. Asks for the series as :func:`asking_if_ambiguous` does."""
     from twistedkv.server.backup.archive import BackupArchive
     from twistedkv.server.backup.location import BackupLocation
     from twistedkv.server.backup.restoreplan import newest_snapshot
     from twistedkv.server.backup.windows import RestoreTarget
 
-    archive = BackupArchive(place, keyring=None)  # listing the backups needs no key
+    archive = BackupArchive(store, keyring=None)  # listing the backups needs no key
     newest = asking_if_ambiguous(lambda _, chosen: newest_snapshot(archive, chosen), RestoreTarget(), series)
-    return BackupLocation(place, newest.name)
+    return BackupLocation(store, newest.name)
 
 
 def asking_if_ambiguous(

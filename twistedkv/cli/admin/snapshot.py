@@ -76,7 +76,7 @@ class _Age(Duration):
         return int(days[1]) * 86_400.0 if days else super().convert(value, param, ctx)
 
 
-def _moment_options(command: Callable[..., None]) -> Callable[..., None]:
+def _restore_point_options(command: Callable[..., None]) -> Callable[..., None]:
     """Pass a command ``at``, ``rev``, ``index`` and ``series``."""
     number = click.IntRange(1)
     for option in (
@@ -133,8 +133,8 @@ def save(file: str, keep: RetentionPolicy | None, **keys: str) -> None:
         raise CommandError("a snapshot is binary data; write it to a file or a pipe", ExitStatus.BAD_ARGUMENTS)
     with file_errors(ExitStatus.INTERRUPTED):
         location = _locate(file, wants_place=keep is not None)
-    is_place = location is not None and location.is_whole_place
-    if keep is not None and not is_place:
+    is_store = location is not None and location.is_whole_place
+    if keep is not None and not is_store:
         raise CommandError(f"--keep requires a directory, and {file} is none", ExitStatus.BAD_ARGUMENTS)
     if keep is None and file != STREAM and Path(file).is_dir():
         advice = f"add --keep N to keep the newest N backups there, or name a file, such as {Path(file) / 'backup.db'}"
@@ -164,7 +164,7 @@ def _retention(text: str) -> RetentionPolicy:
 
 
 def _locate(name: str, *, wants_place: bool) -> BackupLocation | None:
-    """The place or the object of a bucket that an argument names; None for a file or a stream."""
+    """The backup store or the S3 object that an argument names; None for a file or a stream."""
     from twistedkv.server.backup.location import locate
 
     return None if name == STREAM else locate(name, wants_place=wants_place)
@@ -293,7 +293,7 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
 
 @snapshot.command(example="snapshot restore backup.db --data-dir data --bump-revision 1000000000 --mark-compacted")
 @exact_arguments("FILE", "snapshot restore requires exactly one argument")
-@_moment_options
+@_restore_point_options
 @click.option("--data-dir", metavar="DIR", default="", help="Data directory to create.  [default: NAME.twistedkv]")
 @click.option("--wal-dir", metavar="DIR", help="Directory for the write-ahead log. [default: the data directory]")
 @storage_option
@@ -380,7 +380,7 @@ def restore(
 
 @snapshot.command(example="snapshot verify s3://backups/kv --encryption-key-file keys")
 @exact_arguments("LOCATION", "snapshot verify requires a directory, s3://BUCKET/PREFIX or a file")
-@_moment_options
+@_restore_point_options
 @_ca_option
 @click.option("--max-age", "max_age_s", type=_Age(), help="Fail if the newest backup is older, such as 2h or 1d.")
 @ignored_timeout_option
@@ -415,13 +415,13 @@ def verify(
 
 
 def _backup_source(name: str, at: str | None, rev: int | None, index: int | None, series: str) -> BackupSource:
-    """Where the backups are, and the moment that the options ask for."""
+    """The backup location, and the restore point that the options ask for."""
     if sum(option is not None for option in (at, rev, index)) > 1:
         raise CommandError("use only one of --at, --rev and --index", ExitStatus.BAD_ARGUMENTS)
-    wants_moment = at is not None or bool(rev or index or series)
+    wants_point = at is not None or bool(rev or index or series)
     with file_errors():
-        location = _locate(name, wants_place=wants_moment)
-    if wants_moment and not (location is not None and location.is_whole_place):
+        location = _locate(name, wants_place=wants_point)
+    if wants_point and not (location is not None and location.is_whole_place):
         text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {name} is none"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     from twistedkv.app.restore import BackupSource
@@ -494,7 +494,7 @@ def keyring_from(options: Mapping[str, str]) -> Keyring | None:
 
 @contextmanager
 def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iterator[FetchedSnapshot]:
-    """The plain snapshot in a file, an object or standard input (``-``), or the newest one in a place."""
+    """The plain snapshot in a file, an object or standard input (``-``), or the newest one in a backup store."""
     from twistedkv.server.backup.manual import open_snapshot
 
     location = _locate(name, wants_place=bool(series))

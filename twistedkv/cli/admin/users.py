@@ -125,7 +125,6 @@ async def get_user(channel: Channel, name: str, detail: bool) -> None:
 
 
 async def _get_role(channel: Channel, name: str) -> pb.AuthRoleGetResponse:
-    """The permissions of a role that a user has."""
     try:
         return await channel.unary(methods.ROLE_GET, pb.AuthRoleGetRequest(role=name))
     except RoleNotFoundError:

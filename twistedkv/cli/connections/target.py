@@ -1,4 +1,4 @@
-"""What a command adds to :mod:`twistedkv.client.config`: prompts, exit statuses, and saving profiles."""
+"""Extends :mod:`twistedkv.client.config` for commands, with prompts, exit statuses, and saving profiles."""
 
 from __future__ import annotations
 

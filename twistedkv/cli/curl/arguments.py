@@ -66,7 +66,7 @@ class CurlOptions:
 
 
 class CurlArgument(NamedTuple):
-    """A word of the command line."""
+    """One argument of curl's command line."""
 
     text: str
     is_path: bool = False  # the server's URL has to be put before it
@@ -74,7 +74,7 @@ class CurlArgument(NamedTuple):
 
 @dataclass(slots=True)
 class CurlOperation:
-    """The words up to ``--next``, after which curl forgets the options.
+    """The arguments up to ``--next``, after which curl resets its options.
 
     Attributes:
         names: the long names of its options.
@@ -87,11 +87,11 @@ class CurlOperation:
 
     @property
     def paths(self) -> list[str]:
-        """The paths that it requests."""
+        """The paths that this operation requests."""
         return [word.text for word in self.words if word.is_path]
 
     def note(self, option: CurlOption, value: str) -> None:
-        """Remember that it has an option."""
+        """Record that this operation has an option."""
         self.names.add(option.name)
         self.has_login |= option.name in _LOGINS
         self.has_login |= option.name == "--header" and value.lower().startswith("authorization:")

@@ -103,7 +103,7 @@ def _options_of(program: str) -> CurlOptions:
 
 
 def _default_options(operation: CurlOperation) -> list[str]:
-    """They precede the user's options, which therefore override them."""
+    """The options that precede the user's, which therefore override them."""
     options = ["--path-as-is", "--globoff", "--no-buffer"]
     options += ["--proxy", ""]  # like all other commands; a proxy would see the password of an http:// request
     if "--progress-bar" not in operation.names:

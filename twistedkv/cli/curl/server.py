@@ -1,4 +1,4 @@
-"""Does for curl what a channel does for other commands: chooses a server, renews the certificate, and logs in."""
+"""Prepares curl's connection as a channel would: chooses a server, renews the certificate, and logs in."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def log_in(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> str:
 
 
 def _health_of(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> _Health:
-    """Ask as a load balancer does. That needs no user, and leaves no line in the audit log."""
+    """Ask for a server's health as a load balancer does: without a user, and without a line in the audit log."""
     from http.client import HTTPConnection, HTTPException  # slow to import
 
     try:

@@ -112,7 +112,7 @@ def examine_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> lis
 
 
 async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
-    """Examine a cluster without a user. Returns a finding for each server, and a healthy server if there is one."""
+    """Check a cluster without a user. Returns a finding for each server, and a healthy server if there is one."""
     answers, errors = await ask_all(channel, channel.known_endpoints, ask_health)
     lists, _ = await ask_all(channel, (endpoint for endpoint, _ in answers), _ask_names)
     names = {url: name for _, listed in lists for url, name in listed.items()}
@@ -147,5 +147,5 @@ async def _ask_names(server: Channel) -> dict[Endpoint, str]:
 
 
 def _address(endpoint: Endpoint) -> Endpoint:
-    """The same for all spellings of an endpoint, such as with and without a scheme."""
+    """Normalize an endpoint, so that all its spellings are equal, such as with and without a scheme."""
     return replace(endpoint, text="")

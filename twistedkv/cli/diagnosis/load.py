@@ -46,7 +46,7 @@ BUCKETS_PER_OCTAVE: Final = 8  # of the histogram: each is 9 % wide
 
 @dataclass(frozen=True, slots=True)
 class LoadSpec:
-    """The requests to send.
+    """Describes the requests that a load generator sends.
 
     Attributes:
         is_read: get one key repeatedly instead of putting random keys.
@@ -79,7 +79,7 @@ class LoadSpec:
 
 @dataclass(slots=True)
 class LoadResults:
-    """Response times and errors."""
+    """The response times and errors that a load generator has measured."""
 
     answered: int = 0
     total_s: float = 0.0

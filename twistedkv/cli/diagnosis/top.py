@@ -67,7 +67,7 @@ class ChangeCounter:
         self._intervals.append(Counter())
 
     def rows(self, limit: int) -> list[tuple[str, ...]]:
-        """The names with the most changes first."""
+        """The rows of the table, with the most frequently changed names first."""
         recent = sum(self._intervals, Counter())
         window_s = len(self._intervals) * self.interval_s
 

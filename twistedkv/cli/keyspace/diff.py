@@ -1,4 +1,4 @@
-"""``diff``: how keys and values differ."""
+"""``diff``: compares the keys and values of two prefixes, revisions or clusters."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ from twistedkv.keyspace.printable import printable
 _FAILED = 2  # exit status, as of diff(1)
 VALUE_WIDTH = 72  # characters beside the key
 MAX_CHANGED_LINES = 10_000  # of one value
-_EXTENT = DiffLimits(context_lines=1, changed_lines=MAX_CHANGED_LINES, line_characters=1000, counts_unchanged=False)
+_DIFF_LIMITS = DiffLimits(
+    context_lines=1, changed_lines=MAX_CHANGED_LINES, line_characters=1000, counts_unchanged=False
+)
 _SIGNS = {DiffMark.SAME: "  ", DiffMark.REMOVED: "- ", DiffMark.ADDED: "+ ", DiffMark.NOTE: ""}
 _COLOURS = {DiffMark.REMOVED: "red", DiffMark.ADDED: "green"}
 
@@ -140,7 +142,7 @@ def shortened(value: bytes, width: int = VALUE_WIDTH) -> str:
 def value_changes(old: bytes, new: bytes) -> Iterator[str]:
     """The lines that differ between two values, with their context."""
     # An empty value needs no note: its side has no lines, and the callers say whether the key exists.
-    return styled_lines(line_diff(old or None, new or None, _EXTENT))
+    return styled_lines(line_diff(old or None, new or None, _DIFF_LIMITS))
 
 
 def styled_lines(lines: Iterable[DiffLine]) -> Iterator[str]:

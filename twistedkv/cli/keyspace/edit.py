@@ -41,11 +41,11 @@ def edit(key: str, as_json: bool) -> None:
       tkv edit /config/theme
       EDITOR=nano tkv edit /config/service --json
     """
-    run_connected(lambda channel: _Editing(channel, os.fsencode(key), as_json).run())
+    run_connected(lambda channel: _EditSession(channel, os.fsencode(key), as_json).run())
 
 
-class _Editing:
-    """The editing of one key."""
+class _EditSession:
+    """Edits one key until its value is saved or the user gives up."""
 
     def __init__(self, channel: Channel, key: bytes, as_json: bool) -> None:
         self._channel = channel

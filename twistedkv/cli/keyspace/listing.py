@@ -29,7 +29,7 @@ _sizes_option: Final = click.option(
 
 @dataclass(slots=True)
 class TreeNode:
-    """The keys that start with a name."""
+    """A node of the key tree: the keys that start with one name."""
 
     keys: int = 0
     size: int | None = None  # bytes of keys and values; None if the values were not read
@@ -41,7 +41,7 @@ class TreeNode:
             self.size = (self.size or 0) + size
 
     def path(self, parts: Iterable[bytes]) -> Iterator[TreeNode]:
-        """This branch and those that ``parts`` lead to, which are created if necessary."""
+        """This node and the nodes that ``parts`` lead to, which are created if necessary."""
         branch = self
         yield branch
         for part in parts:

@@ -111,11 +111,11 @@ async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, f
             start, end = prefix_range(key) if is_prefix else (key, b"")
             raise await compaction_error(channel, start, end) from None
 
-    return await PlanReview(_Reverting(channel, revision, is_prefix), flags).run(channel, make_plan)
+    return await PlanReview(_RevertMessages(channel, revision, is_prefix), flags).run(channel, make_plan)
 
 
-class _Reverting(ReviewMessages):
-    """The lines of ``revert``."""
+class _RevertMessages(ReviewMessages):
+    """The messages of ``revert``."""
 
     def __init__(self, channel: Channel, revision: int, is_prefix: bool) -> None:
         super().__init__(verb="revert", write="restore", had_lease="whose lease has ended", skips_to_stderr=True)

@@ -1,4 +1,4 @@
-"""How a command changes many keys: it shows a plan, asks, applies exactly that plan, and reports."""
+"""The review step of commands that change many keys: show a plan, ask, apply exactly that plan, and report."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ show_secrets_option = click.option("--show-secrets", is_flag=True, help="Show va
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReviewFlags:
-    """What the user has asked for.
+    """The command-line flags that control the review of a plan.
 
     Attributes:
         with_leases: None if the user has passed neither --with-leases nor --without-leases.
@@ -76,7 +76,7 @@ class ReviewFlags:
 
 @dataclass(kw_only=True)
 class ReviewMessages:
-    """The lines of a command that copies keys. Other commands override them. Scripts read these lines.
+    """The messages of a command that copies keys. Other commands override them. Scripts read these lines.
 
     Attributes:
         write: what the command does to a key that had a lease.
@@ -110,7 +110,7 @@ def _counts(plan: Plan) -> str:
 
 @dataclass
 class PlanReview:
-    """Takes the user through one plan.
+    """Shows one plan, asks the user for confirmation, and applies it.
 
     Attributes:
         report_others: prints the keys that the command cannot pass to a plan, and returns whether that is an error.
@@ -137,7 +137,7 @@ class PlanReview:
         return await self.carry_out(plan, lambda: self._apply(channel, plan))
 
     def note(self, change: PlannedChange) -> None:
-        """Must get each change of the plan."""
+        """Record a change for the preview. Must be called for each change of the plan."""
         if change.end_s is not None and change.before is not None and (change.end_s or change.before.lease):
             self._replaces_leases = True
         if self.flags.show_all and self.flags.has_preview:
@@ -185,20 +185,20 @@ class PlanReview:
 
     async def _apply(self, channel: Channel, plan: Plan) -> None:
         can_revert = bool(plan.count) and not self._replaces_leases and await _can_revert(channel, plan)
-        application = PlanExecutor(channel, plan, keeps_receipt=False)
+        executor = PlanExecutor(channel, plan, keeps_receipt=False)
         is_uncertain = False
         try:
-            with self.applying(plan, lambda: application.done) as report:
-                async for _ in application.transactions():
+            with self.applying(plan, lambda: executor.done) as report:
+                async for _ in executor.transactions():
                     report()
-            click.echo(self.wording.applied(plan, application.receipt.last_revision))
+            click.echo(self.wording.applied(plan, executor.receipt.last_revision))
         except UncertainError:
             is_uncertain = True
             raise
         finally:
-            if can_revert and (application.done or is_uncertain):
+            if can_revert and (executor.done or is_uncertain):
                 has_leases = self.flags.live_leases or bool(plan.ends_s)
-                command = _revert_command(plan, application.receipt.revision, has_leases)
+                command = _revert_command(plan, executor.receipt.revision, has_leases)
                 click.echo(f"To undo this: {command}", err=True)
 
     async def _show(self, plan: Plan) -> None:
@@ -253,12 +253,12 @@ async def _can_revert(channel: Channel, plan: Plan) -> bool:
 
 def _revert_command(plan: Plan, revision: int, has_leases: bool) -> str:
     """The command that takes a plan back. It has no --yes, because it also reverts later changes in the folder."""
-    place = plan.place.decode()
+    path = plan.place.decode()
     words = ["tkv", *cluster_options(settings()), "revert", f"--to={revision}"]
     if has_leases:
         words.append("--live-leases")
     if plan.count > 1:
         words.append("--prefix")
-    if place.startswith("-"):
+    if path.startswith("-"):
         words.append("--")
-    return shlex.join([*words, place])
+    return shlex.join([*words, path])

@@ -88,26 +88,26 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
 async def _write_all(
     channel: Channel, prefix: bytes, revision: int, time: str | None, style: ExportFormat, file: BinaryIO
 ) -> tuple[int, int, int]:
-    """Returns the number of keys, how many of them have a lease, and the revision."""
+    """Write the export. Returns the number of keys, how many of them have a lease, and the revision."""
     if time is not None:
         revision = await resolve_point(channel, parse_past_time(time, "; for a revision, use --rev"))
     scan = RangeScan(channel, prefix, revision)
-    neighbours = PrefixOverlap(prefix)
+    overlap = PrefixOverlap(prefix)
     count = leased = 0
     with progress("Exporting", "keys", file) as report:
         async for text, page in export_keys(scan, style):
             file.write(text.encode())
             count += len(page)
             leased += sum(1 for pair in page if pair.lease)
-            neighbours.add(pair.key for pair in page)
+            overlap.add(pair.key for pair in page)
             report(count, scan.count)
-    warn_of_neighbours(neighbours)
+    warn_of_neighbours(overlap)
     return count, leased, scan.revision
 
 
 async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[KeyValue]]:
     """The keys to import. ``path`` is the file, or a copy of it."""
-    neighbours = PrefixOverlap(source.old)
+    overlap = PrefixOverlap(source.old)
     with open(path, "rb", buffering=CHUNK) as file:
         records = source.records(cast(io.BufferedReader, file), lambda text: click.echo(f"Warning: {text}.", err=True))
         while True:
@@ -115,13 +115,13 @@ async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[K
                 batch = list(islice(records, _BATCH_KEYS))
             if not batch:
                 break
-            neighbours.add(source.old + pair.key.removeprefix(source.new) for pair in batch)
+            overlap.add(source.old + pair.key.removeprefix(source.new) for pair in batch)
             yield batch
-    warn_of_neighbours(neighbours)
+    warn_of_neighbours(overlap)
 
 
-class _Importing(ReviewMessages):
-    """The lines of ``import``. ``prefix`` is that of its :class:`ImportScope`."""
+class _ImportMessages(ReviewMessages):
+    """The messages of ``import``. ``prefix`` is that of its :class:`ImportScope`."""
 
     def __init__(self, source: ImportSource, prefix: bytes) -> None:
         super().__init__(verb="import")
@@ -211,7 +211,7 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
         hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
         raise CommandError("--prune needs the folder whose other keys it may delete", ExitStatus.BAD_ARGUMENTS, hint)
     warn_of_joined_names(source.old, source.new)
-    review = PlanReview(_Importing(source, scope.prefix), ReviewFlags(can_ask=file != STREAM, **chosen))
+    review = PlanReview(_ImportMessages(source, scope.prefix), ReviewFlags(can_ask=file != STREAM, **chosen))
 
     async def work(channel: Channel) -> ExitStatus:
         with ExitStack() as stack:

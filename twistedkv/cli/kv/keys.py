@@ -204,7 +204,7 @@ def _may_lack_slash(prefix: bytes) -> bool:
 
 def ask_deleting(method: Method[Q, R], request: Q, deletions: Iterable[pb.DeleteRangeRequest]) -> R:
     """Make a call that has these deletions. Warn first about each prefix that selects more than was probably meant."""
-    prefixes = [span.key for span in deletions if span.range_end == prefix_end(span.key) and _may_lack_slash(span.key)]
+    prefixes = [op.key for op in deletions if op.range_end == prefix_end(op.key) and _may_lack_slash(op.key)]
     if not prefixes:
         return ask(method, request)
     from twistedkv.cli.kv.prefixes import check_prefix

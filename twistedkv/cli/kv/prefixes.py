@@ -24,10 +24,10 @@ def warn_of_later_keys(prefix: bytes) -> None:
         click.echo(f"Warning: {slash_advice(prefix)}", err=True)
 
 
-def warn_of_neighbours(neighbours: PrefixOverlap) -> None:
+def warn_of_neighbours(overlap: PrefixOverlap) -> None:
     """Warn if the prefix has selected a key that is probably not meant."""
-    if neighbours.unintended is not None:
-        click.echo(f"Warning: {slash_advice(neighbours.prefix, neighbours.unintended)}", err=True)
+    if overlap.unintended is not None:
+        click.echo(f"Warning: {slash_advice(overlap.prefix, overlap.unintended)}", err=True)
 
 
 def warn_of_joined_names(old: bytes, new: bytes) -> None:
@@ -45,13 +45,13 @@ async def check_prefix(channel: Channel, prefix: bytes, revisions: Iterable[int]
     """
     if not may_lack_slash(prefix):
         return
-    neighbours = PrefixOverlap(prefix)
+    overlap = PrefixOverlap(prefix)
     try:
         for revision in revisions:
             for start, end in sample_ranges(prefix):
                 request = pb.RangeRequest(key=start, range_end=end, revision=revision, limit=1, keys_only=True)
-                neighbours.add(pair.key for pair in (await channel.unary(methods.RANGE, request)).kvs)
+                overlap.add(pair.key for pair in (await channel.unary(methods.RANGE, request)).kvs)
     except KVError as error:
         if is_outage(error):
             raise
-    warn_of_neighbours(neighbours)
+    warn_of_neighbours(overlap)

@@ -90,7 +90,7 @@ def find_sections(name: str, words: Sequence[str]) -> list[ManualSection]:
 
 
 def print_section(section: ManualSection) -> None:
-    """Print it as Markdown; on a terminal, formatted, and in a pager if it is long."""
+    """Print a section as Markdown; on a terminal, formatted, and in a pager if it is long."""
     text = _MARKUP.sub(partial(_for_terminal, section.page), section.text).rstrip()
     encoding = sys.stdout.encoding or "utf-8"
     text = text.encode(encoding, "replace").decode(encoding)  # a terminal in Latin-1 has no ellipsis, for example

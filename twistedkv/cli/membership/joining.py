@@ -100,7 +100,7 @@ def url_options(peer_urls: Sequence[MemberURL], members: Iterable[Member]) -> li
 
 
 def _client_port(peer_urls: Sequence[MemberURL], members: Iterable[Member]) -> int:
-    """That of the member that is being replaced; beside another member, the port below the peer port."""
+    """The client port of the member that is being replaced; beside another member, the port below the peer port."""
     port = CLIENT_PORT
     for member in members:
         urls = [parse_url(url) for url in member.clientURLs if url.startswith("https://")]
@@ -116,7 +116,7 @@ def _machine(url: MemberURL) -> str:
 
 
 def _listened(url: MemberURL) -> MemberURL:
-    """A member cannot listen on a host name."""
+    """The URL to listen on for an advertised one, because a member cannot listen on a host name."""
     return url if is_address(url.host) else url._replace(host="127.0.0.1" if is_local(url) else "0.0.0.0")
 
 

@@ -46,7 +46,7 @@ def parse_rate(text: str) -> int | None:
 
 
 def _parse(text: str, units: Mapping[str, int], known: str, example: str, *, rounds: bool) -> int | None:
-    """With ``rounds``, an amount with a unit need not be whole: 1.1KiB."""
+    """Parse an amount. With ``rounds``, one with a unit need not be whole: 1.1KiB."""
     text = text.strip().lower()
     if text in _NO_LIMIT:
         return None

@@ -282,7 +282,7 @@ def _text_of(subject: Quota, *, may_be_login: bool = False) -> str:
 
 
 def _changed(response: SetQuotaResponse) -> QuotaSubject | None:
-    """None if the subject no longer has a quota."""
+    """The subject after a change; None if it no longer has a quota."""
     (subject,) = merge({"": ListQuotasResponse(quotas=[response.changed])}).subjects
     return subject if subject.limited else None
 

@@ -1,4 +1,4 @@
-"""Use against limit as tables and as JSON."""
+"""Prints quota usage and limits as tables and as JSON."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def show_notes(notes: Iterable[str]) -> None:
 
 
 def subject_value(subject: QuotaSubject) -> dict[str, object]:
-    """For the format "json". As in ``ls``, a name is text."""
+    """A quota subject for the format "json". As in ``ls``, a name is text."""
     is_default = subject.kind is QuotaKind.EVERY_USER
     value: dict[str, object] = {
         subject.kind.value: True if is_default else subject.name.decode("utf-8", "backslashreplace"),
@@ -91,7 +91,7 @@ def _name(subject: QuotaSubject) -> str:
 
 
 def _row(subject: QuotaSubject, meter: QuotaUsage, *, is_first: bool) -> tuple[str, ...]:
-    """The first row of a subject also has the counts of requests, which are for all its limits together."""
+    """A row of the table. A subject's first row also has its request counts, which cover all its limits."""
     limit = meter.amount_text(meter.limit or 0)
     scope = " (all limits)" if len(subject.limited) > 1 else ""
     notes = [

@@ -1,4 +1,4 @@
-"""``service list``: the instances, and how they are doing."""
+"""``service list``: shows service instances and their health."""
 
 from __future__ import annotations
 

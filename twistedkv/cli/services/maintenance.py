@@ -125,7 +125,7 @@ async def _after_reaction(
 
 
 def _has_yet_to_leave(instance: Instance, entries: Entries) -> bool:
-    """A program that keeps a report also follows the maintenance, and deletes its key. Others do not."""
+    """Whether a key will still be deleted. Only a program that keeps a report reacts to the maintenance."""
     return report_key(instance) in entries and bool(_keys_listing(instance, entries))
 
 
@@ -138,12 +138,12 @@ def _has_yet_to_return(instance: Instance, entries: Entries) -> bool:
 
 
 def _keys_listing(instance: Instance, entries: Entries) -> list[bytes]:
-    """Its keys below ``services/``."""
+    """The keys below ``services/`` that register an instance."""
     return [key for key, entry in entries.items() if isinstance(entry, Instance) and entry.address == instance.address]
 
 
 def _show(chosen: Sequence[Status], entries: Entries) -> None:
-    """Say how the instances are doing now."""
+    """Print the current state of the instances."""
     now = {status.instance.address: status for status in statuses_of(entries)}
     lines, described = [], []
     for instance in (status.instance for status in chosen):

@@ -109,11 +109,11 @@ def register(words: Sequence[str], file: str | None, signals_group: bool, **opti
         if file is not None:
             _refuse_instance_flags()
             source = ServiceFile(Path(file))
-            offers, what = source.load(), f"register the instances of {file}"
+            specs, what = source.load(), f"register the instances of {file}"
         elif len(names) == 2:
             name, address = names
-            offer = _offer(name, address, options)
-            offers, what = [offer], f"register {offer.key.decode()!r}"
+            spec = _registration_spec(name, address, options)
+            specs, what = [spec], f"register {spec.key.decode()!r}"
         else:
             raise click.UsageError("give NAME and ADDRESS, or --file")
     if program:
@@ -122,7 +122,7 @@ def register(words: Sequence[str], file: str | None, signals_group: bool, **opti
     async def work(channel: Channel) -> int:
         log_to_terminal()
         drain_s, stop_timeout_s = options["drain"], options["stop_timeout_s"]
-        registrations = RegistrationSet(channel, what, offers, max(1, round(options["ttl"])), drain_s)
+        registrations = RegistrationSet(channel, what, specs, max(1, round(options["ttl"])), drain_s)
         return await keep_registered(
             channel.reactor, registrations, source, program, drain_s, stop_timeout_s, signals_group
         )
@@ -138,7 +138,7 @@ def _refuse_instance_flags() -> None:
             raise ValueError(f"{option.opts[0]} cannot be used with --file; write it in the file")
 
 
-def _offer(name: str, address: str, options: dict[str, Any]) -> RegistrationSpec:
+def _registration_spec(name: str, address: str, options: dict[str, Any]) -> RegistrationSpec:
     meta = _pairs(options["meta"], "=", "--meta takes NAME=VALUE")
     instance = instance_with_port(name, address, tags=options["tags"], meta=meta, weight=options["weight"])
     headers = _pairs(options["check_header"], ":", "--check-header takes 'NAME: VALUE'")
@@ -163,7 +163,7 @@ def _takes_headers(target: str) -> bool:
 
 
 def _pairs(texts: Sequence[str], separator: str, usage: str) -> dict[str, str]:
-    """Errors do not quote a text, which may be a password."""
+    """Parse names and values. Errors do not quote a text, which may be a password."""
     pairs: dict[str, str] = {}
     for text in texts:
         name, found, value = text.partition(separator)

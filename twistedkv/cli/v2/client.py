@@ -56,7 +56,7 @@ def is_text(received: str) -> bool:
 
 
 class V2Key(NamedTuple):
-    """A key or a directory.
+    """A key or a directory of the v2 API.
 
     Attributes:
         path: with lone surrogates if it is not UTF-8; then the key cannot be requested.

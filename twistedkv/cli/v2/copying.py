@@ -1,4 +1,4 @@
-"""The two directions in which keys are copied between the v2 API and the v3 API."""
+"""Copies keys from the v2 API to the v3 API, and back."""
 
 from __future__ import annotations
 
@@ -193,7 +193,7 @@ class V2Importer:
         click.echo(self._review.wording.applied(self._plan, 0))
 
     async def _for_each(self, keys: Sequence[V2Key], call: Callable[[V2Client, V2Key], Awaitable[T]]) -> dict[str, T]:
-        """The results by path, through all connections at the same time.
+        """Run ``call`` for each key, on all connections concurrently, and return the results by path.
 
         After a refusal, the calls that have begun are completed, so that it is known what they have changed.
         """
@@ -223,7 +223,7 @@ class V2Importer:
 
 
 async def _existing(client: V2Client, key: V2Key) -> V2Key | None:
-    """What has the key's name. That counts as a directory if one of the key's directories is a key."""
+    """The v2 node with the key's name. It counts as a directory if one of the key's directories is a key."""
     try:
         return await client.get(key.path)
     except V2RequestError as error:

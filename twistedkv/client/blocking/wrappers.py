@@ -1,4 +1,4 @@
-"""Leases, locks, watches and everything else of a :class:`BlockingClient` that lasts longer than one call.
+"""Blocking wrappers of the long-lived objects of a :class:`BlockingClient`: leases, locks, watches and others.
 
 Each object passes its work on to the one of the same name without "Blocking", which lives in the client's thread. After
 a fork, the parent process keeps it; only a :class:`BlockingMirror` begins anew in the child.

@@ -1,1 +1,1 @@
-"""Leases and what is built on them: locks, elections, registrations, and tasks that outlast an outage."""
+"""Leases and what is built on them: locks, elections, mirrors, and tasks that outlast an outage."""

@@ -42,7 +42,7 @@ _log = Logger()
 
 
 class Contender:
-    """One of the clients that want a lock, or the leadership.
+    """A client in the queue of a lock or an election.
 
     Args:
         name: of the lock or election.
@@ -117,7 +117,6 @@ class Contender:
         return bool(ours.kvs) and ours.kvs[0].create_revision == self.revision
 
     async def _leave(self) -> None:
-        """Delete our key, if it exists."""
         revision, self.revision = self.revision, 0
         delete = RequestOp(request_delete_range=DeleteRangeRequest(key=self.key))
         if revision:
@@ -134,7 +133,6 @@ class Contender:
         )
 
     async def _oldest(self) -> RangeResponse:
-        """The oldest key, if there is one."""
         return await self._channel.unary(RANGE, self._range(limit=1, sort_order=RangeRequest.ASCEND))
 
     def _range(self, **options: Any) -> RangeRequest:

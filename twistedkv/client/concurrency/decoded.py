@@ -30,7 +30,7 @@ _log = Logger()
 
 
 class DecodingView(Mapping[str, V], Generic[Raw, V]):
-    """Decodes a value whenever it is read, so that the reader may change what it gets.
+    """A view of a mirror that decodes a value on each read, so that the reader may change what it gets.
 
     A malformed value counts as missing, and is logged once: a typing error must not break each request of a program.
     """

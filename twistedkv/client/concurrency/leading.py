@@ -150,7 +150,7 @@ class Leading(LeasedTask):
         return result
 
     def _ends_with(self, error: KVError) -> bool:
-        """run() and when_leader() raise such an error. A program that was a candidate before waits for room."""
+        """Whether run() and when_leader() raise this error. A program that was a candidate before waits for room."""
         has_no_room = isinstance(error, QuotaExceededError) and self._attempts == 1
         return error.code in LASTING or has_no_room or super()._ends_with(error)
 

@@ -176,7 +176,7 @@ class _Renewal:
         return await self._renew()
 
     def renewed(self, asked_s: float, ttl_s: int) -> None:
-        """The server has granted or renewed the lease, after it was asked at ``asked_s``."""
+        """Record that the server has granted or renewed the lease, after it was asked at ``asked_s``."""
         self._attempt_s = ttl_s / _RENEWALS_PER_TTL
         self._expires_s = asked_s + ttl_s
         self._renew_s = asked_s + self._attempt_s

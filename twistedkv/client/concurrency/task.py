@@ -26,7 +26,7 @@ _log = Logger()
 
 
 class PersistentTask(ABC):
-    """Work that begins with ``async with`` and ends with the block.
+    """Background work that is retried through outages, from the start of an ``async with`` block to its end.
 
     ``async with`` waits until the work has succeeded for the first time, for example while the servers are starting. It
     fails if waiting would not help, because the program has no permission, its certificate is refused, or a quota is
@@ -133,7 +133,7 @@ class PersistentTask(ABC):
 
     @property
     def _was_beyond_quota(self) -> bool:
-        """If so, the first step of an attempt proves nothing, and the log would report the error each time."""
+        """Whether the last error was a quota's. Then an attempt's first step proves nothing; the log would repeat."""
         return isinstance(self._last_error, QuotaExceededError)
 
     def _succeeded(self) -> None:

@@ -1,4 +1,4 @@
-"""What the user has said about the connection. ``tkv --help`` imports this module, so it imports next to nothing."""
+"""The user's connection options. ``tkv --help`` imports this module, so it imports next to nothing."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class SetupError(ValueError):
 
 @dataclass(slots=True)
 class ConnectionOptions:
-    """What the user has said about the connection, under the names of the options of ``tkv``."""
+    """The connection options that the user has specified, under the names of the options of ``tkv``."""
 
     endpoints: tuple[str, ...] = ()  # empty: the default
     cacert: str = ""
@@ -44,7 +44,7 @@ class ConnectionOptions:
 
 
 def from_environment(**options: str) -> ConnectionOptions:
-    """The choices in the variables of ``tkv``, which options override unless they are empty."""
+    """The settings in the variables of ``tkv``, which options override unless they are empty."""
     chosen = ConnectionOptions()
     for name in {option.name for option in fields(ConnectionOptions)} - {"is_complete", "given"}:
         variables = (os.environ.get(prefix + name.upper()) for prefix in PREFIXES)

@@ -40,12 +40,12 @@ class ConnectionTarget:
 
     @property
     def metadata(self) -> Metadata:
-        """Sent with every call, unless the user has a password."""
+        """The metadata that is sent with every call, unless the user has a password."""
         return (API_VERSION, ("token", self.token)) if self.token else (API_VERSION,)
 
     @classmethod
     def find(cls, chosen: ConnectionOptions, ask_password: Callable[[], str]) -> Self:
-        """The target that the choices specify, or else the profile, or else the member on this machine."""
+        """The target that the options specify, or else the profile, or else the member on this machine."""
         if "endpoints" in chosen.given and not (chosen.endpoints or chosen.discovery_srv):
             # A variable in the user's script is not set. Do not fall back to the member on this machine.
             raise SetupError("--endpoints is empty: no available endpoints", "endpoints")
@@ -68,7 +68,7 @@ class ConnectionTarget:
 
 
 def _known_members(chosen: ConnectionOptions) -> KnownMembers | None:
-    """None without auto-sync. Those of the member on this machine are not saved: another cluster may get its port."""
+    """The member list for auto-sync, or None. A local member's is not saved: another cluster may get its port."""
     is_given = "endpoints" in chosen.given
     if chosen.auto_sync is False or (chosen.auto_sync is None and is_given):
         return None

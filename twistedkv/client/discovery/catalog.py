@@ -1,4 +1,4 @@
-"""The instances of services in memory."""
+"""The catalog: an in-memory copy of the instances of services, which a watch keeps current."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _log = Logger()
 
 @dataclass(slots=True)
 class _Service:
-    """The sequences are made on demand, so that a change costs the same in a service of any size."""
+    """The instances of one service. Its sequences are built on demand, so a change costs the same at any size."""
 
     index: int = 0
     by_address: dict[str, Status] = field(default_factory=dict)
@@ -54,7 +54,7 @@ class _Service:
         return self._instances
 
     def update(self, address: str, status: Status | None) -> bool:
-        """Returns whether that is a change. After an outage, an instance is put again with only a new lease."""
+        """Set an instance's status, and return whether it changed. After an outage, only its lease is new."""
         before = self.by_address.get(address)
         if status == before and _times(status) == _times(before):
             return False
@@ -91,8 +91,8 @@ class Catalog(PersistentTask):
         folder = name.encode() + b"/" if name else b""
         self._listed, self._reported = SERVICES + folder, STATUSES + folder
         self._probe = probe or ServerProbe(channel)
-        self._contact = OutageDetector(channel)
-        self._entries = CatalogEntries(self._contact)
+        self._outages = OutageDetector(channel)
+        self._entries = CatalogEntries(self._outages)
         self._watch: MergedWatch | None = None
         self._has_statuses = True
         self._is_keeping = False  # instances whose leases have expired
@@ -107,12 +107,12 @@ class Catalog(PersistentTask):
     @property
     def is_current(self) -> bool:
         """Whether the catalog is in sync with the cluster. If not, it holds the last known state."""
-        return self._watch is not None and self._watch.is_connected and not self._contact.is_lost
+        return self._watch is not None and self._watch.is_connected and not self._outages.is_lost
 
     @property
     def age_s(self) -> float:
         """How long ago a server last confirmed that the catalog is in sync. That happens once a second."""
-        return float(self._channel.reactor.seconds() - self._contact.answered_s)
+        return float(self._channel.reactor.seconds() - self._outages.answered_s)
 
     @property
     def has_statuses(self) -> bool:
@@ -173,7 +173,7 @@ class Catalog(PersistentTask):
             with MergedWatch(self._channel, prefixes, self._revision, self._apply) as watch:
                 await self._follow(watch)
         except CompactedError:  # or a backup was restored, which lacks the latest registrations
-            self._contact.interrupt()
+            self._outages.interrupt()
         except PermissionDeniedError:
             if self._watch is None:  # otherwise the next attempt shows which permission was withdrawn
                 raise
@@ -199,18 +199,18 @@ class Catalog(PersistentTask):
     async def _follow(self, watch: MergedWatch) -> None:
         await watch.create()
         self._watch = watch
-        self._contact.confirm(ProbeReply(self._channel.reactor.seconds(), self._revision))
+        self._outages.confirm(ProbeReply(self._channel.reactor.seconds(), self._revision))
         self.is_loaded = True
         self._publish()
         self._succeeded()
-        work = [watch.follow(), self._keep_contact(watch), *([] if self._has_statuses else [self._until_permitted()])]
+        work = [watch.follow(), self._probe_server(watch), *([] if self._has_statuses else [self._until_permitted()])]
         await first_of(*map(Deferred.fromCoroutine, work))
 
-    async def _keep_contact(self, watch: MergedWatch) -> None:
+    async def _probe_server(self, watch: MergedWatch) -> None:
         while True:
             answer = await self._probe.next_answer(self._listed)
             if watch.is_connected:
-                self._contact.confirm(answer)
+                self._outages.confirm(answer)
                 self._entries.expire()
                 self._log_grace()
                 self._publish_soon()
@@ -248,7 +248,7 @@ class Catalog(PersistentTask):
     # --- publishing changes ------------------------------------------------------------------------------------------
 
     def _publish_soon(self) -> None:
-        """Not at once, because a program that waits for the change may end the block, and so cancel our caller."""
+        """Publish changes in a later turn: a program that waits for one may end the block, and so cancel our caller."""
         if self._publishing is None or not self._publishing.active():
             self._publishing = self._channel.reactor.callLater(0, self._publish)
 
@@ -281,7 +281,7 @@ class Catalog(PersistentTask):
 
 
 def _times(status: Status | None) -> list[datetime | None]:
-    """What comparing two statuses ignores."""
+    """The timestamps in a status, which comparing two statuses ignores."""
     if status is None:
         return []
     return [record.since for record in (status.instance, status.maintenance, *status.checks) if record is not None]

@@ -1,4 +1,4 @@
-"""The keys of services that a reader knows, and those that it keeps although an outage has deleted them."""
+"""A catalog's copy of the service keys, including those that it keeps although an outage has deleted them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 
 
 class InstanceIdentity(NamedTuple):
-    """What the keys of one instance have in common."""
+    """Identifies the instance to which a key belongs."""
 
     service: str
     address: str
@@ -34,7 +34,7 @@ class _Known:
 
 
 class CatalogEntries:
-    """Applies the changes of keys. The cost of a change does not depend on the number of instances.
+    """The service keys that a catalog knows. The cost of a change does not depend on the number of instances.
 
     A key that is deleted during an outage or its grace period is kept until it is put again or that period ends, unless
 
@@ -43,8 +43,8 @@ class CatalogEntries:
     - it is new since the outage began, or has got a new lease since the outage ended.
     """
 
-    def __init__(self, contact: OutageDetector) -> None:
-        self._contact = contact
+    def __init__(self, outages: OutageDetector) -> None:
+        self._outages = outages
         self._known: dict[bytes, _Known] = {}
         self._by_identity: dict[InstanceIdentity, dict[bytes, Entry]] = {}
         self._kept: dict[bytes, Outage] = {}  # the deleted ones among the known keys
@@ -56,7 +56,7 @@ class CatalogEntries:
         return sum(isinstance(self._known[key].entry, Instance) for key in self._kept)
 
     def put(self, pair: KeyValue) -> None:
-        """A key was put."""
+        """Apply the put of a key."""
         key, before = pair.key, self._known.get(pair.key)
         if before and key not in self._kept and (before.value, before.lease) == (pair.value, pair.lease):
             return
@@ -73,8 +73,8 @@ class CatalogEntries:
         self._drop_if_withdrawn(known.identity)
 
     def delete(self, key: bytes) -> None:
-        """A key was deleted."""
-        outage = self._contact.outage
+        """Apply the deletion of a key."""
+        outage = self._outages.outage
         if key not in self._known or key in self._kept:
             return
         if outage is not None and self._deserves_grace(self._known[key], outage):
@@ -84,7 +84,7 @@ class CatalogEntries:
             self._remove(key)
 
     def replace(self, pairs: Sequence[KeyValue]) -> None:
-        """All keys were read again."""
+        """Replace all entries, after all keys were read again."""
         for pair in pairs:
             self.put(pair)
         for key in self._known.keys() - {pair.key for pair in pairs}:
@@ -93,12 +93,12 @@ class CatalogEntries:
     def expire(self) -> None:
         """Drop the keys whose grace period has ended."""
         for key, outage in list(self._kept.items()):
-            if outage.grace_ends_s <= self._contact.connected_s:
+            if outage.grace_ends_s <= self._outages.connected_s:
                 self._remove(key)
 
     def spared(self, read_at: int) -> dict[bytes, Instance]:
         """The instances that are kept, would be if their keys were deleted now, or have returned after ``read_at``."""
-        outage = self._contact.outage
+        outage = self._outages.outage
         if outage is None and not self._kept:
             return {}
         return {
@@ -118,7 +118,7 @@ class CatalogEntries:
         return {identity: next(iter(statuses_of(self._by_identity.get(identity, {}))), None) for identity in changed}
 
     def _unaffected_by(self, pair: KeyValue, before: _Known | None) -> Outage | None:
-        outage = self._contact.outage
+        outage = self._outages.outage
         if outage is None:
             return None
         if before is None:  # otherwise an instance that has come and gone during the outage would appear
@@ -150,7 +150,7 @@ class CatalogEntries:
 
 
 def _withdraws(entry: Entry) -> bool:
-    """Whether it says that its instance must get no requests."""
+    """Whether an entry says that its instance must get no requests."""
     if isinstance(entry, HealthReport):
         return entry.is_leaving or not all(check.is_passing for check in entry.checks)
     return isinstance(entry, Maintenance)

@@ -40,7 +40,7 @@ OnMalformed = Callable[[bytes, ValueError], None]
 
 
 class _AddressError(ValueError):
-    """Its message quotes the address."""
+    """An address is invalid. The message quotes it."""
 
 
 @dataclass(frozen=True, slots=True, init=False)
@@ -178,7 +178,7 @@ def prefix_of(service: str) -> bytes:
 
 
 def log_malformed(key: bytes, error: ValueError) -> None:
-    """Name a key that is skipped."""
+    """Log a malformed key that is skipped."""
     _log.warn("skipping {key!r}: {error}", key=key.decode(errors="backslashreplace"), error=error)
 
 

@@ -52,7 +52,7 @@ class MergedWatch:
 
     @property
     def is_connected(self) -> bool:
-        """Whether all watches are."""
+        """Whether all watches are connected."""
         return all(watcher.is_connected for watcher in self._watchers)
 
     async def create(self) -> None:

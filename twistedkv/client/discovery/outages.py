@@ -90,7 +90,7 @@ class ServerProbe:
 
 @dataclass(eq=False, slots=True)
 class Outage:
-    """One outage. Its fields are set when it ends.
+    """An interval in which a reader could not reach the cluster. Its fields are set when it ends.
 
     Attributes:
         grace_ends_s: on the scale of :attr:`OutageDetector.connected_s`.
@@ -102,7 +102,7 @@ class Outage:
 
 
 class OutageDetector:
-    """The outages of one reader.
+    """Detects the outages of the cluster that one reader of services experiences.
 
     Attributes:
         connected_s: the total time in contact. A grace period runs on this scale. So it pauses during another outage,
@@ -131,7 +131,7 @@ class OutageDetector:
         return self._ended if self.connected_s < self._ended.grace_ends_s else None
 
     def confirm(self, answer: ProbeReply) -> None:
-        """A server has answered, and the reader's watches work."""
+        """Record that a server has answered, and that the reader's watches work."""
         if self.is_lost:
             self.connected_s += PROBE_INTERVAL_S  # a network that only ever passes single requests counts, too
             grace_s = min(_GRACE_PER_OUTAGE * self._silence_s(), GRACE_S)

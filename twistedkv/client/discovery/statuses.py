@@ -1,4 +1,4 @@
-"""How the instances of services are doing, as keys below ``service-status/NAME/``.
+"""The health and maintenance status of service instances, as keys below ``service-status/NAME/``.
 
 Readers such as Go's resolver take every key below ``services/NAME/`` for an instance that can be used. So all else is
 under a prefix of its own, and is optional: a program may lack the permission for it, or not know it.
@@ -77,7 +77,7 @@ class CheckResult:
 
 @dataclass(frozen=True, slots=True)
 class HealthReport:
-    """What the program that has registered an instance says about it."""
+    """The check results of an instance, as written by the program that has registered it."""
 
     instance: Instance
     checks: tuple[CheckResult, ...] = ()
@@ -153,12 +153,12 @@ class Status:
 
 
 def report_key(instance: Instance) -> bytes:
-    """Where its :class:`HealthReport` is."""
+    """The key of an instance's :class:`HealthReport`."""
     return STATUSES + f"{instance.service}/{instance.address}".encode()
 
 
 def maintenance_key(instance: Instance) -> bytes:
-    """Where its :class:`Maintenance` is."""
+    """The key of an instance's :class:`Maintenance`."""
     return report_key(instance) + f"/{_MAINTENANCE}".encode()
 
 
@@ -193,12 +193,12 @@ def _check_result(fields: Mapping[str, Any]) -> CheckResult:
 
 
 def _text(value: object) -> str:
-    """JSON can hold half of a surrogate pair, which could not be written anywhere."""
+    """Replace unpaired surrogates, which JSON can hold, but which could not be written anywhere."""
     return str(value or "").encode(errors="replace").decode()
 
 
 def _maintenance(instance: Instance, value: bytes) -> Maintenance:
-    """Any value counts, because an operator may put the key by hand. One that is not our JSON is the reason."""
+    """Parse a maintenance key. An operator may put it by hand, so a value that is not our JSON is the reason."""
     reason, since = value.decode("utf-8-sig", errors="replace").strip(), None
     with suppress(ValueError, *WRONG_SHAPE):
         fields = json_fields(reason)

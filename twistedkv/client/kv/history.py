@@ -19,7 +19,7 @@ from twistedkv.pb.kv_pb2 import Event
 
 @dataclass(frozen=True, slots=True)
 class KeyRevision:
-    """What a revision did to a key."""
+    """The change that one revision has made to a key."""
 
     event: Event
     time: datetime | None  # when it was reached, in UTC; None if the server does not know it

@@ -96,9 +96,11 @@ async def replay_in_parallel(
 
 
 def _count_revisions(events: Sequence[Event]) -> int:
-    count = place = 0
-    while place < len(events):
-        place = bisect_right(events, events[place].kv.mod_revision, place, key=lambda event: event.kv.mod_revision)
+    count = position = 0
+    while position < len(events):
+        position = bisect_right(
+            events, events[position].kv.mod_revision, position, key=lambda event: event.kv.mod_revision
+        )
         count += 1
     return count
 

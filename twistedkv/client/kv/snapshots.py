@@ -19,7 +19,7 @@ async def checked_pieces(
     """The responses to a request for a snapshot.
 
     Raises:
-        KVError: the server has stopped sending, or what it has sent is damaged.
+        KVError: the server has stopped sending, or what it has sent is corrupt.
     """
     stream.send(pb.SnapshotRequest())
     stream.half_close()

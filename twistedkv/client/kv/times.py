@@ -1,4 +1,4 @@
-"""When revisions were reached, and the revision at a moment. Servers of etcd do not record that."""
+"""Maps revisions to times, and times to revisions. Servers of etcd do not record that."""
 
 from __future__ import annotations
 
@@ -73,9 +73,9 @@ async def known_times(channel: Channel, revisions: Iterable[int]) -> dict[int, d
         return {}
 
 
-async def revision_at(channel: Channel, moment: datetime) -> int:
+async def revision_at(channel: Channel, time: datetime) -> int:
     """See :meth:`twistedkv.client.client.Client.revision_at`."""
-    response = await ask_times(channel, TimesRequest(seconds=[int(moment.timestamp())]))
+    response = await ask_times(channel, TimesRequest(seconds=[int(time.timestamp())]))
     (revision,) = response.revisions
     if not revision:
         second = response.oldest_second

@@ -90,7 +90,7 @@ async def replace_value(
         return True
     if attempt >= _ATTEMPTS:
         raise ContentionError
-    # By chance, so that rivals do not meet again.
+    # Random, so that competing writers do not collide again.
     await deferLater(channel.reactor, random.uniform(0, backoff_s(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, attempt)))
     return False
 

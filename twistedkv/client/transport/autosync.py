@@ -47,7 +47,7 @@ class KnownMembers:
 
     @property
     def is_saved(self) -> bool:
-        """Whether later programs benefit from an update."""
+        """Whether updates are saved, so that later programs benefit from them."""
         return self._file is not None
 
     def endpoints(self, given: Sequence[Endpoint]) -> list[Endpoint]:

@@ -29,7 +29,7 @@ def known_file(certificate: str | Path) -> Path:
 
 
 def ids_of(authorities: Sequence[x509.Certificate]) -> set[str]:
-    """The IDs of their keys."""
+    """The key IDs of these CAs."""
     return {key_id(authority.public_key()) for authority in authorities}
 
 

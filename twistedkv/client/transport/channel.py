@@ -291,7 +291,7 @@ class Channel:
         return error
 
     def _abandon(self, client: GrpcClient) -> None:
-        """A stream on this connection has got no answer in time."""
+        """Handle a stream on this connection that has got no answer in time."""
         self._avoid(client)
         for link in self._links:
             if link.client is client:

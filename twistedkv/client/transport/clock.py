@@ -51,7 +51,7 @@ def steady(reactor: Reactor) -> Reactor:
 
 
 class SteadyReactor:
-    """A program's reactor with other timers. Those of the program itself do not change.
+    """Wraps a program's reactor with timers on :func:`steady_seconds`. The program's own timers do not change.
 
     One timer of the reactor runs the calls that are due. A thread does so too, in case that timer is late.
     """
@@ -104,7 +104,7 @@ class SteadyReactor:
             self._reactor.callWhenRunning(self._check_later)  # twistd forks before that, which ends threads
 
     def _check_later(self) -> None:
-        """The thread stays, because starting one each time was half of the CPU time of an idle client."""
+        """Schedule the next check. The thread stays: starting one each time was half of an idle client's CPU time."""
         if self._thread is None or not self._thread.is_alive():
             self._wanted = SimpleQueue()
             self._thread = Thread(target=self._keep_checking, name="twistedkv-clock", daemon=True)

@@ -88,7 +88,7 @@ class Endpoint:
 
 
 def file_names(*files: FileName) -> list[str]:
-    """Each as a string, which is empty if there is no file."""
+    """Each file's name as a string, which is empty if there is no file."""
     return [os.fsdecode(file or "") for file in files]
 
 
@@ -107,7 +107,7 @@ def split_endpoints(given: Iterable[str | Iterable[str]]) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class SettingNames:
-    """What the user calls the certificates for TLS. Errors name those that are missing."""
+    """The user's names for the TLS certificate settings. Errors name those that are missing."""
 
     authority: str = "ca_file"
     pair: str = "cert_file and key_file"

@@ -72,7 +72,7 @@ def _load_trust(context: SSL.Context, ca_file: str) -> None:
 
 
 class _RefusedCertificateError(SSL.Error, SSLCertVerificationError):
-    """Twisted expects pyOpenSSL's kind of error, but only the standard library's says why a certificate was refused."""
+    """A refused certificate as pyOpenSSL's error, which Twisted expects, with the standard library's reason."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__([("SSL routines", "", f"certificate verify failed: {message}")])

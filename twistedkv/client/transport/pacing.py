@@ -34,7 +34,7 @@ class _Queue:
 
 
 class RetryPacer:
-    """The calls of a channel that wait to be repeated."""
+    """Queues a channel's rate-limited calls, and lets them retry no faster than the limit allows."""
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
@@ -77,7 +77,7 @@ class RetryPacer:
         queue.timer = self._clock.callLater(max(queue.due_s - self._clock.seconds(), 0), self._release, queue)
 
     def _release(self, queue: _Queue) -> None:
-        """Timers are late by more than a short interval, so several calls may be due. A server saves up one second."""
+        """Release the calls that are due: several, if the timer is late. A server saves up one second."""
         now_s = self._clock.seconds()
         queue.due_s = min(max(queue.due_s, now_s - max(1 - queue.interval_s, 0)), now_s)
         while queue.turns and queue.due_s <= now_s:

@@ -11,7 +11,7 @@ MAX_REMEMBERED: Final = 1000
 
 
 class RefusalCache:
-    """What was refused recently: ``if what not in refusals``. The caller chooses how to name a request."""
+    """Recently refused requests: ``if what not in refusals``. The caller chooses how to name a request."""
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
@@ -21,7 +21,7 @@ class RefusalCache:
         return what in self._until_s and self._clock.seconds() < self._until_s[what]
 
     def add(self, what: object) -> None:
-        """This request has just been refused."""
+        """Record that a request has just been refused."""
         self._until_s.pop(what, None)
         self._until_s[what] = self._clock.seconds() + REMEMBERED_S
         if len(self._until_s) > MAX_REMEMBERED:

@@ -38,7 +38,7 @@ _IRREPLACEABLE: Final = (errno.EBUSY, errno.EROFS, errno.EACCES)  # a mount poin
 
 
 class RenewableChannel(Protocol):
-    """What a :class:`CertificateRenewer` needs of its channel."""
+    """The interface that a :class:`CertificateRenewer` needs of its channel."""
 
     async def unary(self, method: Method[Q, R], request: Q) -> R:
         """Make a call."""

@@ -1,4 +1,4 @@
-"""What changes in the cluster, as it happens."""
+"""Streams the changes of keys to the console's page as they happen."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ async def _problem(channel: Channel) -> str:
 
 
 class _Batch:
-    """Changes that were not sent yet."""
+    """The changes that were not yet sent to the page."""
 
     def __init__(self) -> None:
         self._events: list[Event] = []

@@ -47,20 +47,20 @@ async def describe_rights(session: ConsoleSession, parameters: Mapping[str, Any]
 
 
 async def check_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
-    """What ``doctor`` finds, except by :func:`compare_members` and :func:`rehearse_restore`."""
+    """The findings of ``doctor``, without the comparison of members' data and the verification of backups."""
     facts = await collect_facts(session.channel, TIMEOUT_S)
     found = await has_v2_keys(session, {})
     return [finding.fields for finding in examine(replace(facts, has_v2_keys=bool(found)))]
 
 
 async def compare_members(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
-    """Whether all members have the same data. Each has to read all of it."""
+    """Check that all members have the same data. Each has to read all of it."""
     members = await ask_members(session.channel, TIMEOUT_S)
     return [finding.fields for finding in await compare_data(session.channel, members)]
 
 
 async def rehearse_restore(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
-    """Whether the newest backup can be restored. A member has to restore it."""
+    """Verify the newest backup, for which a member has to restore it."""
     members = await ask_members(session.channel, TIMEOUT_S)
     findings = await rehearse_restores(session.channel, members, PATIENCE_S)
     findings = findings or [Finding(Severity.WARNING, "no member reports automatic backups")]

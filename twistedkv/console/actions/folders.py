@@ -127,8 +127,8 @@ async def read_timeline(session: ConsoleSession, parameters: Mapping[str, Any]) 
 
 async def find_revision(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The revision at ``time``, in seconds since 1970; the oldest one if the history begins later."""
-    moment = datetime.fromtimestamp(min(max(number_of(parameters, "time"), 1), _LAST_SECOND), UTC)
+    time = datetime.fromtimestamp(min(max(number_of(parameters, "time"), 1), _LAST_SECOND), UTC)
     try:
-        return await revision_at(session.channel, moment)
+        return await revision_at(session.channel, time)
     except TooEarlyError as error:
         return error.revision

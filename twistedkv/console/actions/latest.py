@@ -1,4 +1,4 @@
-"""What has changed lately, and what was deleted, at a cost that does not grow with the size of the cluster.
+"""Finds recent changes and deletions, at a cost that does not grow with the size of the cluster.
 
 Each answer has the ``changes``, newest first, the current ``revision``, and in ``searched`` how far back it has looked
 and why it has stopped there; see :meth:`HistorySearch.answer`. An action returns one such answer. A stream yields
@@ -90,7 +90,7 @@ class _Mark:
     keys: KeyRange
 
     def add(self, event: Event) -> None:
-        """Only the revision matters."""
+        """Ignore the event, because only its revision matters."""
 
 
 async def read_latest(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
@@ -112,10 +112,10 @@ def find_earlier_changes(session: ConsoleSession, parameters: Mapping[str, Any])
 
 
 async def _latest(
-    session: ConsoleSession, parameters: Mapping[str, Any], effort: SearchLimits
+    session: ConsoleSession, parameters: Mapping[str, Any], limits: SearchLimits
 ) -> AsyncGenerator[Answer, None]:
     search = HistorySearch(
-        session.channel, await readable_ranges(session), SearchTopic(summary=_Changes, kept=SHOWN), effort
+        session.channel, await readable_ranges(session), SearchTopic(summary=_Changes, kept=SHOWN), limits
     )
     await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
     async for _ in search.windows():
@@ -181,7 +181,7 @@ async def read_marks(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
 
 
 def glance_for(parameters: Mapping[str, Any]) -> SearchLimits:
-    """The effort for an action. One that continues ``after`` a revision goes further, so that it leaves no gap."""
+    """The search limits for an action. One that continues ``after`` a revision goes further, to leave no gap."""
     return GLANCE._replace(revisions=SEARCH.revisions) if number_of(parameters, "after", 0) else GLANCE
 
 
@@ -205,7 +205,7 @@ async def _add_times(channel: Channel, steps: Sequence[DeletionStep]) -> None:
 
 
 def _listed(deletions: Sequence[Deletion]) -> list[Deletion]:
-    """The latest ones, and the largest of the others: keys that a program deletes all the time must hide no folder."""
+    """The latest deletions, and the largest others: keys that a program deletes all the time must hide no folder."""
     largest = nlargest(SHOWN, deletions[SHOWN:], key=lambda deletion: deletion.count)
     return [*deletions[:SHOWN], *sorted(largest, key=lambda deletion: deletion.last.revision, reverse=True)]
 

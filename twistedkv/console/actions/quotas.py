@@ -1,4 +1,4 @@
-"""What prefixes and users use, against their limits."""
+"""Reports the quota usage and limits of prefixes and users to the console's page."""
 
 from __future__ import annotations
 

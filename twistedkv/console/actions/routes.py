@@ -1,4 +1,4 @@
-"""What the page can ask for besides etcd's own API.
+"""The table of the actions and streams that the console's page can request besides etcd's own API.
 
 An *action* returns one value, and a *stream* yields values for as long as the page reads them. Both get the session and
 the parameters that the page has sent, and use what :mod:`orjson` can write; keys and values are base64, as in etcd's

@@ -1,4 +1,4 @@
-"""The instances of services, how they are doing, and which have come and gone."""
+"""The console's actions for service instances: their health, their maintenance, and their recent changes."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class _Read:
 
 
 @dataclass(slots=True)
-class _Moves:
+class _InstanceChanges:
     """The first instances that came, changed or went in one revision."""
 
     revision: int
@@ -142,13 +142,13 @@ def find_earlier_service_changes(
 
 
 async def _changes(
-    session: ConsoleSession, parameters: Mapping[str, Any], effort: SearchLimits
+    session: ConsoleSession, parameters: Mapping[str, Any], limits: SearchLimits
 ) -> AsyncGenerator[Answer, None]:
     ranges = await _readable(session, SERVICES)
     topic = SearchTopic(
-        summary=_Moves, kept=_CHANGES, selects=lambda event: _instance_in(event) is not None, prev_kv=True
+        summary=_InstanceChanges, kept=_CHANGES, selects=lambda event: _instance_in(event) is not None, prev_kv=True
     )
-    search = HistorySearch(session.channel, ranges, topic, effort)
+    search = HistorySearch(session.channel, ranges, topic, limits)
     if ranges:
         await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
     async for _ in search.windows():
@@ -168,7 +168,7 @@ def _instance_in(event: Event) -> Instance | None:
 
 
 async def _readable(session: ConsoleSession, prefix: bytes) -> list[KeyRange]:
-    """The ranges below a prefix that the user may read. A trial would appear in the audit log."""
+    """The ranges below a prefix that the user may read. A probing request would appear in the audit log."""
     try:
         return within(await readable_ranges(session), prefix)
     except PermissionDeniedError:

@@ -76,7 +76,7 @@ class DeletionStep:
 
 
 def lost_keys() -> SearchTopic[DeletionStep]:
-    """The topic for one search."""
+    """The search topic for deleted keys that can be restored. Each search needs a new one."""
     allowance = _Allowance()
     return SearchTopic(
         summary=lambda revision, keys: DeletionStep(revision, keys, allowance),
@@ -88,12 +88,12 @@ def lost_keys() -> SearchTopic[DeletionStep]:
 
 
 def _is_loss(event: Event) -> bool:
-    """Without a previous pair, the value was compacted, and cannot be brought back."""
+    """Whether an event deletes a restorable key without a lease. A compacted value has no previous pair."""
     return event.type == Event.DELETE and event.HasField("prev_kv") and not event.prev_kv.lease
 
 
 class Deletion:
-    """Steps that belong together, oldest first."""
+    """The :class:`DeletionStep` objects that belong to one deletion, oldest first."""
 
     __slots__ = ("count", "steps")
 
@@ -114,17 +114,17 @@ class Deletion:
         return _is_near(revision, time_s, self.first) and all(step.written < revision for step in self.steps)
 
     def prefix(self) -> bytes:
-        """The longest prefix of all its keys."""
+        """The longest prefix of all deleted keys."""
         return _prefix_of(self.steps)
 
     def names(self) -> list[bytes] | None:
-        """Its keys; None if they are too many."""
+        """The deleted keys; None if they are too many."""
         if self.count > MAX_NAMES or any(step.others is None for step in self.steps):
             return None
         return sorted({key for step in self.steps for key in (step.lowest, *(step.others or ()), step.highest)})
 
     async def is_back(self, channel: Channel) -> bool:
-        """Whether all of its keys exist again."""
+        """Whether all deleted keys exist again."""
         names = self.names()
         if names is not None:
             return await _all_exist(channel, names)
@@ -170,7 +170,7 @@ class DeletionGrouper:
         self._found: list[Deletion] = []
 
     async def deletions(self, steps: Sequence[DeletionStep]) -> list[Deletion]:
-        """Both are ordered newest first. A deletion stays within one range, so that its prefix can be read."""
+        """Group steps into deletions, both newest first. Each stays in one range, so its prefix can be read."""
         for related in (await self._sorted_by(steps[::-1], lambda step: step.keys)).values():
             await self._group(related)
         return sorted(self._found, key=lambda deletion: deletion.last.revision, reverse=True)
@@ -212,7 +212,7 @@ class DeletionGrouper:
             return [steps]
         existing: list[int] = []  # before each step: how many steps' keys were written, and not yet deleted
         async for some in slices_of(range(len(steps)), self._channel.reactor):
-            existing += (bisect_left(written, steps[place].revision) - place for place in some)
+            existing += (bisect_left(written, steps[index].revision) - index for index in some)
         start = steps[existing.index(max(existing))].revision
         parts = await self._sorted_by(steps, lambda step: step.written < start <= step.revision)
         most, others = parts[True], parts[False]

@@ -39,7 +39,7 @@ KeyRange = tuple[bytes, bytes]
 
 
 class SearchLimits(NamedTuple):
-    """The limits of one search."""
+    """The limits of one history search."""
 
     revisions: int  # after so many, no further window is begun
     widening_s: float  # nor after this time
@@ -61,7 +61,7 @@ class StopReason(Enum):
 
 
 class RevisionSummary(Protocol):
-    """What is kept of the events that one revision has in one range."""
+    """A summary of the events that one revision has in one range."""
 
     def add(self, event: Event) -> None:
         """Take the next event."""
@@ -72,10 +72,10 @@ S = TypeVar("S", bound=RevisionSummary)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SearchTopic(Generic[S]):
-    """What a search looks for.
+    """Selects and summarizes the events that a history search looks for.
 
     Attributes:
-        summary: makes an empty one for a revision and a range.
+        summary: makes an empty summary for a revision and a range.
         kept: the number of revisions with selected events, after which the search stops.
         only_deletions: ``selects`` accepts no put, so the server need not send them.
     """
@@ -88,7 +88,7 @@ class SearchTopic(Generic[S]):
 
 
 class HistorySearch(Generic[S]):
-    """One search. Call :meth:`begin`, and then go through :meth:`windows`.
+    """A backward search through the history. Call :meth:`begin`, and then go through :meth:`windows`.
 
     Attributes:
         now: the cluster's revision at the beginning.
@@ -99,12 +99,12 @@ class HistorySearch(Generic[S]):
     """
 
     def __init__(
-        self, channel: Channel, ranges: Sequence[KeyRange], topic: SearchTopic[S], effort: SearchLimits
+        self, channel: Channel, ranges: Sequence[KeyRange], topic: SearchTopic[S], limits: SearchLimits
     ) -> None:
         self._channel = channel
         self._ranges = ranges
         self._topic = topic
-        self._effort = effort
+        self._limits = limits
         self._is_etcd = False
         self._until_s = 0.0
         self._before = 0
@@ -119,7 +119,7 @@ class HistorySearch(Generic[S]):
 
     async def begin(self, *, after: int = 0, before: int = 0) -> None:
         """Choose the revisions. Both bounds are exclusive, and 0 means that there is none."""
-        self._until_s = self._channel.reactor.seconds() + self._effort.widening_s
+        self._until_s = self._channel.reactor.seconds() + self._limits.widening_s
         key, _ = self._ranges[0]
         request = pb.RangeRequest(key=key, keys_only=True)  # of one key, because etcd visits all keys of a range
         self.now = (await self._channel.unary(methods.RANGE, request)).header.revision
@@ -143,19 +143,19 @@ class HistorySearch(Generic[S]):
             await self._widen()
             if self.end is None:
                 yield
-                if self._before - self.oldest >= self._effort.revisions and not goes_on():
+                if self._before - self.oldest >= self._limits.revisions and not goes_on():
                     self.end = StopReason.DISTANCE
         yield
 
     def answer(self, changes: Sequence[object]) -> dict[str, Any]:
-        """For the page. ``searched`` has the ``oldest`` revision, its ``time``, the ``end``, and the progress."""
+        """The page's answer. ``searched`` has the ``oldest`` revision, its ``time``, the ``end``, and the progress."""
         done = self._before - self.oldest
         searched = {
             "oldest": str(self.oldest),
             "time": self.oldest_s,
             "end": self.end.value if self.end else "",
             "done": done,
-            "of": max(min(self._before - self._floor, self._effort.revisions), done),
+            "of": max(min(self._before - self._floor, self._limits.revisions), done),
         }
         return {"revision": str(self.now), "changes": changes, "searched": searched}
 
@@ -167,7 +167,7 @@ class HistorySearch(Generic[S]):
         window = _Window(self._topic, first, self._topic.kept - self._revisions_found, self._channel.reactor)
         reading = Deferred.fromCoroutine(self._read(window))
         try:
-            await reading.addTimeout(self._effort.window_s, self._channel.reactor)
+            await reading.addTimeout(self._limits.window_s, self._channel.reactor)
         except TimeoutError:
             self.end = StopReason.TIME
             return
@@ -199,7 +199,7 @@ class HistorySearch(Generic[S]):
             await self._pass_on(replay(self._channel, request, last), keys, window)
 
     async def _read_from_etcd(self, keys: KeyRange, first: int, last: int, window: _Window[S]) -> None:
-        """Without fragments, for which etcd needs quadratic time (``api/v3rpc/watch.go``, sendFragments)."""
+        """Read without fragments, for which etcd needs quadratic time (``api/v3rpc/watch.go``, sendFragments)."""
         if not self._topic.only_deletions:
             await replay_in_parallel(self._channel, self._watch_for(keys, first), last, partial(window.take, keys))
             return
@@ -260,7 +260,7 @@ class _Window(Generic[S]):
                     summaries[revision].add(event)
 
     def summaries(self) -> list[S]:
-        """Newest first."""
+        """The kept summaries, newest first."""
         ranges = self._summaries.values()
         revisions = sorted(self._revisions, reverse=True)
         return [summaries[revision] for revision in revisions for summaries in ranges if revision in summaries]

@@ -1,4 +1,4 @@
-"""Applies one plan, and knows how far it has got."""
+"""Background jobs that apply one plan each, and track their progress."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _log = Logger()
 
 
 class JobKind(StrEnum):
-    """What the user has asked for."""
+    """The kind of change that a job makes."""
 
     REVERT = "revert"
     BRING_BACK = "bring-back"
@@ -39,7 +39,7 @@ class JobKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class JobSubject:
-    """What a plan or a job is called.
+    """The kind of a plan or a job, and the names by which the page describes it.
 
     Attributes:
         undone: 0 for the change itself, 1 for its undo, 2 for the redo, and so on.
@@ -55,7 +55,7 @@ class JobSubject:
 
 
 class JobState(StrEnum):
-    """A job begins as running, and then moves once."""
+    """The state of a job. It begins as running, and changes once."""
 
     RUNNING = "running"
     DONE = "done"

@@ -60,7 +60,7 @@ class _Entry:
 
 
 class JobRegistry:
-    """A plan and its job have the same ID, so a plan that is applied twice is one job."""
+    """A session's plans and jobs. A plan and its job have the same ID, so a plan that is applied twice is one job."""
 
     def __init__(self, channel: Channel, resources: JobResources) -> None:
         self._channel = channel

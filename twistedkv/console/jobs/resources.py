@@ -86,7 +86,7 @@ class MemoryBudget:
 
 
 class JobResources:
-    """What a console has for plans and receipts. They have separate budgets, so a preview never evicts a receipt."""
+    """A console's memory and threads for plans. Receipts have a separate budget, so a preview never evicts one."""
 
     def __init__(
         self,

@@ -23,7 +23,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
 MAX_FORBIDDEN: Final = 200  # keys of a plan; to find one takes at least one refused request
-_SPAN_KEYS: Final = 5000  # that are read as one range, if there are few others between them
+_RANGE_KEYS: Final = 5000  # that are read as one range, if there are few others between them
 _HEADER_BYTES: Final = 512  # that the server may add to a request before it checks the size
 _SMALL_BYTES: Final = 512  # every server accepts such a request
 
@@ -32,7 +32,7 @@ Found = KeyValue | OmissionReason | None
 
 
 class PermissionProbe:
-    """What one user may do on one server.
+    """Probes the permissions and request limits of one user on one server, without changing anything.
 
     Args:
         request_bytes: the server's limit for a request; 0 if it is not known.
@@ -42,7 +42,7 @@ class PermissionProbe:
         self._channel = channel
         self._accepted_bytes = max(request_bytes - _HEADER_BYTES, _SMALL_BYTES)  # the largest size that is known to fit
         self._refused_bytes = float("inf")  # the smallest that is known not to
-        self._reads_spans = True
+        self._reads_ranges = True
         self._forbidden: set[bytes] = set()
         self._may_use: dict[int, bool] = {}  # by lease
 
@@ -61,11 +61,11 @@ class PermissionProbe:
             )
 
     async def read(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:
-        """Each of these keys at a revision. An empty key does not exist."""
-        for start in range(0, len(keys), _SPAN_KEYS):
-            span = keys[start : start + _SPAN_KEYS]
-            read = self._by_range if await self._is_dense(span, revision) else self._by_names
-            async with aclosing(read(span, revision)) as pairs:
+        """Read these keys at a revision. An empty key does not exist."""
+        for start in range(0, len(keys), _RANGE_KEYS):
+            batch = keys[start : start + _RANGE_KEYS]
+            read = self._by_range if await self._is_dense(batch, revision) else self._by_names
+            async with aclosing(read(batch, revision)) as pairs:
                 async for pair in pairs:
                     yield pair
 
@@ -74,7 +74,7 @@ class PermissionProbe:
         return await self._permits([_delete(min(keys), max(keys) + b"\0")])
 
     async def unwritable(self, keys: Sequence[bytes]) -> set[bytes]:
-        """Those of these keys that the user must not write."""
+        """The given keys that the user must not write."""
         refused = set()
         async with aclosing(self._refused(sorted(keys))) as found:
             async for key in found:
@@ -128,13 +128,13 @@ class PermissionProbe:
     async def _is_dense(self, keys: Sequence[bytes], revision: int) -> bool:
         """Whether it is cheaper to read all keys from the first of these to the last."""
         is_long = len(keys) > 3 * MAX_TXN_OPS
-        if not (is_long and self._reads_spans and all(one < other for one, other in pairwise(keys))):
+        if not (is_long and self._reads_ranges and all(one < other for one, other in pairwise(keys))):
             return False
         request = pb.RangeRequest(key=keys[0] or b"\0", range_end=keys[-1] + b"\0", revision=revision, count_only=True)
         try:
             return (await self._channel.unary(methods.RANGE, request)).count <= 3 * len(keys)
         except PermissionDeniedError:
-            self._reads_spans = False
+            self._reads_ranges = False
             return False
 
     async def _by_range(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:
@@ -164,7 +164,7 @@ class PermissionProbe:
         return {**await self._readable(keys[:half], revision), **await self._readable(keys[half:], revision)}
 
     async def _keys_of(self, lease: int) -> Sequence[bytes] | None:
-        """None if the user must not read all of them."""
+        """The keys attached to a lease; None if the user must not read all of them."""
         request = pb.LeaseTimeToLiveRequest(ID=lease, keys=True)
         try:
             return list((await self._channel.unary(methods.LEASE_TIME_TO_LIVE, request)).keys)
@@ -176,7 +176,7 @@ class PermissionProbe:
             return await anext(found, None) is None
 
     async def _refused(self, keys: Sequence[bytes]) -> AsyncGenerator[bytes, None]:
-        """Those of these sorted keys that the user must not write, found by halving."""
+        """The keys that the user must not write, found by bisecting these sorted keys."""
         untried = [keys] if keys else []
         while untried:
             some = untried.pop()

@@ -50,7 +50,7 @@ class UncertainError(RPCError):
 
 @dataclass(eq=False, slots=True)
 class PlanReceipt:
-    """What a plan has done so far. It has no values, because the history has them.
+    """The record of what a plan has changed so far. It has no values, because the history has them.
 
     Attributes:
         revision: at which these keys had their former values. Says nothing about the keys in ``created``.
@@ -68,13 +68,13 @@ class PlanReceipt:
 
     @property
     def size_bytes(self) -> int:
-        """About how much memory it takes."""
+        """About how much memory the receipt takes."""
         entries = len(self.written) + len(self.created) + len(self.partners)
         return sum(map(len, self.written)) + sum(map(len, self.partners)) + entries * ENTRY_BYTES
 
 
 def digest(value: bytes, lease: int = 0) -> bytes:
-    """Stands for a value and its lease in a receipt."""
+    """The hash that stands for a value and its lease in a receipt."""
     return blake2b(value, digest_size=12, salt=lease.to_bytes(8, signed=True)).digest()
 
 
@@ -142,7 +142,7 @@ class PlanExecutor:
             end_s = max(ends_s[put.key], math.ceil(now_s) + 1)  # the time may have passed since the key was read
             if end_s not in self._granted:
                 grant = pb.LeaseGrantRequest(TTL=math.ceil(end_s - now_s))
-                response = await self._patiently(partial(self._channel.unary, methods.LEASE_GRANT, grant))
+                response = await self._retrying(partial(self._channel.unary, methods.LEASE_GRANT, grant))
                 self._granted[end_s] = response.ID
             put.lease = self._granted[end_s]
 
@@ -159,7 +159,7 @@ class PlanExecutor:
                 raise
             settle = partial(_find_commit, outcome) if is_full else partial(self._send_again, request, outcome)
             try:
-                commit = await self._patiently(partial(settle, earlier))
+                commit = await self._retrying(partial(settle, earlier))
             except KVError as cause:
                 self._record(request)
                 for run in runs.values():
@@ -173,7 +173,7 @@ class PlanExecutor:
         return commit
 
     async def _send(self, request: pb.TxnRequest) -> _Commit | None:
-        """Returns None if a key or a lease has changed."""
+        """Send a transaction. Returns None if a key or a lease has changed."""
         try:
             response = await self._channel.unary(methods.TXN, request)
         except LeaseNotFoundError:
@@ -185,7 +185,7 @@ class PlanExecutor:
         return _Commit(response.header.revision, deleted)
 
     async def _send_again(self, request: pb.TxnRequest, outcome: TransactionProbe, earlier: int) -> _Commit | None:
-        """After a lost response. The first request may still arrive, but the conditions let only one take effect."""
+        """Resend after a lost response. The first request may still arrive, but the conditions let only one apply."""
         commit = None
         revision = await outcome.applied_at(earlier)
         if not revision:
@@ -229,14 +229,14 @@ class PlanExecutor:
             self.receipt.written.update(dict.fromkeys(keys))
 
     async def _record_runs(self, runs: Mapping[bytes, Sequence[bytes]], commit: _Commit) -> None:
-        """Leave out the keys that somebody else has deleted first. An undo would bring back a released lock."""
+        """Record deleted ranges, except keys that others deleted first. An undo would bring back a released lock."""
         for start, run in runs.items():
             keys, count = run, commit.deleted.get(start)
             if count == 0:
                 continue
             if count != len(run):
                 with suppress(KVError):  # the transaction has been applied, and must get into the receipt
-                    keys = await self._patiently(partial(self._keys_of, run, commit.revision - 1))
+                    keys = await self._retrying(partial(self._keys_of, run, commit.revision - 1))
             self.done += count or len(keys)
             self._record_deleted(keys)
 
@@ -244,7 +244,7 @@ class PlanExecutor:
         reader = RangeReader.between(self._channel, run[0], run[-1] + b"\0", revision, keys_only=True)
         return [pair.key async for pair in reader.pairs()]
 
-    async def _patiently(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _retrying(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Repeat an attempt while the cluster does not answer, for :data:`TIMEOUT_S`."""
         reactor = self._channel.reactor
         until_s = reactor.seconds() + TIMEOUT_S

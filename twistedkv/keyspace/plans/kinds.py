@@ -29,7 +29,7 @@ _REPEATED: Final = "the file has different values for this key, and only the las
 
 @dataclass(frozen=True, slots=True)
 class KeySelection:
-    """Some of the keys below a prefix.
+    """Selects some of the keys below a prefix for a plan.
 
     Attributes:
         names: without the prefix; None for all. An empty name is the prefix itself.
@@ -222,7 +222,7 @@ async def plan_undo(planner: Planner, receipt: PlanReceipt) -> Plan:
 async def missing_in(
     reader: RangeReader, sides: AsyncGenerator[KeyDifference, None]
 ) -> AsyncGenerator[KeyDifference, None]:
-    """Those of the sorted ``sides`` whose keys the reader does not have below its prefix."""
+    """The items of the sorted ``sides`` whose keys the reader does not have below its prefix."""
     async with aclosing(sides), aclosing(reader.pairs()) as pairs:
         pair = await anext(pairs, None)
         async for state in sides:

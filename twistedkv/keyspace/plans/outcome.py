@@ -11,7 +11,7 @@ from twistedkv.pb.kv_pb2 import KeyValue
 
 
 class TransactionProbe:
-    """Questions about one transaction. It has a condition for each operation, on the same keys and in the same order.
+    """Finds out whether a transaction was applied. It must have a condition for each operation, in the same key order.
 
     Args:
         planned: the revision at which the conditions were true.

@@ -1,4 +1,4 @@
-"""What a change of many keys will do, and which keys it leaves out."""
+"""Plans: the changes that an operation on many keys will make, and the keys that it leaves out."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ENTRY_BYTES: Final = 120  # that Python needs for a key in a dictionary, besides
 
 
 class KeyAction(StrEnum):
-    """What happens to a key."""
+    """What a plan does to a key."""
 
     CREATE = "created"
     CHANGE = "changed"
@@ -71,7 +71,7 @@ class ExpiringKey:
 
 
 class OmissionReason(StrEnum):
-    """Why a key is left out."""
+    """Why a plan leaves a key out."""
 
     LIVE_LEASE = "live-lease"  # it belongs to a running program
     HAD_LEASE = "had-lease"  # it was meant to expire, but its lease has ended or is that of another key
@@ -97,7 +97,7 @@ class OmittedKeys:
 
 @dataclass(eq=False, slots=True)
 class Plan:
-    """Made by a :class:`~twistedkv.keyspace.plans.planner.Planner`.
+    """The changes of many keys that a :class:`~twistedkv.keyspace.plans.planner.Planner` has prepared.
 
     Attributes:
         revision: at which the keys were read. A key that has changed since then stops the plan.

@@ -41,7 +41,7 @@ class PlanTooLargeError(KVError):
 
 @dataclass(frozen=True, slots=True)
 class LeasePolicy:
-    """Which keys the user has asked to include.
+    """Which keys with a lease the user has asked to include in a plan.
 
     Attributes:
         live: those of live leases.
@@ -109,7 +109,7 @@ class Planner:
         return self.plan.revision
 
     async def advance(self, total: int) -> None:
-        """One more key was read."""
+        """Count one more key as read."""
         self._read += 1
         if len(self._waiting) >= _WAITING_UNITS or self._waiting_bytes >= _WAITING_BYTES:
             await self._admit()
@@ -178,7 +178,7 @@ class Planner:
         self._wait(_Unit(copies))
 
     def delete_next(self, pair: KeyValue) -> None:
-        """Delete a key of a range, all of whose keys are passed in order. Neighbours are deleted by one operation."""
+        """Delete a key of a range, all of whose keys are passed in order. Adjacent keys share one operation."""
         if pair.lease and not self.leases.live:
             self.plan.omit(pair.key, OmissionReason.LIVE_LEASE)
             self._is_in_run = False
@@ -298,7 +298,7 @@ class Planner:
         self.on_change(change)
 
     async def _pause_after_check(self, change: PlannedChange) -> None:
-        """To parse some megabytes of YAML in one turn would stall a member for seconds."""
+        """Pause after checking values. To parse some megabytes of YAML in one turn would stall a member for seconds."""
         if self.pause_s and change.before is not None and change.after is not None:
             self._checked_bytes += change.size_bytes
             if self._checked_bytes >= _CHECKED_BYTES:
@@ -317,7 +317,7 @@ def _value(pair: KeyValue | None) -> bytes | None:
 
 
 def _detached(pair: KeyValue) -> KeyValue:
-    """A copy. The original keeps the whole response in memory of which it is a part."""
+    """Copy a pair. The original keeps the whole response in memory of which it is a part."""
     copy = KeyValue()
     copy.CopyFrom(pair)
     return copy

@@ -20,7 +20,7 @@ _EVENT_BYTES: Final = 14  # of a deletion in that message, besides the key
 
 
 class ByteSpool:
-    """A list of byte strings.
+    """A list of byte strings that can spill to a temporary file.
 
     Args:
         spills: move them to an unnamed temporary file when they exceed :data:`SPILL_BYTES`.
@@ -106,7 +106,7 @@ class AtomicUnits:
         return pb.TxnRequest.FromString(self._requests.read(part))
 
     def request_bytes(self, part: range) -> int:
-        """The size of that transaction."""
+        """The size of the transaction of these units."""
         return self._requests.size_of(part)
 
     def runs(self, part: range) -> dict[bytes, Sequence[bytes]]:

@@ -25,38 +25,38 @@ _KILL_S: Final = 1.0  # how long to wait for a command that is being killed
 
 
 class CommandProbe:
-    """Passes if the command exits with 0. One that is stopped is killed with its children."""
+    """A probe that passes if a command exits with 0. A command that is stopped is killed with its children."""
 
     def __init__(self, command: str) -> None:
         self._command = command
-        self._excerpt = OutputSanitizer(
+        self._sanitizer = OutputSanitizer(
             [command, *map(str.strip, command.splitlines())]
         )  # a shell quotes an invalid line
         self._last: _Execution | None = None
 
     @property
     def is_running(self) -> bool:
-        """It stays true after the time limit if the command cannot be killed, for example on a dead NFS server."""
+        """Whether the command runs, even after the timeout if it cannot be killed, such as on a dead NFS server."""
         return self._last in _RUNNING
 
     async def run(self, reactor: Reactor, timeout_s: float) -> str:
         """Check once, and return the output. Raises OSError if the check fails."""
-        execution = self._last = _Execution(reactor, self._command, self._excerpt.needed_bytes)
+        execution = self._last = _Execution(reactor, self._command, self._sanitizer.needed_bytes)
         try:
             status = await within(reactor, timeout_s, execution.status)
             execution.doRead()
         except NoAnswerError as error:
-            error.args = (self._excerpt.of(str(error), execution.output),)
+            error.args = (self._sanitizer.of(str(error), execution.output),)
             raise
         finally:
             execution.stop()
-        text = self._excerpt.of(_summary(status), execution.output)
+        text = self._sanitizer.of(_summary(status), execution.output)
         if status:
             raise FailedError(text)
         return text
 
     def wait_until_killed(self) -> None:
-        """Blocks."""
+        """Block until the command has ended, for at most ``_KILL_S``."""
         if self._last is not None:
             self._last.ended.wait(_KILL_S)
 
@@ -128,7 +128,7 @@ os.register_at_fork(after_in_child=_RUNNING.clear)
 
 @atexit.register
 def _kill_all() -> None:
-    """A command has a session of its own, so one that hangs would outlive this process."""
+    """Kill all running commands. Each has a session of its own, so one that hangs would outlive this process."""
     running = list(_RUNNING)
     for execution in running:
         execution.interrupted.set()

@@ -29,7 +29,7 @@ _NOT_HTTP2: Final = "no answer in HTTP/2; check the port, and whether it needs g
 
 
 class GrpcProbe(TcpProbe):
-    """Passes if the service in the URL's path is SERVING. Without a path, it asks about the whole server."""
+    """A probe that passes if the service in the URL's path, or without a path the whole server, is SERVING."""
 
     async def _check(self, reactor: Reactor, addresses: Addresses) -> str:
         call = _HealthCall(self.target)
@@ -39,7 +39,7 @@ class GrpcProbe(TcpProbe):
         finally:
             transport.loseConnection()
         if code != Code.OK:
-            raise FailedError(self._excerpt.of(code.name + _ADVICE.get(code, ""), text.encode()))
+            raise FailedError(self._sanitizer.of(code.name + _ADVICE.get(code, ""), text.encode()))
         try:
             status = HealthCheckResponse.FromString(message).status
         except DecodeError:

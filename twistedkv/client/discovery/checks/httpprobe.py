@@ -133,7 +133,7 @@ class _BodyReader(Protocol):
 
 
 class HttpProbe(TcpProbe):
-    """Passes if a GET is answered with 2xx or 3xx, even if the body is then slow, endless or incomplete.
+    """A probe that passes if a GET is answered with 2xx or 3xx, even if the body is slow, endless or incomplete.
 
     A redirect on the same host is followed, and then the last response decides.
     """
@@ -168,15 +168,15 @@ class HttpProbe(TcpProbe):
                 await exchange.done
             finally:
                 transport.loseConnection()
-            following = self._redirected(target, exchange.location)
-            if following is None:
+            redirect = self._redirected(target, exchange.location)
+            if redirect is None:
                 return self._output(exchange)
-            target = following
+            target = redirect
         raise FailedError(f"more than {MAX_REDIRECTS} redirects; the server may redirect in a loop")
 
     def _output(self, response: HttpExchange) -> str:
         note = " (to another host, not followed)" if response.location else ""
-        output = self._excerpt.of(response.status_line + note, bytes(response.body))
+        output = self._sanitizer.of(response.status_line + note, bytes(response.body))
         if not 200 <= response.status < 400:
             raise FailedError(output)
         return output
@@ -218,7 +218,7 @@ class HttpProbe(TcpProbe):
         )
 
     def _trust(self) -> TLSContextCache:
-        """It is made only for a redirect to TLS, because loading the CAs is slow."""
+        """The TLS contexts for a redirect to TLS. They are created only then, because loading the CAs is slow."""
         if self._redirected_trust is None:
             try:
                 self._redirected_trust = self.target.trust or TLSContextCache(self.target.verify, "http/1.1")

@@ -1,4 +1,4 @@
-"""Runs a health check periodically, and keeps its verdict."""
+"""Runs a health check periodically, and keeps its latest status."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.scheduling.reactor import Reactor
 
 _LOGGED_LENGTH: Final = 200  # of an output
-_PLACE_IN_PYTHON: Final = re.compile(r" \(_ssl\.c:\d+\)")
+_SOURCE_LOCATION: Final = re.compile(r" \(_ssl\.c:\d+\)")
 
 _log = Logger()
 
 
 class HealthMonitor:
-    """Runs a check again and again.
+    """Runs one health check periodically, and keeps its result.
 
     Args:
         what: is checked, for the log.
@@ -50,7 +50,7 @@ class HealthMonitor:
         """Keep ``result`` current until this is cancelled.
 
         Args:
-            changed: called when the verdict has changed, or the output of a failing check.
+            changed: called when the status has changed, or the output of a failing check.
         """
         # `changed` may cancel this, which Twisted ignores for the coroutine that is running. So another one calls it.
         ended: Deferred[None] = Deferred()
@@ -130,4 +130,4 @@ class HealthMonitor:
 
 def _described(error: Exception) -> str:
     text = getattr(error, "strerror", None) or str(error) or type(error).__name__
-    return _PLACE_IN_PYTHON.sub("", text)
+    return _SOURCE_LOCATION.sub("", text)

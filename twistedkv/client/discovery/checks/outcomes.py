@@ -1,4 +1,4 @@
-"""How a check fails, and what may be shown of its output."""
+"""The errors of health checks, and the sanitizing of their output."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _HIDDEN: Final = re.compile("\0+")
 
 
 class FailedError(OSError):
-    """The target has answered, but not as a healthy one does."""
+    """The target of a health check has answered, but is unhealthy."""
 
 
 class NoAnswerError(TimeoutError, builtins.TimeoutError):
-    """The time limit is over."""
+    """A health check has timed out."""
 
     def __init__(self, timeout_s: float) -> None:
         super().__init__(f"no answer within {timeout_s:g} s")

@@ -49,16 +49,16 @@ class CheckRunner(Protocol):
     """Runs one check, and never twice at a time."""
 
     async def run(self) -> str:
-        """The output, if the check passes.
+        """Run the check once, and return its output if it passes.
 
         Raises:
-            CannotCheckError: there is no verdict.
+            CannotCheckError: the check has no result.
             OSError: the check fails.
         """
 
 
 class SharedCheckState:
-    """What the checks of a reactor share. Each part exists as long as a check uses it."""
+    """The scheduler, limiters and host cache that a reactor's checks share. Each exists while a check uses it."""
 
     def __init__(self, reactor: Reactor) -> None:
         self.reactor = reactor
@@ -66,7 +66,7 @@ class SharedCheckState:
         self.connections = ConcurrencyLimiter(reactor, MAX_NEW_CONNECTIONS, _NEW_S)
         self._lookups = DeferredSemaphore(MAX_LOOKUPS)
         self._hosts: WeakValueDictionary[str, CachedHost] = WeakValueDictionary()
-        self._lanes: WeakValueDictionary[object, _Lanes] = WeakValueDictionary()
+        self._limiters: WeakValueDictionary[object, _LimiterPair] = WeakValueDictionary()
 
     @staticmethod
     def of(reactor: Reactor) -> SharedCheckState:
@@ -77,28 +77,27 @@ class SharedCheckState:
         """A new runner. ``in_task``: an ``async`` function is written for asyncio."""
         probe = new_probe(check)
         if isinstance(probe, CommandProbe):
-            lanes = self._lanes.setdefault("commands", _Lanes(self.reactor, MAX_COMMANDS, _NEW_COMMAND_S))
-            return _CommandRunner(self.reactor, probe, check.timeout_s, lanes)
+            limiters = self._limiters.setdefault("commands", _LimiterPair(self.reactor, MAX_COMMANDS, _NEW_COMMAND_S))
+            return _CommandRunner(self.reactor, probe, check.timeout_s, limiters)
         if callable(probe):
             return _FunctionRunner(self.reactor, probe, check.timeout_s, in_task)
         kind, name = probe.target.kind, probe.target.host
-        lanes = _Lanes(self.reactor, MAX_NEW_PER_SERVER, _NEW_TCP_S if kind == "tcp" else _NEW_S)
-        lanes = self._lanes.setdefault((kind, name, probe.target.port), lanes)
+        limiters = _LimiterPair(self.reactor, MAX_NEW_PER_SERVER, _NEW_TCP_S if kind == "tcp" else _NEW_S)
+        limiters = self._limiters.setdefault((kind, name, probe.target.port), limiters)
         host = CachedHost(self.reactor, name, partial(look_up_in_thread, self.reactor), self._lookups)
-        return _NetworkRunner(self, probe, check.timeout_s, lanes, self._hosts.setdefault(name, host))
+        return _NetworkRunner(self, probe, check.timeout_s, limiters, self._hosts.setdefault(name, host))
 
 
-_SHARED: Final[WeakValueDictionary[int, SharedCheckState]] = (
-    WeakValueDictionary()
-)  # by the ID of the reactor, which it keeps
+# By the ID of the reactor, which the value keeps alive.
+_SHARED: Final[WeakValueDictionary[int, SharedCheckState]] = WeakValueDictionary()
 
 
-class _Lanes:
-    """Checks that were slow the last time have a limiter of their own, so that they do not delay the others."""
+class _LimiterPair:
+    """Two limiters, so that checks that were slow the last time do not delay the others."""
 
-    def __init__(self, reactor: Reactor, places: int, hold_s: float) -> None:
-        self._quick = ConcurrencyLimiter(reactor, places, hold_s)
-        self._slow = ConcurrencyLimiter(reactor, places, hold_s)
+    def __init__(self, reactor: Reactor, slots: int, hold_s: float) -> None:
+        self._quick = ConcurrencyLimiter(reactor, slots, hold_s)
+        self._slow = ConcurrencyLimiter(reactor, slots, hold_s)
 
     def limiter(self, last_s: float, timeout_s: float) -> ConcurrencyLimiter:
         return self._slow if last_s >= min(_SLOW_S, timeout_s / 2) else self._quick
@@ -106,13 +105,13 @@ class _Lanes:
 
 class _NetworkRunner:
     def __init__(
-        self, shared: SharedCheckState, probe: TcpProbe, timeout_s: float, lanes: _Lanes, host: CachedHost
+        self, shared: SharedCheckState, probe: TcpProbe, timeout_s: float, limiters: _LimiterPair, host: CachedHost
     ) -> None:
         self._reactor = shared.reactor
         self._connections = shared.connections
         self._probe = probe
         self._timeout_s = timeout_s
-        self._lanes = lanes
+        self._limiters = limiters
         self._host = host
         self._literal: Addresses = ()  # if the host is an IP address
         with suppress(ValueError):
@@ -129,7 +128,7 @@ class _NetworkRunner:
 
     async def _run(self) -> str:
         addresses = self._literal or await resolve(self._reactor, self._host, self._timeout_s)
-        server = self._lanes.limiter(self._last_s, self._timeout_s)
+        server = self._limiters.limiter(self._last_s, self._timeout_s)
         await self._connections.enter(self)
         await server.enter(self)
         started_s = self._reactor.seconds()
@@ -143,17 +142,17 @@ class _NetworkRunner:
 
 
 class _CommandRunner:
-    def __init__(self, reactor: Reactor, probe: CommandProbe, timeout_s: float, lanes: _Lanes) -> None:
+    def __init__(self, reactor: Reactor, probe: CommandProbe, timeout_s: float, limiters: _LimiterPair) -> None:
         self._reactor = reactor
         self._probe = probe
         self._timeout_s = timeout_s
-        self._lanes = lanes
+        self._limiters = limiters
         self._last_s = 0.0  # how long the last run took
 
     async def run(self) -> str:
         if self._probe.is_running:
             raise NoAnswerError(self._timeout_s)
-        limiter = self._lanes.limiter(self._last_s, self._timeout_s)
+        limiter = self._limiters.limiter(self._last_s, self._timeout_s)
         await limiter.enter(self)
         started_s = self._reactor.seconds()
         try:
@@ -191,7 +190,7 @@ class _FunctionRunner:
                 result = await call_async(lambda: awaitable, self._in_task)
             if result is not None and not result:
                 raise FailedError(f"it has returned {result!r}")
-        except SystemExit as error:  # it would end the checks, and leave the last verdict for ever
+        except SystemExit as error:  # it would end the checks, and leave the last result for ever
             raise FailedError(OutputSanitizer().of(f"it has called sys.exit({error.code!r})")) from None
         except (Exception, asyncio.CancelledError) as error:  # whatever the program's function raises
             raise FailedError(OutputSanitizer().of(str(error) or type(error).__name__)) from None

@@ -40,7 +40,7 @@ _FRAMING_HEADERS: Final = ("connection", "content-length", "keep-alive", "te", "
 
 @dataclass(frozen=True, slots=True)
 class CheckTarget:
-    """Where a check connects, and what it asks.
+    """The address that a network check connects to, and the request that it sends.
 
     Attributes:
         authority: the value of ``Host``.
@@ -81,12 +81,12 @@ class CheckTarget:
 
 
 def is_url(text: str) -> bool:
-    """Otherwise it is a command."""
+    """Whether the text of a check is a URL, and not a command."""
     return re.match(r"\w+://", text) is not None
 
 
 def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.PathLike[str]) -> CheckTarget:
-    """Raises ValueError if a check with these arguments could never work."""
+    """Parse the URL and headers of a check. Raises ValueError if a check with these arguments could never work."""
     try:
         url = urlsplit(text)
         scheme = _SCHEMES[url.scheme]

@@ -33,11 +33,11 @@ _CLOSED_BY_SERVER: Final = (errno.ECONNRESET, errno.EPIPE)  # after it has accep
 
 
 class TcpProbe:
-    """Passes if one of the host's addresses accepts a connection. A subclass also sends a request."""
+    """A probe that passes if one of the host's addresses accepts a connection. A subclass also sends a request."""
 
     def __init__(self, target: CheckTarget) -> None:
         self.target = target
-        self._excerpt = OutputSanitizer(target.secrets())
+        self._sanitizer = OutputSanitizer(target.secrets())
         self._first = 0  # the position of the address to try first
 
     async def run(self, reactor: Reactor, addresses: Addresses, timeout_s: float) -> str:

@@ -39,7 +39,7 @@ class CheckDeadline:
         self._timer = clock.callLater(self._part_s, self._count)
 
     def cancel(self) -> None:
-        """Does nothing if it has expired."""
+        """Cancel the deadline, unless it has expired."""
         if self._timer.active():
             self._timer.cancel()
 
@@ -113,47 +113,47 @@ class CheckScheduler:
 class ConcurrencyLimiter:
     """Lets a number of checks run at a time, in the order of their arrival.
 
-    Unlike with ``DeferredSemaphore``, places expire, and thousands of checks that end at once do not nest their calls.
+    Unlike with ``DeferredSemaphore``, slots expire, and thousands of checks that end at once do not nest their calls.
 
     Args:
-        hold_s: after this time a check gives up its place even if it still runs, so that it cannot hold up the others.
+        hold_s: after this time a check gives up its slot even if it still runs, so that it cannot hold up the others.
     """
 
-    def __init__(self, clock: IReactorTime, places: int, hold_s: float = inf) -> None:
+    def __init__(self, clock: IReactorTime, slots: int, hold_s: float = inf) -> None:
         self._clock = clock
-        self._places = places
+        self._slots = slots
         self._hold_s = hold_s
-        self._inside: dict[object, float] = {}  # until when each has its place, the earliest first
+        self._holders: dict[object, float] = {}  # until when each has its slot, the earliest first
         self._waiting: dict[object, Deferred[None]] = {}
         self._timer: IDelayedCall | None = None  # only while some are waiting
 
-    async def enter(self, who: object) -> None:
-        """Wait for a place."""
-        self._inside.pop(who, None)
+    async def enter(self, holder: object) -> None:
+        """Wait for a free slot."""
+        self._holders.pop(holder, None)
         if not self._waiting and self._has_room():
-            self._inside[who] = self._clock.seconds() + self._hold_s
+            self._holders[holder] = self._clock.seconds() + self._hold_s
             return
-        turn = self._waiting[who] = Deferred(lambda _: self.leave(who))
+        turn = self._waiting[holder] = Deferred(lambda _: self.leave(holder))
         self._set_timer()
         await turn
 
-    def leave(self, who: object) -> None:
-        """Give up the place, if ``who`` has one."""
-        self._inside.pop(who, None)
-        self._waiting.pop(who, None)
+    def leave(self, holder: object) -> None:
+        """Release the slot, if ``holder`` has one."""
+        self._holders.pop(holder, None)
+        self._waiting.pop(holder, None)
         self._set_timer()
 
     def _has_room(self) -> bool:
-        if len(self._inside) >= self._places:
+        if len(self._holders) >= self._slots:
             now_s = self._clock.seconds()
-            self._inside = {who: until_s for who, until_s in self._inside.items() if until_s > now_s}
-        return len(self._inside) < self._places
+            self._holders = {holder: until_s for holder, until_s in self._holders.items() if until_s > now_s}
+        return len(self._holders) < self._slots
 
     def _set_timer(self) -> None:
-        """The next ones start from a timer, because checks that end at once would otherwise nest without limit."""
+        """Start waiting checks from a timer, because checks that end at once would otherwise nest without limit."""
         due_s = inf
         if self._waiting:
-            due_s = 0.0 if len(self._inside) < self._places else next(iter(self._inside.values()))
+            due_s = 0.0 if len(self._holders) < self._slots else next(iter(self._holders.values()))
         now_s = self._clock.seconds()
         if self._timer is not None and self._timer.active():
             if self._waiting and self._timer.getTime() <= max(now_s, due_s):
@@ -164,7 +164,7 @@ class ConcurrencyLimiter:
 
     def _admit(self) -> None:
         while self._waiting and self._has_room():
-            who = next(iter(self._waiting))
-            self._inside[who] = self._clock.seconds() + self._hold_s
-            self._waiting.pop(who).callback(None)
+            holder = next(iter(self._waiting))
+            self._holders[holder] = self._clock.seconds() + self._hold_s
+            self._waiting.pop(holder).callback(None)
         self._set_timer()

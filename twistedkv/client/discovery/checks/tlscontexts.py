@@ -13,7 +13,7 @@ _CONTEXTS: Final[WeakValueDictionary[object, ssl.SSLContext]] = WeakValueDiction
 
 
 class TLSContextCache:
-    """Which certificates a check accepts. A CA file that is replaced applies from the next check.
+    """Caches the TLS context with the CAs that a check trusts. A replaced CA file applies from the next check.
 
     Args:
         verify: see :class:`Check`.
@@ -33,7 +33,7 @@ class TLSContextCache:
             raise ValueError(f"the CA file {verify} of the check cannot be used: {error}") from error
 
     def context(self) -> ssl.SSLContext:
-        """For the next connection."""
+        """Return the TLS context for the next connection."""
         if self._ca_file is not None:
             with suppress(OSError):  # the file is being replaced
                 self._context = self._shared_context()

@@ -1,6 +1,6 @@
 """Keys that exist as long as their program: any key, one instance of a service, or all instances of a machine.
 
-``verdict`` runs the checks of a key, ``claim`` decides what to write for it, ``writer`` writes that with one lease,
+``health`` runs the checks of a key, ``state`` decides what to write for it, ``writer`` writes that with one lease,
 ``access`` finds out what the user may write, ``watches`` notices what others change, and ``registrar`` joins them.
 """
 

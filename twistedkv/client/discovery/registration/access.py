@@ -1,4 +1,4 @@
-"""Which keys of each service the user may read and write."""
+"""Finds out which keys of each service the user may read and write."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _log = Logger()
 
 
 class ServiceAccess(Enum):
-    """What may be written for a service."""
+    """Which of a service's keys the user may write."""
 
     ALL = auto()
     NO_STATUS = auto()  # only services/NAME/
@@ -48,7 +48,7 @@ class KeyRange:
 
 
 class RegistrationPermissions:
-    """Takes everything for permitted, until :meth:`examine` finds otherwise."""
+    """The user's permissions for each service. Everything counts as permitted until a probe is refused."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
@@ -56,7 +56,7 @@ class RegistrationPermissions:
         self._due_s: dict[str, float] = {}  # when to ask again about each of those
 
     def of(self, service: str) -> ServiceAccess:
-        """What is known."""
+        """Return the last known access to a service."""
         return self._limited.get(service, ServiceAccess.ALL)
 
     @property
@@ -78,12 +78,12 @@ class RegistrationPermissions:
         for service in self._limited.keys() - services:
             del self._limited[service], self._due_s[service]
 
-    async def may_register(self, offers: Sequence[RegistrationSpec]) -> bool:
-        """Whether the user may write the keys of these offers, which are of one service."""
-        return await self._may_write([spec.key for spec in offers])
+    async def may_register(self, specs: Sequence[RegistrationSpec]) -> bool:
+        """Whether the user may write the keys of these specs, which belong to one service."""
+        return await self._may_write([spec.key for spec in specs])
 
     async def examine(self, by_service: Mapping[str, Sequence[RegistrationSpec]]) -> set[str]:
-        """Ask the cluster about these services, log what is new, and return the services for which it is."""
+        """Probe the permissions for these services, log the changes, and return the services whose access changed."""
         services, found = list(by_service), dict[str, ServiceAccess]()
         for start in range(0, len(services), _MAX_ASKED):
             asked = services[start : start + _MAX_ASKED]
@@ -102,17 +102,17 @@ class RegistrationPermissions:
         _log_changes(changed)
         return set(changed)
 
-    async def _ask(self, service: str, offers: Sequence[RegistrationSpec]) -> ServiceAccess:
-        if not await self.may_register(offers):
+    async def _ask(self, service: str, specs: Sequence[RegistrationSpec]) -> ServiceAccess:
+        if not await self.may_register(specs):
             return ServiceAccess.NONE
-        if service and not await self._may_write([key for spec in offers for key in spec.status_keys]):
+        if service and not await self._may_write([key for spec in specs for key in spec.status_keys]):
             return ServiceAccess.NO_STATUS
         return ServiceAccess.ALL
 
     async def _may_write(self, keys: Collection[bytes]) -> bool:
-        """A transaction without conditions never takes its second branch, but needs the permissions for it."""
-        span = KeyRange.around(keys)
-        never = DeleteRangeRequest(key=span.start, range_end=span.end, prev_kv=True)  # reads and writes
+        """Probe write access. A transaction without conditions needs the permissions for its unused second branch."""
+        key_range = KeyRange.around(keys)
+        never = DeleteRangeRequest(key=key_range.start, range_end=key_range.end, prev_kv=True)  # reads and writes
         try:
             await self._channel.unary(TXN, TxnRequest(failure=[RequestOp(request_delete_range=never)]))
         except PermissionDeniedError:

@@ -1,4 +1,4 @@
-"""What all checks of one key say together."""
+"""Combines the results of a registration's health checks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _log = Logger()
 
 @dataclass(eq=False, slots=True)
 class _Running:
-    """A check that is being followed.
+    """A health check that is running, with its monitor.
 
     Attributes:
         trial: while this is active, the check counts as passing although it has not passed yet.
@@ -49,7 +49,7 @@ class _Running:
 
 
 class HealthAggregator:
-    """Runs checks, and calls ``changed`` after each change of ``results``.
+    """Runs the health checks of one registration, and calls ``changed`` after each change of ``results``.
 
     Args:
         what: names the key in the log.

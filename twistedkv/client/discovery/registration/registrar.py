@@ -38,11 +38,11 @@ _log = Logger()
 
 
 class _Registrar(PersistentTask):
-    """Keeps the keys of its offers, with one lease."""
+    """Keeps the keys of several :class:`RegistrationSpec` objects registered, with one lease."""
 
-    def __init__(self, channel: Channel, what: str, offers: Sequence[RegistrationSpec], ttl_s: int) -> None:
+    def __init__(self, channel: Channel, what: str, specs: Sequence[RegistrationSpec], ttl_s: int) -> None:
         super().__init__(channel, what)
-        self._offers = offers
+        self._specs = specs
         self._ttl_s = ttl_s
         self._writer = RegistrationWriter(channel, ttl_s)
         self._is_running = False
@@ -61,10 +61,10 @@ class _Registrar(PersistentTask):
         """Raise the error that would end the registration at its start, but change nothing. An outage is no error."""
         permissions = RegistrationPermissions(self._channel)
         try:
-            for offers in by_service(self._offers).values():
-                if await permissions.may_register(offers):
+            for specs in by_service(self._specs).values():
+                if await permissions.may_register(specs):
                     return
-            if self._offers:
+            if self._specs:
                 raise PermissionDeniedError
         except KVError as error:
             if self._ends_with(error):
@@ -74,13 +74,13 @@ class _Registrar(PersistentTask):
         self._in_task = runs_in_task()
         self._writer = RegistrationWriter(self._channel, self._ttl_s)
         self._has_failed_to_leave = False
-        if any(spec.checks for spec in self._offers):
+        if any(spec.checks for spec in self._specs):
             await self.check_permission()
         self._is_running = True
         try:
-            for offer in self._offers:
-                self._add(offer)
-            if any(spec.checks for spec in self._offers):
+            for spec in self._specs:
+                self._add(spec)
+            if any(spec.checks for spec in self._specs):
                 self._succeeded()  # the program may only pass its checks inside the block
             await super()._persist()
         except CancelledError:
@@ -141,8 +141,8 @@ class _Registrar(PersistentTask):
     def _halt(self) -> None:
         """End all that runs in the background, except the renewal of the lease."""
         self._is_running = False
-        for claim in self._writer.claims.values():
-            claim.verdict.stop()
+        for state in self._writer.claims.values():
+            state.verdict.stop()
         self._key_watches.follow(())
         self._status_watches.follow(())
         self._watched = None
@@ -151,10 +151,10 @@ class _Registrar(PersistentTask):
 
     async def _withdraw(self) -> None:
         """Delete the keys, and say in the reports that this is on purpose. The caller limits the time."""
-        for claim in self._writer.claims.values():
-            if claim.phase is RegistrationPhase.OFFERED:
-                claim.leave()
-                self._claim_changed(claim)
+        for state in self._writer.claims.values():
+            if state.phase is RegistrationPhase.OFFERED:
+                state.leave()
+                self._state_changed(state)
         while self._writer.may_have_keys:
             try:
                 return await self._writer.flush()
@@ -170,37 +170,37 @@ class _Registrar(PersistentTask):
         except TimeoutError:
             raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s") from None
 
-    def _add(self, offer: RegistrationSpec) -> None:
-        claim = RegistrationState(offer, self._channel.reactor, self._in_task, self._claim_changed)
-        self._writer.claims[offer.key] = claim
-        self._by_key.update(dict.fromkeys((offer.key, *offer.status_keys), claim))
-        claim.start()
+    def _add(self, spec: RegistrationSpec) -> None:
+        state = RegistrationState(spec, self._channel.reactor, self._in_task, self._state_changed)
+        self._writer.claims[spec.key] = state
+        self._by_key.update(dict.fromkeys((spec.key, *spec.status_keys), state))
+        state.start()
 
     def _follow_keys(self) -> None:
-        """Watch the keys of all claims, as far as that is permitted."""
-        claims, permissions = self._writer.claims, self._writer.permissions
-        watched = (list(claims.values()), permissions.limits)
+        """Watch the keys of all registrations, as far as that is permitted."""
+        states, permissions = self._writer.claims, self._writer.permissions
+        watched = (list(states.values()), permissions.limits)
         if watched == self._watched or not self._is_running:
             return
         self._watched = watched
-        self._by_key = {key: state for state in claims.values() for key in (state.offer.key, *state.offer.status_keys)}
+        self._by_key = {key: state for state in states.values() for key in (state.offer.key, *state.offer.status_keys)}
         keys, status_keys = [], []
-        for service, offers in self._writer.offers_by_service().items():
+        for service, specs in self._writer.offers_by_service().items():
             if permissions.of(service) is not ServiceAccess.NONE:
-                keys.append([spec.key for spec in offers])
+                keys.append([spec.key for spec in specs])
             if service and permissions.of(service) is ServiceAccess.ALL:
-                status_keys.append([key for spec in offers for key in spec.status_keys])
+                status_keys.append([key for spec in specs for key in spec.status_keys])
         self._key_watches.follow(keys)
         self._status_watches.follow(status_keys)
 
-    def _claim_changed(self, claim: RegistrationState) -> None:
-        self._writer.mark(claim)
+    def _state_changed(self, state: RegistrationState) -> None:
+        self._writer.mark(state)
         self._wake_in(0)
 
     def _key_changed(self, key: bytes, revision: int) -> None:
-        claim = self._by_key.get(key)
-        if claim is not None and revision > claim.revision:
-            self._writer.mark(claim, revision)
+        state = self._by_key.get(key)
+        if state is not None and revision > state.revision:
+            self._writer.mark(state, revision)
             self._wake_in(_REPAIR_PAUSE_S)
 
     def _changes_missed(self, keys: Iterable[bytes]) -> None:
@@ -209,7 +209,7 @@ class _Registrar(PersistentTask):
         self._wake_in(_REPAIR_PAUSE_S)
 
     def _wake_in(self, delay_s: float) -> None:
-        """All that changes until then is written together."""
+        """Schedule the next write. All that changes until then is written together."""
         if not self._is_running:
             return
         if self._alarm is None or not self._alarm.active():
@@ -238,8 +238,8 @@ class Registration(_Registrar):
 
     def __init__(self, channel: Channel, key: bytes | Instance, value: bytes, ttl_s: int, check: Checks = None) -> None:
         checks = _checks_in(check)
-        offer = RegistrationSpec.of(key, checks) if isinstance(key, Instance) else RegistrationSpec(key, value, checks)
-        super().__init__(channel, f"register {offer.key.decode(errors='replace')!r}", [offer], ttl_s)
+        spec = RegistrationSpec.of(key, checks) if isinstance(key, Instance) else RegistrationSpec(key, value, checks)
+        super().__init__(channel, f"register {spec.key.decode(errors='replace')!r}", [spec], ttl_s)
 
     @property
     def is_registered(self) -> bool:
@@ -249,22 +249,22 @@ class Registration(_Registrar):
     @returns_deferred
     async def update(self, value: str | bytes) -> None:
         """Change the value. During an outage this fails, but the key is created again with the new value."""
-        (offer,) = self._offers
-        offer = replace(offer, value=as_bytes(value))
-        if offer.instance is not None:
+        (spec,) = self._specs
+        spec = replace(spec, value=as_bytes(value))
+        if spec.instance is not None:
             with suppress(ValueError):  # any value is allowed; the report then keeps the instance as it was
-                described = Instance.parse(offer.key, offer.value)
-                if described.address == offer.instance.address:
-                    offer = replace(offer, instance=replace(described, since=described.since or offer.instance.since))
-        self._offers = [offer]
+                described = Instance.parse(spec.key, spec.value)
+                if described.address == spec.instance.address:
+                    spec = replace(spec, instance=replace(described, since=described.since or spec.instance.since))
+        self._specs = [spec]
         if not self._is_running:
-            if offer.checks:
+            if spec.checks:
                 return
             raise LeaseNotFoundError
-        claim = self._writer.claims[offer.key]
-        claim.offer, claim.is_pressing = offer, True
-        self._claim_changed(claim)
-        if claim.is_wanted:
+        state = self._writer.claims[spec.key]
+        state.offer, state.is_pressing = spec, True
+        self._state_changed(state)
+        if state.is_wanted:
             await self._within(self._channel.timeout_s, self._writer.flush)
 
 
@@ -285,24 +285,24 @@ class RegistrationSet(_Registrar):
 
     def change(self, offers: Sequence[RegistrationSpec]) -> None:
         """Register these instances from now on. Those that stay the same are not touched."""
-        self._offers = offers
+        self._specs = offers
         if not self._is_running:
             return
-        claims = self._writer.claims
-        for key in claims.keys() - {spec.key for spec in offers}:
-            claim = claims[key]
-            if claim.phase is RegistrationPhase.OFFERED:
-                claim.leave()
-                self._claim_changed(claim)
-                self._draining[claim] = self._channel.reactor.callLater(self._drain_s, self._drained, claim)
-        for offer in offers:
-            if offer.key not in claims:
-                self._add(offer)
+        states = self._writer.claims
+        for key in states.keys() - {spec.key for spec in offers}:
+            state = states[key]
+            if state.phase is RegistrationPhase.OFFERED:
+                state.leave()
+                self._state_changed(state)
+                self._draining[state] = self._channel.reactor.callLater(self._drain_s, self._drained, state)
+        for spec in offers:
+            if spec.key not in states:
+                self._add(spec)
                 continue
-            claim = claims[offer.key]
-            if claim in self._draining:
-                self._draining.pop(claim).cancel()
-            claim.change(offer)
+            state = states[spec.key]
+            if state in self._draining:
+                self._draining.pop(state).cancel()
+            state.change(spec)
 
     async def until_ready(self, *, must_pass: bool) -> None:
         """Wait until the cluster has a result of each check. Call this before :meth:`begin`.
@@ -312,8 +312,8 @@ class RegistrationSet(_Registrar):
         """
         while True:
             await self._flushes.add()
-            verdicts = [state.verdict for state in self._writer.claims.values()]
-            if all(health.is_passing if must_pass else health.has_results for health in verdicts):
+            aggregators = [state.verdict for state in self._writer.claims.values()]
+            if all(health.is_passing if must_pass else health.has_results for health in aggregators):
                 return
 
     async def leave(self) -> None:
@@ -321,7 +321,7 @@ class RegistrationSet(_Registrar):
 
         During an outage, this returns after the channel's timeout at the latest, and goes on trying in the background.
         """
-        self._offers = ()
+        self._specs = ()
         try:
             await self._within(self._channel.timeout_s, self._withdraw)
         except KVError as error:
@@ -334,10 +334,10 @@ class RegistrationSet(_Registrar):
             _, call = self._draining.popitem()
             call.cancel()
 
-    def _drained(self, claim: RegistrationState) -> None:
-        del self._draining[claim]
-        claim.phase = RegistrationPhase.GONE
-        self._claim_changed(claim)
+    def _drained(self, state: RegistrationState) -> None:
+        del self._draining[state]
+        state.phase = RegistrationPhase.GONE
+        self._state_changed(state)
 
 
 def _checks_in(check: Checks) -> tuple[Check, ...]:

@@ -1,4 +1,4 @@
-"""What to write for one key, given its checks and what the cluster is known to hold.
+"""Decides what to write for one registered key, given its checks and what the cluster is known to hold.
 
 Each write is a transaction that compares the key, its report and its maintenance with what is known, and reads them if
 they differ. So a write that is late or repeated does no harm, and none is based on an outdated state.
@@ -40,23 +40,23 @@ class RegistrationSpec:
 
     @classmethod
     def of(cls, instance: Instance, checks: Sequence[Check] = ()) -> RegistrationSpec:
-        """The offer of an instance. Raises ValueError if DNS cannot have the name of its service."""
+        """The spec of an instance. Raises ValueError if DNS cannot have the name of its service."""
         instance = replace(instance, since=instance.since or datetime.now(UTC))
         return cls(instance.key, instance.encoded(), tuple(checks), instance)
 
     @property
     def service(self) -> str:
-        """Empty for a plain key."""
+        """The name of the service; empty for a plain key."""
         return self.instance.service if self.instance else ""
 
     @property
     def status_keys(self) -> tuple[bytes, ...]:
-        """Those of its report and its maintenance."""
+        """Return the status and maintenance keys."""
         return (report_key(self.instance), maintenance_key(self.instance)) if self.instance else ()
 
 
 class RegistrationPhase(Enum):
-    """A claim goes through these in order, and back to the first if it is offered again."""
+    """The phases of a registration, in order. It returns to the first if it is registered again."""
 
     OFFERED = auto()
     LEAVING = auto()  # only the report is left
@@ -64,7 +64,7 @@ class RegistrationPhase(Enum):
 
 
 class RegistrationState:
-    """One offer, and the state of its keys.
+    """One :class:`RegistrationSpec`, and the last known state of its keys in the cluster.
 
     Args:
         changed: called when there may be something to write.
@@ -76,13 +76,13 @@ class RegistrationState:
     """
 
     def __init__(
-        self, offer: RegistrationSpec, reactor: Reactor, in_task: bool, changed: Callable[[RegistrationState], None]
+        self, spec: RegistrationSpec, reactor: Reactor, in_task: bool, changed: Callable[[RegistrationState], None]
     ) -> None:
-        self.offer = offer
+        self.offer = spec
         self.phase = RegistrationPhase.OFFERED
         self.is_pressing = True
         self.revision = 0
-        self._what = repr(offer.key.decode(errors="replace"))
+        self._what = repr(spec.key.decode(errors="replace"))
         self.verdict = HealthAggregator(reactor, self._what, in_task, lambda: changed(self))
         self._known: dict[bytes, KeyValue] = {}  # the keys that exist
         self._was_taken = False
@@ -95,13 +95,13 @@ class RegistrationState:
 
     @property
     def lease_of_key(self) -> int | None:
-        """None if the key does not exist."""
+        """The ID of the key's lease; None if the key does not exist."""
         found = self._known.get(self.offer.key)
         return None if found is None else found.lease
 
     @property
     def leases(self) -> set[int]:
-        """Those of the key and its report."""
+        """The IDs of the leases of the key and its status keys."""
         return {pair.lease for pair in self._known.values()}
 
     @property
@@ -112,17 +112,17 @@ class RegistrationState:
         """Start the checks."""
         self.verdict.run(self.offer.checks, is_trusted=False)
 
-    def change(self, offer: RegistrationSpec) -> None:
-        """Go on with another offer for the same key. An instance keeps its age."""
+    def change(self, spec: RegistrationSpec) -> None:
+        """Go on with another spec for the same key. An instance keeps its age."""
         before = self.offer
-        if offer.instance == before.instance:
-            offer = replace(before, checks=offer.checks)
-        elif offer.instance and before.instance:
-            offer = RegistrationSpec.of(replace(offer.instance, since=before.instance.since), offer.checks)
-        is_offered = self.phase is RegistrationPhase.OFFERED
-        if offer != before or not is_offered:
-            self.offer, self.phase = offer, RegistrationPhase.OFFERED
-            self.verdict.run(offer.checks, is_trusted=is_offered and self.verdict.is_passing)
+        if spec.instance == before.instance:
+            spec = replace(before, checks=spec.checks)
+        elif spec.instance and before.instance:
+            spec = RegistrationSpec.of(replace(spec.instance, since=before.instance.since), spec.checks)
+        is_active = self.phase is RegistrationPhase.OFFERED
+        if spec != before or not is_active:
+            self.offer, self.phase = spec, RegistrationPhase.OFFERED
+            self.verdict.run(spec.checks, is_trusted=is_active and self.verdict.is_passing)
 
     def leave(self) -> None:
         """Stop the checks, and give up the key."""
@@ -130,7 +130,7 @@ class RegistrationState:
         self.verdict.stop()
 
     def forget_status(self) -> None:
-        """The report and the maintenance can no longer be read."""
+        """Forget the status and maintenance keys, because they can no longer be read."""
         for key in self.offer.status_keys:
             self._known.pop(key, None)
 
@@ -142,7 +142,7 @@ class RegistrationState:
         self._was_taken = is_taken
 
     def operations(self, lease_id: int, own_leases: Container[int], has_status: bool) -> list[RequestOp]:
-        """What has to be written, if the keys are as they are known."""
+        """The operations that have to be written, if the keys are as they are known."""
         key, instance = self.offer.key, self.offer.instance
         found = self._known.get(key)
         is_taken = found is not None and found.lease not in own_leases and not (self.is_pressing and self.is_wanted)

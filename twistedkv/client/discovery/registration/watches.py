@@ -53,42 +53,42 @@ class RegistrationWatches:
         if self._is_shared:
             groups = [[key for group in groups for key in group]]
         self._keys = {KeyRange.around(group): group for group in groups}
-        for span in self._running.keys() - self._keys.keys():
-            self._running.pop(span).cancel()
-        for span in self._keys.keys() - self._running.keys():
-            self._running[span] = Deferred.fromCoroutine(self._keep(span)).addErrback(_failed)
+        for key_range in self._running.keys() - self._keys.keys():
+            self._running.pop(key_range).cancel()
+        for key_range in self._keys.keys() - self._running.keys():
+            self._running[key_range] = Deferred.fromCoroutine(self._keep(key_range)).addErrback(_failed)
 
     @property
     def _is_shared(self) -> bool:
         return self._may_share and len(self._groups) > _MAX_SEPARATE
 
-    async def _keep(self, span: KeyRange) -> None:
+    async def _keep(self, key_range: KeyRange) -> None:
         while True:
             pause_s = _PAUSE_S
             try:
-                await self._watch(span)
+                await self._watch(key_range)
             except KVError as error:
                 if error.code == Code.CANCELLED:
                     return
                 if isinstance(error, PermissionDeniedError) and self._is_shared:
                     self._may_share = False
-                    del self._running[span]
+                    del self._running[key_range]
                     self.follow(self._groups)
                     return
                 if error.code in LASTING or isinstance(error, QuotaExceededError):
-                    self._missed(self._keys[span])  # comparing the keys shows what is refused
+                    self._missed(self._keys[key_range])  # comparing the keys shows what is refused
                     pause_s = _REFUSED_PAUSE_S
             await deferLater(self._channel.reactor, pause_s)
 
-    async def _watch(self, span: KeyRange) -> None:
-        request = WatchCreateRequest(key=span.start, range_end=span.end)
-        is_quiet = span != next(iter(self._keys), span)  # one watch is enough to log an outage
+    async def _watch(self, key_range: KeyRange) -> None:
+        request = WatchCreateRequest(key=key_range.start, range_end=key_range.end)
+        is_quiet = key_range != next(iter(self._keys), key_range)  # one watch is enough to log an outage
         with Watcher(self._channel, request, is_quiet=is_quiet) as watcher:
             async for response in watcher:
                 if response.canceled:
                     raise cancel_error(response)
                 if response.created:
-                    self._missed(self._keys[span])
+                    self._missed(self._keys[key_range])
                 for event in response.events:
                     self._changed(event.kv.key, event.kv.mod_revision)
 

@@ -1,4 +1,4 @@
-"""Writes the keys of many claims with one lease, in few transactions."""
+"""Writes the keys of many registrations with one lease, in few transactions."""
 
 from __future__ import annotations
 
@@ -25,28 +25,28 @@ from twistedkv.errors import (
 from twistedkv.pb.methods import LEASE_REVOKE, TXN
 from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest, RequestOp, TxnRequest
 
-_MAX_BATCH: Final = 100  # claims in a transaction; with the three operations of each, below --max-txn-ops of 128
+_MAX_BATCH: Final = 100  # registrations in a transaction; with the three operations of each, below --max-txn-ops of 128
 _ANY_REVISION: Final = 1 << 63  # later than all that is known
 
 
 class _SharedLease(Lease):
     def abandon(self) -> None:
-        """Stop renewing it, but do not revoke it, so that its keys stay until they have another lease."""
+        """Stop renewing the lease, but do not revoke it, so that its keys stay until they have another one."""
         if self._keeping is not None:
             self._keeping.cancel()
 
 
 @dataclass(frozen=True, slots=True)
 class _Write:
-    claim: RegistrationState
+    state: RegistrationState
     request: TxnRequest
 
 
 class RegistrationWriter:
-    """Brings the keys in the cluster into the state that their claims ask for.
+    """Brings the keys in the cluster into the state that their registrations ask for.
 
     Attributes:
-        claims: by key.
+        claims: the state of each registration, by key.
         lease: the current one. It is replaced when it may have expired, and the keys move to the new one.
     """
 
@@ -65,27 +65,27 @@ class RegistrationWriter:
         """Whether anything may have been written."""
         return bool(self._own_leases)
 
-    def has_key(self, claim: RegistrationState) -> bool:
+    def has_key(self, state: RegistrationState) -> bool:
         """Whether the key exists, as far as this client knows."""
-        lease_id = claim.lease_of_key
+        lease_id = state.lease_of_key
         is_given_up = lease_id != self.lease.id and lease_id in self._own_leases
-        return claim.is_wanted and lease_id is not None and self.lease.is_alive and not is_given_up
+        return state.is_wanted and lease_id is not None and self.lease.is_alive and not is_given_up
 
     def offers_by_service(self) -> dict[str, list[RegistrationSpec]]:
-        """The offers of all claims."""
-        return by_service(claim.offer for claim in self.claims.values())
+        """The specs of all registrations, by service."""
+        return by_service(state.offer for state in self.claims.values())
 
-    def mark(self, claim: RegistrationState, revision: int = 0) -> None:
-        """Let the next :meth:`flush` look at a claim, whose keys have changed at ``revision`` if that is given."""
-        if self.claims.get(claim.offer.key) is not claim:  # a watch may still report one that is gone
+    def mark(self, state: RegistrationState, revision: int = 0) -> None:
+        """Include a registration in the next :meth:`flush`. Its keys have changed at ``revision``, if that is given."""
+        if self.claims.get(state.offer.key) is not state:  # a watch may still report one that is gone
             return
-        self._due[claim] = None
+        self._due[state] = None
         if revision:
-            self._heard[claim] = max(revision, self._heard.get(claim, 0))
+            self._heard[state] = max(revision, self._heard.get(state, 0))
 
-    def doubt(self, claim: RegistrationState) -> None:
-        """Let the next :meth:`flush` compare the keys of a claim, even if it has nothing to write."""
-        self.mark(claim, _ANY_REVISION)
+    def doubt(self, state: RegistrationState) -> None:
+        """Let the next :meth:`flush` compare the keys of a registration, even if it has nothing to write."""
+        self.mark(state, _ANY_REVISION)
 
     async def flush(self) -> None:
         """Write all that is due. What has failed stays due.
@@ -95,7 +95,7 @@ class RegistrationWriter:
                 concerns all services.
         """
         async with self._lock:
-            await self._examine(self.permissions.due())
+            await self._probe_permissions(self.permissions.due())
             if not self.lease.is_alive:
                 self._mark_all()
             while True:
@@ -117,7 +117,7 @@ class RegistrationWriter:
             self._own_leases.discard(lease_id)
 
     def when_lease_is_lost(self) -> Deferred[None]:
-        """Never fires if there is nothing that needs a lease."""
+        """Fires when the lease is lost; never if there is nothing that needs a lease."""
         is_needed = any(self._access(state) is not ServiceAccess.NONE for state in self.claims.values())
         return self.lease.when_lost() if is_needed else Deferred()
 
@@ -128,41 +128,41 @@ class RegistrationWriter:
             self.permissions.keep_only(self.offers_by_service())
 
     def _mark_all(self) -> None:
-        for claim in self.claims.values():
-            self.doubt(claim)
+        for state in self.claims.values():
+            self.doubt(state)
 
-    def _access(self, claim: RegistrationState) -> ServiceAccess:
-        return self.permissions.of(claim.offer.service)
+    def _access(self, state: RegistrationState) -> ServiceAccess:
+        return self.permissions.of(state.offer.service)
 
     async def _next_batch(self) -> list[_Write]:
         """The next writes. They are chosen only when there is a lease, so that they have the checks' latest results."""
         if not self.lease.is_alive and any(self._access(state) is not ServiceAccess.NONE for state in self._due):
             await self._replace_lease()
         batch: list[_Write] = []
-        for claim in list(self._due):
-            operations = self._operations(claim)
-            is_known = claim.revision > 0 and claim.revision >= self._heard.get(claim, 0)
-            if self._access(claim) is ServiceAccess.NONE or (is_known and not operations):
-                self._settle(claim)
+        for state in list(self._due):
+            operations = self._operations(state)
+            is_known = state.revision > 0 and state.revision >= self._heard.get(state, 0)
+            if self._access(state) is ServiceAccess.NONE or (is_known and not operations):
+                self._settle(state)
                 continue
-            batch.append(self._prepare(claim, operations))
+            batch.append(self._prepare(state, operations))
             if len(batch) == _MAX_BATCH:
                 break
         return batch
 
-    def _operations(self, claim: RegistrationState) -> list[RequestOp]:
-        return claim.operations(self.lease.id, self._own_leases, self._access(claim) is ServiceAccess.ALL)
+    def _operations(self, state: RegistrationState) -> list[RequestOp]:
+        return state.operations(self.lease.id, self._own_leases, self._access(state) is ServiceAccess.ALL)
 
-    def _prepare(self, claim: RegistrationState, operations: Sequence[RequestOp]) -> _Write:
-        self._heard.pop(claim, None)
-        return _Write(claim, claim.request(operations, self._access(claim) is ServiceAccess.ALL))
+    def _prepare(self, state: RegistrationState, operations: Sequence[RequestOp]) -> _Write:
+        self._heard.pop(state, None)
+        return _Write(state, state.request(operations, self._access(state) is ServiceAccess.ALL))
 
-    def _settle(self, claim: RegistrationState) -> None:
-        del self._due[claim]
-        self._heard.pop(claim, None)
-        claim.log_if_taken(self._own_leases)
-        if claim.phase is RegistrationPhase.GONE:
-            del self.claims[claim.offer.key]
+    def _settle(self, state: RegistrationState) -> None:
+        del self._due[state]
+        self._heard.pop(state, None)
+        state.log_if_taken(self._own_leases)
+        if state.phase is RegistrationPhase.GONE:
+            del self.claims[state.offer.key]
 
     async def _replace_lease(self) -> None:
         self.lease.abandon()
@@ -177,7 +177,7 @@ class RegistrationWriter:
         except LeaseNotFoundError:  # somebody has revoked it, or a backup was restored
             self.lease.abandon()
         except PermissionDeniedError:
-            if not await self._examine({write.claim.offer.service for write in batch}):
+            if not await self._probe_permissions({write.state.offer.service for write in batch}):
                 if any(self.lease.id in state.leases for state in self.claims.values()):
                     # A put needs the permission for all keys of its lease, so the fault is with another service.
                     self.lease.abandon()
@@ -192,50 +192,50 @@ class RegistrationWriter:
             response = await self._channel.unary(TXN, request)
         except (TooManyOpsError, RequestTooLargeError):  # the server has lower limits than usual
             if len(batch) == 1:
-                self._due[batch[0].claim] = self._due.pop(batch[0].claim)  # the others go first next time
+                self._due[batch[0].state] = self._due.pop(batch[0].state)  # the others go first next time
                 raise
             middle = len(batch) // 2
             await self._send(batch[:middle])
             await self._send(batch[middle:])
             return
         for write, answer in zip(batch, response.responses, strict=True):
-            write.claim.answered(write.request, answer.response_txn, response.header.revision)
+            write.state.answered(write.request, answer.response_txn, response.header.revision)
 
     async def _delete_only(self) -> None:
-        """A full database or prefix takes no report, but an instance that has failed must still leave."""
+        """Write only deletions. A full database or prefix takes no report, but a failed instance must still leave."""
         writes = []
-        for claim in self._due:
-            if self._access(claim) is not ServiceAccess.NONE and not claim.is_wanted:
-                deletes = [op for op in self._operations(claim) if op.HasField("request_delete_range")]
-                writes.append(self._prepare(claim, deletes))
+        for state in self._due:
+            if self._access(state) is not ServiceAccess.NONE and not state.is_wanted:
+                deletes = [op for op in self._operations(state) if op.HasField("request_delete_range")]
+                writes.append(self._prepare(state, deletes))
         for start in range(0, len(writes), _MAX_BATCH):
             with suppress(KVError):
                 await self._send(writes[start : start + _MAX_BATCH])
 
-    async def _examine(self, services: Collection[str]) -> bool:
+    async def _probe_permissions(self, services: Collection[str]) -> bool:
         """Ask for the permissions of these services. Returns whether any have changed."""
         if not services:
             return False
-        offers = self.offers_by_service()
+        specs = self.offers_by_service()
         if not self.permissions.limits:  # all services at once, so that one line names them
-            services = offers
-        changed = await self.permissions.examine({name: offers[name] for name in services if name in offers})
-        for claim in self.claims.values():
-            if claim.offer.service not in changed:
+            services = specs
+        changed = await self.permissions.examine({name: specs[name] for name in services if name in specs})
+        for state in self.claims.values():
+            if state.offer.service not in changed:
                 continue
-            self.doubt(claim)
-            if self._access(claim) is not ServiceAccess.ALL and self.lease.id in claim.leases:
+            self.doubt(state)
+            if self._access(state) is not ServiceAccess.ALL and self.lease.id in state.leases:
                 self.lease.abandon()  # it would keep keys alive that can no longer be corrected
-            if self._access(claim) is ServiceAccess.NO_STATUS:
-                claim.forget_status()
+            if self._access(state) is ServiceAccess.NO_STATUS:
+                state.forget_status()
         if not self.lease.is_alive:
             self._mark_all()
         return bool(changed)
 
 
-def by_service(offers: Iterable[RegistrationSpec]) -> dict[str, list[RegistrationSpec]]:
-    """The offers of each service."""
+def by_service(specs: Iterable[RegistrationSpec]) -> dict[str, list[RegistrationSpec]]:
+    """Group specs by their service."""
     found: dict[str, list[RegistrationSpec]] = {}
-    for offer in offers:
-        found.setdefault(offer.service, []).append(offer)
+    for spec in specs:
+        found.setdefault(spec.service, []).append(spec)
     return found

@@ -94,13 +94,13 @@ async def _read_upload(
 
 def _records(upload: UploadedFile, warn: Warn) -> Iterator[KeyValue]:
     file: Any = io.BufferedReader(io.BytesIO(upload.content))
-    neighbours = PrefixOverlap(upload.source)
+    overlap = PrefixOverlap(upload.source)
     names: dict[bytes, bytes] = {}  # in the file, by key
     for record in read_records(file, upload.name, upload.nested, warn):
         name = record.key
         if not name.startswith(upload.source):
             continue
-        neighbours.add([name])
+        overlap.add([name])
         key = upload.key_for(name)
         if not key:
             raise RecordError("the name of a key would be empty; enter a prefix for the keys")
@@ -109,8 +109,8 @@ def _records(upload: UploadedFile, warn: Warn) -> Iterator[KeyValue]:
             raise RecordError(f"both {one} and {other} would become {both}; enter the prefix to replace")
         record.key = key
         yield record
-    if neighbours.unintended is not None:
-        warn(f"the prefix {name_of(upload.source)} lacks a slash, so it also selects {name_of(neighbours.unintended)}")
+    if overlap.unintended is not None:
+        warn(f"the prefix {name_of(upload.source)} lacks a slash, so it also selects {name_of(overlap.unintended)}")
 
 
 def _next_batch(records: Iterator[KeyValue]) -> list[KeyValue]:

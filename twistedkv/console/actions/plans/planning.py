@@ -35,7 +35,7 @@ class SourceRevision:
 
 
 class PlanRequest:
-    """One request for a plan.
+    """Handles one request of the page for a plan: makes the plan, and then previews or applies it.
 
     Args:
         parameters: ``isPreview``, ``liveLeases`` and ``endedLeases``.

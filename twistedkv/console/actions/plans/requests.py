@@ -1,4 +1,4 @@
-"""A stream for each kind of change.
+"""The console's streaming actions that plan a revert, import, copy, deletion, edit or undo.
 
 Each yields its progress while it reads. With ``isPreview``, it ends with the plan and changes nothing. Otherwise it
 applies the plan at once, and yields the states of the job.
