@@ -58,7 +58,7 @@ def parse_url(text: str) -> MemberURL:
         host, port = parts.hostname, parts.port
     except ValueError as error:
         raise ValueError("its port must be a number up to 65535") from error
-    if not host or not _is_host(host):
+    if not host or not (is_address(host) or is_host_name(host)):
         raise ValueError("its host must be a name or an IP address")
     start = parts.netloc.lower().index(host)
     host = parts.netloc[start : start + len(host)]  # with its upper case letters: member IDs are hashes of the URLs
@@ -145,7 +145,3 @@ def is_address(host: str) -> bool:
     except ValueError:
         return False
     return True
-
-
-def _is_host(host: str) -> bool:
-    return is_address(host) or is_host_name(host)

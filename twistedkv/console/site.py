@@ -126,7 +126,6 @@ class _Admission(NamedTuple):
     secure: bool
 
     def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
-        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         sessions = self.site.sessions
         fields = [(b"Location", PATH.encode("ascii")), *security_fields()]
         secret = sessions.admit(self.token)
@@ -147,7 +146,6 @@ class _PageRequest(NamedTuple):
     secure: bool
 
     def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         secret = _cookie_of(self.head)
         if self.name == "login-method":
             login = self.site.login
@@ -229,7 +227,6 @@ class _Download(NamedTuple):
     head: RequestHead
 
     def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         session = self.site.sessions.find(_cookie_of(self.head), peer)
         download = session.snapshots.take(self.name) if session is not None else None
         if download is None:

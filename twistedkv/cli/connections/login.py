@@ -144,7 +144,6 @@ class _Login:
                 await channel.close()
 
     async def _log_in(self, channel: Channel) -> None:
-        """Authenticate if the cluster requires it."""
         chosen = self._chosen
         try:
             has_users = (await channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled

@@ -115,8 +115,6 @@ async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, f
 
 
 class _RevertMessages(ReviewMessages):
-    """The messages of ``revert``."""
-
     def __init__(self, channel: Channel, revision: int, is_prefix: bool) -> None:
         super().__init__(verb="revert", write="restore", had_lease="whose lease has ended", skips_to_stderr=True)
         self._channel = channel

@@ -14,9 +14,10 @@ from twisted.internet.task import deferLater
 
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.actions.levels import PAGE_ENTRIES, SEPARATOR, key_entries
+from twistedkv.console.actions.levels import PAGE_ENTRIES, key_entries
 from twistedkv.console.actions.textmatch import matches, piece_of, words_of
 from twistedkv.console.encoding import base64_of, bytes_of
+from twistedkv.console.history.deletions import common_prefix, folder_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.keyspace.redaction import looks_secret
@@ -116,21 +117,13 @@ async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> A
             if not pairs:
                 continue
             if len(pairs) == MAX_VALUES:
-                folder_end = prefix_end(_common_folder(pairs[0].key, pairs[-1].key))
+                folder_end = prefix_end(folder_of(common_prefix(pairs[0].key, pairs[-1].key)))
             largest_bytes = max(len(pair.value) for pair in pairs)
             limit = max(min(2 * limit, MAX_VALUES, PAGE_BYTES // (largest_bytes + 1)), 1)
             busy_s = clock.seconds() - began_s
             yield pairs, left + len(names) - at
             if busy_s > 0:
                 await deferLater(clock, busy_s)
-
-
-def _common_folder(first: bytes, last: bytes) -> bytes:
-    """The deepest level that contains both keys; empty if there is none."""
-    end = 0
-    while (following := first.find(SEPARATOR, end) + 1) and last.startswith(first[:following]):
-        end = following
-    return first[:end]
 
 
 async def _count(channel: Channel, start: bytes, end: bytes) -> int:

@@ -249,7 +249,6 @@ class _Window(Generic[S]):
         return len(self._revisions)
 
     async def take(self, keys: KeyRange, events: Sequence[Event]) -> None:
-        """Add events of a range."""
         summaries = self._summaries.setdefault(keys, {})
         async for some in slices_of(events, self._clock):
             for event in filter(self._topic.selects, some):

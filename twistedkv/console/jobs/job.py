@@ -15,7 +15,8 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.console.outages import describe_failure
 from twistedkv.errors import KVError
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt, UncertainError
-from twistedkv.keyspace.plans.plan import Plan, name_of
+from twistedkv.keyspace.plans.plan import Plan
+from twistedkv.keyspace.printable import printable
 from twistedkv.protocols.status import for_client
 from twistedkv.scheduling.deferreds import DeferredGroup
 
@@ -120,7 +121,7 @@ class PlanJob:
     def describe_stop(self) -> str:
         """How far a stopped job has got, and how to take it back without the console."""
         name = "undo of the " * (self.subject.undone % 2) + self.subject.kind
-        place = f" in {name_of(self.place)}" if self.place else ""
+        place = f" in {printable(self.place)}" if self.place else ""
         reason = self.problem or "the user has stopped it"
         return (
             f"The {name}{place} was cut off after {self.done:,} of {self.count:,} keys: {reason}. "

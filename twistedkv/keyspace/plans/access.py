@@ -18,7 +18,8 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError, PermissionDeniedError, RequestTooLargeError, RPCError, TooManyOpsError
 from twistedkv.keyspace.comparing import MAX_TXN_OPS, REPEATABLE_TXN, read_keys
-from twistedkv.keyspace.plans.plan import OmissionReason, name_of
+from twistedkv.keyspace.plans.plan import OmissionReason
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -57,7 +58,7 @@ class PermissionProbe:
             raise RPCError(
                 Code.PERMISSION_DENIED,
                 f"permission denied for more than {MAX_FORBIDDEN} of these keys, such as "
-                f"{name_of(min(self._forbidden))}; choose only keys that you may read and write",
+                f"{printable(min(self._forbidden))}; choose only keys that you may read and write",
             )
 
     async def read(self, keys: Sequence[bytes], revision: int) -> AsyncGenerator[Found, None]:

@@ -23,7 +23,8 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import Code, KVError, LeaseNotFoundError, NoSpaceError, RPCError
 from twistedkv.keyspace.plans.outcome import TransactionProbe
-from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan, name_of
+from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 
 TIMEOUT_S: Final = 30.0  # for a cluster that does not answer, such as during an election
@@ -199,12 +200,12 @@ class PlanExecutor:
         try:
             key = await outcome.changed_key()
             if key is not None:
-                return f"somebody else has changed {name_of(key)}"
+                return f"somebody else has changed {printable(key)}"
             leased = {operation.request_put.lease: operation.request_put.key for operation in request.success}
             for lease in filter(None, leased):
                 response = await self._channel.unary(methods.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease))
                 if response.TTL < 0:
-                    return f"the lease of {name_of(leased[lease])} has ended"
+                    return f"the lease of {printable(leased[lease])} has ended"
         except KVError:
             pass  # it matters more to say how far the plan has got
         return "somebody else has changed one of the keys or leases"

@@ -17,9 +17,10 @@ from twistedkv.keyspace.comparing import KeyDifference, side_by_side
 from twistedkv.keyspace.formats import RecordError
 from twistedkv.keyspace.plans.access import Found
 from twistedkv.keyspace.plans.executor import PlanReceipt, PlanStoppedError, digest
-from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, OmittedKeys, Plan, PlannedChange, name_of
+from twistedkv.keyspace.plans.plan import ExpiringKey, OmissionReason, OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.plans.units import ByteSpool
+from twistedkv.keyspace.printable import printable
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _IMPORT_KEYS: Final = 5000  # that are sorted or compared at a time
@@ -115,7 +116,7 @@ async def plan_copy(planner: Planner, source: bytes, target: bytes, choice: KeyS
             if original is None:
                 continue
             if not key:
-                raise RPCError(Code.INVALID_ARGUMENT, f"the new name of {name_of(original.key)} would be empty")
+                raise RPCError(Code.INVALID_ARGUMENT, f"the new name of {printable(original.key)} would be empty")
             if state.left is not None:
                 planner.plan.omit(key, OmissionReason.EXISTS)
             elif moves:
@@ -181,7 +182,7 @@ async def plan_edits(planner: Planner, edits: Mapping[bytes, ValueEdit]) -> Plan
             if isinstance(now, OmissionReason):
                 planner.plan.omit(key, now)
             elif edit.seen not in (None, 0 if now is None else now.mod_revision):
-                raise PlanStoppedError(0, len(edits), f"somebody else has changed {name_of(key)}")
+                raise PlanStoppedError(0, len(edits), f"somebody else has changed {printable(key)}")
             else:
                 wanted = None if edit.value is None else KeyValue(value=edit.value, lease=edit.lease)
                 await planner.set(key, now, wanted, is_own_lease=True)
@@ -334,7 +335,7 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
                 raise
     if prunes and has_deleted and not planner.plan.shared_folders:
         raise RecordError(  # it is probably the wrong file, or an error message
-            f"none of its keys is stored below {name_of(scope.prefix)}, so --prune would delete every key there; if "
+            f"none of its keys is stored below {printable(scope.prefix)}, so --prune would delete every key there; if "
             "they already begin with that prefix, use --from instead of --to, and otherwise `tkv del`"
         )
 

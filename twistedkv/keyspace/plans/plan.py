@@ -178,9 +178,3 @@ class Plan:
     def omit(self, key: bytes, reason: OmissionReason) -> None:
         """Count a key that is left out."""
         self.omitted.setdefault(reason, OmittedKeys()).add(key)
-
-
-def name_of(key: bytes) -> str:
-    """A key for a message. Characters that could control a terminal are escaped."""
-    text = key.decode(errors="backslashreplace")
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)

@@ -13,9 +13,10 @@ from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, RPCError
 from twistedkv.keyspace.formats import Warn
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
-from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan, name_of
+from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.prefixes import PrefixOverlap
+from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -66,7 +67,8 @@ async def plan_upload(
         others = f" and {kept.count - 1:,} more" if kept.count > 1 else ""
         plan.warn(
             folder,
-            f"the file does not contain {name_of(kept.keys[0])}{others}; importing in the console does not delete keys",
+            f"the file does not contain {printable(kept.keys[0])}{others}; "
+            "importing in the console does not delete keys",
         )
     return plan
 
@@ -105,12 +107,12 @@ def _records(upload: UploadedFile, warn: Warn) -> Iterator[KeyValue]:
         if not key:
             raise RecordError("the name of a key would be empty; enter a prefix for the keys")
         if names.setdefault(key, name) != name:  # one of the two values would be lost unseen
-            one, other, both = map(name_of, (names[key], name, key))
+            one, other, both = map(printable, (names[key], name, key))
             raise RecordError(f"both {one} and {other} would become {both}; enter the prefix to replace")
         record.key = key
         yield record
     if overlap.unintended is not None:
-        warn(f"the prefix {name_of(upload.source)} lacks a slash, so it also selects {name_of(overlap.unintended)}")
+        warn(f"the prefix {printable(upload.source)} lacks a slash, so it also selects {printable(overlap.unintended)}")
 
 
 def _next_batch(records: Iterator[KeyValue]) -> list[KeyValue]:
