@@ -33,8 +33,8 @@ FRESH_S: Final = 4.0  # for so long, all pages get the same answer about the hea
 MAX_ROUNDS: Final = 360  # that are kept; then the old ones are merged
 TIMEOUT_S: Final = 3.0  # for a member that hangs, while the page needs the state of the others
 
-_RECENT_ROUNDS: Final = 150  # are never merged
-_OLD_ROUNDS: Final = 120  # at most, after merging
+_RECENT_SAMPLES: Final = 150  # are never merged
+_OLD_SAMPLES: Final = 120  # at most, after merging
 _STANDBY_TIMEOUT_S: Final = 1.0
 _HANDLED: Final = "grpc_server_handled_total"
 _NOT_COUNTED: Final = ("etcdserverpb.Maintenance", "etcdserverpb.Cluster")  # services that the monitor itself calls
@@ -43,7 +43,7 @@ _EVENTS: Final = "etcd_debugging_mvcc_events_total"
 
 
 class MemberCounters(NamedTuple):
-    """Counters of a member at one moment. Those that its metrics lack are None."""
+    """Counters of a member at one point in time. Those that its metrics lack are None."""
 
     time_s: float
     requests: float | None
@@ -54,9 +54,7 @@ class MemberCounters(NamedTuple):
     @classmethod
     def of(cls, metrics: ScrapedMetrics, time_s: float) -> MemberCounters:
         """Read the counters from the metrics of a member."""
-        handled = [
-            each.value for each in metrics.samples(_HANDLED) if each.labels.get("grpc_service") not in _NOT_COUNTED
-        ]
+        handled = [row.value for row in metrics.samples(_HANDLED) if row.labels.get("grpc_service") not in _NOT_COUNTED]
         return cls(
             time_s,
             sum(handled) if handled else None,
@@ -68,7 +66,7 @@ class MemberCounters(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class MemberSample:
-    """What a member did since the previous sample; None: no data."""
+    """A member's rates and latencies since the previous sample; None: no data."""
 
     requests_per_s: float | None = None
     latency_ms: float | None = None  # of a read that a majority confirms
@@ -91,7 +89,7 @@ class MemberSample:
     @classmethod
     def rounded(cls, *values: float | None) -> MemberSample:
         """A sample with three digits for each value, which keeps its JSON short."""
-        return cls(*(None if each is None else float(f"{each:.3g}") for each in values))
+        return cls(*(None if value is None else float(f"{value:.3g}") for value in values))
 
 
 class ClusterSample(NamedTuple):
@@ -102,21 +100,21 @@ class ClusterSample(NamedTuple):
     members: Mapping[str, MemberSample]
 
 
-def thin_out(rounds: Sequence[ClusterSample]) -> list[ClusterSample]:
-    """Replace all but the latest rounds by their means over periods of equal length."""
-    old, recent = rounds[:-_RECENT_ROUNDS], rounds[-_RECENT_ROUNDS:]
+def thin_out(history: Sequence[ClusterSample]) -> list[ClusterSample]:
+    """Replace all but the latest samples by their means over periods of equal length."""
+    old, recent = history[:-_RECENT_SAMPLES], history[-_RECENT_SAMPLES:]
     # With powers of two, a period consists of whole periods of the last time.
-    period_s = 2 ** math.ceil(math.log2(max(1, (old[-1].time - old[0].time) / (_OLD_ROUNDS - 1))))
-    return [*(_merged(list(some)) for _, some in groupby(old, lambda each: each.time // period_s)), *recent]
+    period_s = 2 ** math.ceil(math.log2(max(1, (old[-1].time - old[0].time) / (_OLD_SAMPLES - 1))))
+    return [*(_merged(list(some)) for _, some in groupby(old, lambda sample: sample.time // period_s)), *recent]
 
 
-def _merged(rounds: Sequence[ClusterSample]) -> ClusterSample:
+def _merged(history: Sequence[ClusterSample]) -> ClusterSample:
     members = {}
-    for member in {member for each in rounds for member in each.members}:
-        spans = [each.span for each in rounds if member in each.members]
-        columns = zip(*(astuple(each.members[member]) for each in rounds if member in each.members), strict=True)
+    for member in {member for sample in history for member in sample.members}:
+        spans = [sample.span for sample in history if member in sample.members]
+        columns = zip(*(astuple(sample.members[member]) for sample in history if member in sample.members), strict=True)
         members[member] = MemberSample.rounded(*(_mean(values, spans) for values in columns))
-    return ClusterSample(rounds[-1].time, rounds[-1].time - rounds[0].time + rounds[0].span, members)
+    return ClusterSample(history[-1].time, history[-1].time - history[0].time + history[0].span, members)
 
 
 def _mean(values: Iterable[float | None], weights: Iterable[float]) -> float | None:
@@ -149,7 +147,7 @@ class ClusterMonitor:
         self._waiting = DeferredGroup[None]()  # for the next round
         self._connections: dict[Endpoint, Channel] = {}  # for measuring the latency
         self._counters: dict[int, MemberCounters] = {}
-        self._rounds: list[ClusterSample] = []
+        self._history: list[ClusterSample] = []
         self._numbers: Mapping[int, int] = {}  # see number_members
         self._names: Sequence[str] = ()
         self._state: dict[str, object] = {}
@@ -176,16 +174,16 @@ class ClusterMonitor:
     async def follow(self) -> AsyncGenerator[object, None]:
         """Yield the state of the cluster every two seconds, with the new ``samples``, or with all if ``isComplete``."""
         self._followers += 1
-        rounds: list[ClusterSample] | None = None
+        history: list[ClusterSample] | None = None
         sent = 0
         try:
             if self._age_s() >= INTERVAL_S or self._is_refused:
                 await self._next_round()
             while True:
-                if rounds is not self._rounds:  # they have been thinned out
-                    rounds, sent = self._rounds, 0
-                if new := [each._asdict() for each in rounds[sent:]]:
-                    is_complete, sent = not sent, len(rounds)
+                if history is not self._history:  # they have been thinned out
+                    history, sent = self._history, 0
+                if new := [sample._asdict() for sample in history[sent:]]:
+                    is_complete, sent = not sent, len(history)
                     yield self._state | {"samples": new, "isComplete": is_complete}
                 else:
                     await self._next_round()
@@ -194,7 +192,7 @@ class ClusterMonitor:
             self._pause.cancel()
 
     def _age_s(self) -> float:
-        return self._channel.reactor.seconds() - self._rounds[-1].time if self._rounds else math.inf
+        return self._channel.reactor.seconds() - self._history[-1].time if self._history else math.inf
 
     def _next_round(self) -> Deferred[None]:
         waiting = self._waiting.add()
@@ -217,15 +215,15 @@ class ClusterMonitor:
         finally:
             self._is_running = False
             connections, self._connections = self._connections, {}
-            for each in connections.values():
-                await each.close()
+            for connection in connections.values():
+                await connection.close()
 
     async def _take_samples(self) -> None:
         samples = await self._ask()
         span_s = min(max(self._age_s(), 0.1), 2 * IDLE_INTERVAL_S)  # a longer time is a gap
-        self._rounds.append(ClusterSample(self._channel.reactor.seconds(), round(span_s, 1), samples))
-        if len(self._rounds) > MAX_ROUNDS:
-            self._rounds = thin_out(self._rounds)
+        self._history.append(ClusterSample(self._channel.reactor.seconds(), round(span_s, 1), samples))
+        if len(self._history) > MAX_ROUNDS:
+            self._history = thin_out(self._history)
         self._waiting.fire(None)
 
     async def _ask(self) -> Mapping[str, MemberSample]:
@@ -235,7 +233,7 @@ class ClusterMonitor:
                 members = await _ask_quietly(self._channel)
             else:
                 members = await ask_members(self._channel, TIMEOUT_S)
-                self._is_refused = any(each.refuses for each in members)
+                self._is_refused = any(member.refuses for member in members)
         except KVError as error:
             self._is_signed_out = error.code not in SERVER_FAILED
             self._state = self._state | {"health": ClusterHealth("unreachable", error.text)._asdict()}
@@ -243,28 +241,28 @@ class ClusterMonitor:
         self._is_signed_out = False
         now_s = self._channel.reactor.seconds()
         endpoints = [
-            each.endpoints[0]
-            for each in members
-            if each.status is not None and each.status.leader and not each.is_plain_learner  # these confirm reads
+            member.endpoints[0]
+            for member in members
+            if member.status is not None and member.status.leader and not member.is_plain_learner  # these confirm reads
         ]
         found, _ = await ask_all(self._channel, endpoints, self._measure_latency, patient=False, timeout_s=TIMEOUT_S)
         latencies = dict(found)
         samples = {}
         counters = {
-            each.member_id: MemberCounters.of(each.metrics, now_s) for each in members if each.status is not None
+            peer.member_id: MemberCounters.of(peer.metrics, now_s) for peer in members if peer.status is not None
         }
-        for each in members:
-            if each.member_id in counters:
-                before = self._counters.get(each.member_id)
-                latency_ms = latencies.get(each.endpoints[0])
-                samples[f"{each.member_id:x}"] = (
+        for member in members:
+            if member.member_id in counters:
+                before = self._counters.get(member.member_id)
+                latency_ms = latencies.get(member.endpoints[0])
+                samples[f"{member.member_id:x}"] = (
                     MemberSample.rounded(None, latency_ms)
                     if before is None
-                    else MemberSample.between(before, counters[each.member_id], latency_ms)
+                    else MemberSample.between(before, counters[member.member_id], latency_ms)
                 )
         self._counters = counters
         self._numbers = number_members(members, self._numbers)
-        self._names = sorted(each.name for each in members)
+        self._names = sorted(member.name for member in members)
         standbys = await _find_standbys(self._channel, members)
         self._state = describe_cluster(members, self._numbers) | {"standbys": standbys}
         return samples
@@ -291,16 +289,16 @@ async def _ask_quietly(channel: Channel) -> Sequence[MemberFacts]:
     own = None
     with suppress(KVError):
         own = await get_status(channel)
-    urls = {each.ID: [Endpoint.parse(url) for url in each.clientURLs] for each in listed}
+    urls = {member.ID: [Endpoint.parse(url) for url in member.clientURLs] for member in listed}
     if own is not None:
         urls[own.header.member_id] = list(channel.endpoints)
-    asked = [url for each in urls.values() for url in each]
+    asked = [url for group in urls.values() for url in group]
     probes = dict((await ask_all(channel, asked, probe, patient=False, timeout_s=TIMEOUT_S))[0])
     members = []
-    for each in listed:
-        status = own if own is not None and own.header.member_id == each.ID else None
-        found = next((probes[url] for url in urls[each.ID] if url in probes), None)
-        known = (each.name or f"{each.ID:x}", each.ID, each.isLearner, each.peerURLs, urls[each.ID])
+    for member in listed:
+        status = own if own is not None and own.header.member_id == member.ID else None
+        found = next((probes[url] for url in urls[member.ID] if url in probes), None)
+        known = (member.name or f"{member.ID:x}", member.ID, member.isLearner, member.peerURLs, urls[member.ID])
         members.append(MemberFacts(*known, status=status, refuses=status is None and found is not None, probe=found))
     return members
 
@@ -315,9 +313,9 @@ async def _find_standbys(channel: Channel, members: Sequence[MemberFacts]) -> Se
             return await standby_state(server, error)
         return ""
 
-    known = {each.endpoints[0] for each in members if each.status is not None}
-    known |= {url for each in members if each.refuses for url in each.endpoints}
-    others = [each for each in channel.selected_endpoints if each not in known] if len(channel.endpoints) > 1 else []
+    known = {member.endpoints[0] for member in members if member.status is not None}
+    known |= {url for member in members if member.refuses for url in member.endpoints}
+    others = [url for url in channel.selected_endpoints if url not in known] if len(channel.endpoints) > 1 else []
     states, _ = await ask_all(channel, others, ask, patient=False, timeout_s=_STANDBY_TIMEOUT_S)
     return [{"url": endpoint.text, "state": state} for endpoint, state in states if state]
 
@@ -328,10 +326,10 @@ def number_members(members: Iterable[MemberFacts], before: Mapping[int, int]) ->
     Args:
         before: the last numbers. Those of removed members are used again.
     """
-    ordered = sorted(members, key=lambda each: each.name)
-    kept = {each.member_id: before[each.member_id] for each in ordered if each.member_id in before}
+    ordered = sorted(members, key=lambda member: member.name)
+    kept = {member.member_id: before[member.member_id] for member in ordered if member.member_id in before}
     unused = (number for number in count() if number not in kept.values())
-    return kept | {each.member_id: next(unused) for each in ordered if each.member_id not in kept}
+    return kept | {member.member_id: next(unused) for member in ordered if member.member_id not in kept}
 
 
 def describe_cluster(members: Sequence[MemberFacts], numbers: Mapping[int, int]) -> dict[str, object]:
@@ -341,14 +339,14 @@ def describe_cluster(members: Sequence[MemberFacts], numbers: Mapping[int, int])
         numbers: of the members, by their IDs.
     """
     voters, up, quorum = count_votes(members)
-    newest = max((each.status.raftIndex for each in members if each.status is not None), default=0)
+    newest = max((member.status.raftIndex for member in members if member.status is not None), default=0)
     return {
         "health": health_of(members)._asdict(),
         "votes": {"voters": voters, "up": up, "quorum": quorum},
         "alarms": [{"member": member, "alarm": alarm} for member, alarm in alarms_of(members)],
         "members": [
-            {"number": numbers[each.member_id], **_describe_member(each, newest)}
-            for each in sorted(members, key=lambda each: each.name)
+            {"number": numbers[member.member_id], **_describe_member(member, newest)}
+            for member in sorted(members, key=lambda facts: facts.name)
         ],
     }
 
@@ -362,13 +360,13 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "isReplica": member.is_replica,
         "isUp": member.is_up,
         "error": member.error,
-        "urls": sorted(each.text for each in advertised),
+        "urls": sorted(endpoint.text for endpoint in advertised),
     }
     status = member.status
     if status is None:
         return known
     certificate = member.probe.certificate if member.probe is not None else None
-    ends = [each.value for each in member.metrics.samples(CERTIFICATE_ENDS)]
+    ends = [sample.value for sample in member.metrics.samples(CERTIFICATE_ENDS)]
     return known | {
         "isLeader": status.leader == member.member_id,
         "hasLeader": status.leader != 0,
@@ -379,7 +377,7 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "term": status.raftTerm,
         "index": status.raftAppliedIndex,
         "lag": max(0, newest - status.raftAppliedIndex),
-        "errors": [each for each in status.errors if not ALARM.search(each)],
+        "errors": [error for error in status.errors if not ALARM.search(error)],
         "certificateEnd": min(ends, default=None) if certificate is None else _end_of(certificate),
         "metricsError": member.probe_error,
         "protection": _describe_protection(member.metrics) if member.release.startswith("twistedkv") else None,

@@ -1,4 +1,4 @@
-"""Browsers that have signed in."""
+"""The console's sessions: logins, tokens and cookies of browsers."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class SignedOutError(KVError):
 
 @dataclass(eq=False)
 class ConsoleSession:
-    """What a browser may use after it has signed in.
+    """The connection to the cluster and the state that a browser uses after it has signed in.
 
     Attributes:
         channel: makes the calls, as the browser's user.
@@ -167,7 +167,7 @@ class SessionStore:
     def _is_recent(self, session: ConsoleSession) -> bool:
         """Whether a session is one of the few that were used last, and has not ended."""
         latest = islice(reversed(self._by_secret.items()), MAX_SAMPLING)
-        return not session.has_ended and any(each is session and not self._is_idle(secret) for secret, each in latest)
+        return not session.has_ended and any(other is session and not self._is_idle(secret) for secret, other in latest)
 
     def __contains__(self, secret: str) -> bool:
         """Whether a cookie is known. Unlike :meth:`find`, this does not check whether its session is still valid."""
@@ -197,7 +197,7 @@ class SessionStore:
                 Deferred.fromCoroutine(self._close(session))
 
     async def _close(self, session: ConsoleSession) -> None:
-        """A change that the user has confirmed is completed first."""
+        """Close a session. A change that the user has confirmed is completed first."""
         session.monitor.stop()
         self._closing.add(session)
         await session.jobs.close()

@@ -126,7 +126,6 @@ class _Admission(NamedTuple):
     secure: bool
 
     def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
-        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         sessions = self.site.sessions
         fields = [(b"Location", PATH.encode("ascii")), *security_fields()]
         secret = sessions.admit(self.token)
@@ -147,7 +146,6 @@ class _PageRequest(NamedTuple):
     secure: bool
 
     def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         secret = _cookie_of(self.head)
         if self.name == "login-method":
             login = self.site.login
@@ -229,7 +227,6 @@ class _Download(NamedTuple):
     head: RequestHead
 
     def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
-        """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         session = self.site.sessions.find(_cookie_of(self.head), peer)
         download = session.snapshots.take(self.name) if session is not None else None
         if download is None:
@@ -272,8 +269,8 @@ async def _send_lines(stream: Stream, session: ConsoleSession, parameters: Any, 
     keepalive.startService()
     try:
         async with aclosing(stream(session, parameters)) as values:
-            async for each in values:
-                outlet.write(orjson.dumps(each) + b"\n")
+            async for value in values:
+                outlet.write(orjson.dumps(value) + b"\n")
                 if not outlet.writable:
                     await _when_writable(outlet)
     except KVError as error:
@@ -298,8 +295,8 @@ async def _send_file(download: SnapshotDownload, outlet: ResponseWriter) -> None
     kind = (b"Content-Type", b"application/octet-stream")
     outlet.begin(HeaderFields([kind, (b"Content-Disposition", disposition), (b"Cache-Control", b"no-store")]))
     async with aclosing(download.pieces()) as pieces:
-        async for each in pieces:
-            outlet.write(each)
+        async for chunk in pieces:
+            outlet.write(chunk)
             if not outlet.writable:
                 await _when_writable(outlet)
     outlet.end()
@@ -331,8 +328,8 @@ def _cookie_of(head: RequestHead) -> str:
     """The secret that the browser has sent; empty without a cookie."""
     wanted = _cookie_name(head)
     fields = [value for name, value in head.fields if name == "cookie"]  # HTTP/2 may have several; RFC 9113 §8.2.3
-    for each in ";".join(fields).split(";"):
-        name, _, secret = each.strip().partition("=")
+    for cookie in ";".join(fields).split(";"):
+        name, _, secret = cookie.strip().partition("=")
         if name == wanted:
             return secret
     return ""

@@ -55,7 +55,7 @@ def _with_encoded_texts(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: _with_encoded_texts(member) for name, member in value.items()}
     if isinstance(value, list):
-        return [_with_encoded_texts(each) for each in value]
+        return [_with_encoded_texts(element) for element in value]
     return orjson.Fragment(go_string(value)) if isinstance(value, str) else value
 
 
@@ -71,8 +71,8 @@ def _escaped_like_go(match: re.Match[str]) -> str:
 def timestamp(since_1970_ns: int) -> str:
     """Format a time like Go's RFC3339Nano, in UTC, without trailing zeros."""
     seconds, ns = divmod(since_1970_ns, _NS)
-    moment = (_EPOCH + timedelta(seconds=seconds)).isoformat()[:19]
-    return f"{moment}.{ns:09d}".rstrip("0") + "Z" if ns else moment + "Z"
+    text = (_EPOCH + timedelta(seconds=seconds)).isoformat()[:19]
+    return f"{text}.{ns:09d}".rstrip("0") + "Z" if ns else text + "Z"
 
 
 def loads(text: str) -> Any:

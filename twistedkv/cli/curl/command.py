@@ -76,7 +76,7 @@ def curl(words: tuple[str, ...]) -> None:
     if program is None:
         raise CommandError("curl: command not found", NOT_INSTALLED, "install it, on Debian with `apt install curl`")
     operations = parse_operations(words, _options_of(program))
-    if not any(each.paths or "--config" in each.names for each in operations):  # such as --version
+    if not any(operation.paths or "--config" in operation.names for operation in operations):  # such as --version
         _become(program, words)
     chosen = settings()
     target = find_target(chosen)
@@ -103,7 +103,7 @@ def _options_of(program: str) -> CurlOptions:
 
 
 def _default_options(operation: CurlOperation) -> list[str]:
-    """They precede the user's options, which therefore override them."""
+    """The options that precede the user's, which therefore override them."""
     options = ["--path-as-is", "--globoff", "--no-buffer"]
     options += ["--proxy", ""]  # like all other commands; a proxy would see the password of an http:// request
     if "--progress-bar" not in operation.names:

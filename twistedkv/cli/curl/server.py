@@ -1,4 +1,4 @@
-"""Does for curl what a channel does for other commands: chooses a server, renews the certificate, and logs in."""
+"""Prepares curl's connection as a channel would: chooses a server, renews the certificate, and logs in."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def find_target(chosen: GlobalSettings) -> CommandTarget:
     """
     target = CommandTarget.of(chosen)
     # Without certificates, an address means http://. But its member may be starting, or belong to another user.
-    is_guess = lacks_certificates(chosen) and any("://" not in each.text for each in target.endpoints)
+    is_guess = lacks_certificates(chosen) and any("://" not in endpoint.text for endpoint in target.endpoints)
     if not (is_guess or chosen.discovery_srv or is_check_due(target.tls)):
         return target
 
@@ -88,7 +88,7 @@ def log_in(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> str:
 
 
 def _health_of(endpoint: Endpoint, target: CommandTarget, timeout_s: float) -> _Health:
-    """Ask as a load balancer does. That needs no user, and leaves no line in the audit log."""
+    """Ask for a server's health as a load balancer does: without a user, and without a line in the audit log."""
     from http.client import HTTPConnection, HTTPException  # slow to import
 
     try:

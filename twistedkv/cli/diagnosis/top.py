@@ -67,7 +67,7 @@ class ChangeCounter:
         self._intervals.append(Counter())
 
     def rows(self, limit: int) -> list[tuple[str, ...]]:
-        """The names with the most changes first."""
+        """The rows of the table, with the most frequently changed names first."""
         recent = sum(self._intervals, Counter())
         window_s = len(self._intervals) * self.interval_s
 
@@ -171,7 +171,7 @@ async def _follow_users(channel: Channel, interval_s: float, count: int | None) 
                 rows = max(get_terminal_size().lines - 4, 1) if is_rich() else _MAX_ROWS
                 display(user_lines(users[:rows]) if users else ["No users yet."])
             else:
-                show(None, [], [subject_value(each) for each in users])
+                show(None, [], [subject_value(user) for user in users])
             if shown == count:
                 return
             await deferLater(channel.reactor, max(interval_s, _MIN_INTERVAL_S))

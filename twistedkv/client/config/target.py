@@ -40,12 +40,12 @@ class ConnectionTarget:
 
     @property
     def metadata(self) -> Metadata:
-        """Sent with every call, unless the user has a password."""
+        """The metadata that is sent with every call, unless the user has a password."""
         return (API_VERSION, ("token", self.token)) if self.token else (API_VERSION,)
 
     @classmethod
     def find(cls, chosen: ConnectionOptions, ask_password: Callable[[], str]) -> Self:
-        """The target that the choices specify, or else the profile, or else the member on this machine."""
+        """The target that the options specify, or else the profile, or else the member on this machine."""
         if "endpoints" in chosen.given and not (chosen.endpoints or chosen.discovery_srv):
             # A variable in the user's script is not set. Do not fall back to the member on this machine.
             raise SetupError("--endpoints is empty: no available endpoints", "endpoints")
@@ -60,7 +60,7 @@ class ConnectionTarget:
             password = chosen.password
         elif user and not colon:
             password = chosen.password = ask_password()
-        if any(each.secure for each in endpoints):
+        if any(endpoint.secure for endpoint in endpoints):
             _check_certificate_options(chosen)
         tls = TLSConfig(chosen.cert, chosen.key, chosen.cacert)
         verify = not chosen.insecure_skip_tls_verify
@@ -68,7 +68,7 @@ class ConnectionTarget:
 
 
 def _known_members(chosen: ConnectionOptions) -> KnownMembers | None:
-    """None without auto-sync. Those of the member on this machine are not saved: another cluster may get its port."""
+    """The member list for auto-sync, or None. A local member's is not saved: another cluster may get its port."""
     is_given = "endpoints" in chosen.given
     if chosen.auto_sync is False or (chosen.auto_sync is None and is_given):
         return None
@@ -142,8 +142,8 @@ def use_own_certificates(settings: ConnectionOptions) -> None:
         endpoints = [Endpoint.parse(text, secure=True) for text in texts]
     except ValueError:
         return  # reported when the endpoint is used
-    if all(each.host in LOOPBACK_HOSTS and each.secure for each in endpoints):
-        found = next(filter(None, (certificates_for(each.port) for each in endpoints)), None)  # some may be down
+    if all(endpoint.host in LOOPBACK_HOSTS and endpoint.secure for endpoint in endpoints):
+        found = next(filter(None, (certificates_for(server.port) for server in endpoints)), None)  # some may be down
         if found is not None:
             settings.endpoints = texts
             settings.cacert, settings.cert, settings.key = found
@@ -161,5 +161,5 @@ def own_certificates_now(
         use_own_certificates(settings)
     if lacks_certificates(settings):
         return None
-    secured = [Endpoint.parse(each.text, secure=True) for each in endpoints]
+    secured = [Endpoint.parse(endpoint.text, secure=True) for endpoint in endpoints]
     return secured, TLSConfig(settings.cert, settings.key, settings.cacert)

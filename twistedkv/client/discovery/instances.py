@@ -40,7 +40,7 @@ OnMalformed = Callable[[bytes, ValueError], None]
 
 
 class _AddressError(ValueError):
-    """Its message quotes the address."""
+    """An address is invalid. The message quotes it."""
 
 
 @dataclass(frozen=True, slots=True, init=False)
@@ -152,7 +152,7 @@ class Instance:
 
 def json_fields(text: str) -> dict[str, Any]:
     """The fields of a JSON object, with names in lower case, because Go ignores their case."""
-    return {name.lower(): each for name, each in json.loads(text).items()}
+    return {name.lower(): member for name, member in json.loads(text).items()}
 
 
 def time_of(text: str | None) -> datetime | None:
@@ -178,7 +178,7 @@ def prefix_of(service: str) -> bytes:
 
 
 def log_malformed(key: bytes, error: ValueError) -> None:
-    """Name a key that is skipped."""
+    """Log a malformed key that is skipped."""
     _log.warn("skipping {key!r}: {error}", key=key.decode(errors="backslashreplace"), error=error)
 
 
@@ -209,7 +209,7 @@ def counted_keys(by_key: Mapping[bytes, Instance]) -> list[bytes]:
     chosen: dict[tuple[str, str], bytes] = {}
     for key in sorted(by_key, key=lambda key: (key.endswith(b"/" + by_key[key].address.encode()), key)):
         chosen[by_key[key].service, by_key[key].address] = key
-    return [chosen[each] for each in sorted(chosen)]
+    return [chosen[identity] for identity in sorted(chosen)]
 
 
 def _checked_tags(tags: Iterable[str]) -> tuple[str, ...]:

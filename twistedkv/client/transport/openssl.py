@@ -56,7 +56,7 @@ def openssl_context(config: TLSConfig, verify: bool = True) -> SSL.Context:
             _load_trust(context, config.trusted_ca_file)
     except SSL.Error as error:  # for example, a file has been replaced since it was checked
         raise CertificateError(f"cannot load the certificates: {error}") from error
-    ciphers = [each["name"] for each in standard.get_ciphers()]
+    ciphers = [cipher["name"] for cipher in standard.get_ciphers()]
     context.set_cipher_list(":".join([*ciphers, f"@SECLEVEL={standard.security_level}"]).encode())
     return context
 
@@ -72,7 +72,7 @@ def _load_trust(context: SSL.Context, ca_file: str) -> None:
 
 
 class _RefusedCertificateError(SSL.Error, SSLCertVerificationError):
-    """Twisted expects pyOpenSSL's kind of error, but only the standard library's says why a certificate was refused."""
+    """A refused certificate as pyOpenSSL's error, which Twisted expects, with the standard library's reason."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__([("SSL routines", "", f"certificate verify failed: {message}")])

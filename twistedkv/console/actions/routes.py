@@ -1,4 +1,4 @@
-"""What the page can ask for besides etcd's own API.
+"""The table of the actions and streams that the console's page can request besides etcd's own API.
 
 An *action* returns one value, and a *stream* yields values for as long as the page reads them. Both get the session and
 the parameters that the page has sent, and use what :mod:`orjson` can write; keys and values are base64, as in etcd's
@@ -37,7 +37,7 @@ async def describe_session(session: ConsoleSession, parameters: Mapping[str, Any
         "user": session.user,
         "hasPassword": session.has_password,
         "isReadOnly": session.is_read_only,
-        "servers": [str(each) for each in session.channel.endpoints],
+        "servers": [str(endpoint) for endpoint in session.channel.endpoints],
         "version": twistedkv.__version__,  # a page of another version has to be loaded again
     }
 

@@ -14,9 +14,10 @@ from twisted.internet.task import deferLater
 
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.actions.levels import PAGE_ENTRIES, SEPARATOR, key_entries
+from twistedkv.console.actions.levels import PAGE_ENTRIES, key_entries
 from twistedkv.console.actions.textmatch import matches, piece_of, words_of
 from twistedkv.console.encoding import base64_of, bytes_of
+from twistedkv.console.history.deletions import common_prefix, folder_of
 from twistedkv.console.permissions import readable_ranges
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.keyspace.redaction import looks_secret
@@ -61,11 +62,11 @@ async def search_keys(session: ConsoleSession, parameters: Mapping[str, Any]) ->
             async for pairs, left in pages:
                 entries: Iterable[object]
                 if words is None:
-                    matching = [each for each in pairs if part in each.key.lower()][: PAGE_ENTRIES - found]
+                    matching = [pair for pair in pairs if part in pair.key.lower()][: PAGE_ENTRIES - found]
                     entries = (await key_entries(channel, matching)).values()
                 else:
-                    matching = [each for each in pairs if matches(words, each.key, each.value)][: PAGE_ENTRIES - found]
-                    entries = [_entry(each, words) for each in matching]
+                    matching = [pair for pair in pairs if matches(words, pair.key, pair.value)][: PAGE_ENTRIES - found]
+                    entries = [_entry(pair, words) for pair in matching]
                 found += len(matching)
                 if found == PAGE_ENTRIES:
                     yield _line(entries, matching[-1].key, 0) | {"more": True}
@@ -100,7 +101,7 @@ async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> A
     clock = channel.reactor
     limit, folder_end = _FIRST_VALUES, FROM_KEY
     async for page, left in pages:
-        names = [each.key for each in page]
+        names = [pair.key for pair in page]
         at, start = 0, names[0]
         while at < len(names):
             if folder_end != FROM_KEY and names[at] >= folder_end:
@@ -116,21 +117,13 @@ async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> A
             if not pairs:
                 continue
             if len(pairs) == MAX_VALUES:
-                folder_end = prefix_end(_common_folder(pairs[0].key, pairs[-1].key))
-            largest_bytes = max(len(each.value) for each in pairs)
+                folder_end = prefix_end(folder_of(common_prefix(pairs[0].key, pairs[-1].key)))
+            largest_bytes = max(len(pair.value) for pair in pairs)
             limit = max(min(2 * limit, MAX_VALUES, PAGE_BYTES // (largest_bytes + 1)), 1)
             busy_s = clock.seconds() - began_s
             yield pairs, left + len(names) - at
             if busy_s > 0:
                 await deferLater(clock, busy_s)
-
-
-def _common_folder(first: bytes, last: bytes) -> bytes:
-    """The deepest level that contains both keys; empty if there is none."""
-    end = 0
-    while (following := first.find(SEPARATOR, end) + 1) and last.startswith(first[:following]):
-        end = following
-    return first[:end]
 
 
 async def _count(channel: Channel, start: bytes, end: bytes) -> int:

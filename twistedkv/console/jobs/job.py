@@ -1,4 +1,4 @@
-"""Applies one plan, and knows how far it has got."""
+"""Background jobs that apply one plan each, and track their progress."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.console.outages import describe_failure
 from twistedkv.errors import KVError
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt, UncertainError
-from twistedkv.keyspace.plans.plan import Plan, name_of
+from twistedkv.keyspace.plans.plan import Plan
+from twistedkv.keyspace.printable import printable
 from twistedkv.protocols.status import for_client
 from twistedkv.scheduling.deferreds import DeferredGroup
 
@@ -26,7 +27,7 @@ _log = Logger()
 
 
 class JobKind(StrEnum):
-    """What the user has asked for."""
+    """The kind of change that a job makes."""
 
     REVERT = "revert"
     BRING_BACK = "bring-back"
@@ -39,7 +40,7 @@ class JobKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class JobSubject:
-    """What a plan or a job is called.
+    """The kind of a plan or a job, and the names by which the page describes it.
 
     Attributes:
         undone: 0 for the change itself, 1 for its undo, 2 for the redo, and so on.
@@ -55,7 +56,7 @@ class JobSubject:
 
 
 class JobState(StrEnum):
-    """A job begins as running, and then moves once."""
+    """The state of a job. It begins as running, and changes once."""
 
     RUNNING = "running"
     DONE = "done"
@@ -114,13 +115,13 @@ class PlanJob:
     def drop_receipt(self) -> None:
         """Free the job's memory. It cannot be undone any more."""
         self.receipt = None
-        for each in self.omitted.values():
-            each.keys.clear()
+        for group in self.omitted.values():
+            group.keys.clear()
 
     def describe_stop(self) -> str:
         """How far a stopped job has got, and how to take it back without the console."""
         name = "undo of the " * (self.subject.undone % 2) + self.subject.kind
-        place = f" in {name_of(self.place)}" if self.place else ""
+        place = f" in {printable(self.place)}" if self.place else ""
         reason = self.problem or "the user has stopped it"
         return (
             f"The {name}{place} was cut off after {self.done:,} of {self.count:,} keys: {reason}. "

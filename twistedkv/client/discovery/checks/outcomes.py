@@ -1,4 +1,4 @@
-"""How a check fails, and what may be shown of its output."""
+"""The errors of health checks, and the sanitizing of their output."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _HIDDEN: Final = re.compile("\0+")
 
 
 class FailedError(OSError):
-    """The target has answered, but not as a healthy one does."""
+    """The target of a health check has answered, but is unhealthy."""
 
 
 class NoAnswerError(TimeoutError, builtins.TimeoutError):
-    """The time limit is over."""
+    """A health check has timed out."""
 
     def __init__(self, timeout_s: float) -> None:
         super().__init__(f"no answer within {timeout_s:g} s")
@@ -53,8 +53,8 @@ class OutputSanitizer:
     """
 
     def __init__(self, secrets: Iterable[str] = ()) -> None:
-        hidden = {each for each in secrets if len(each) >= _MIN_SECRET_LENGTH}
-        self._patterns = [re.compile("".join(map(_spellings, each)), re.IGNORECASE) for each in hidden]
+        hidden = {secret for secret in secrets if len(secret) >= _MIN_SECRET_LENGTH}
+        self._patterns = [re.compile("".join(map(_spellings, secret)), re.IGNORECASE) for secret in hidden]
         self.needed_bytes = MAX_OUTPUT_BYTES + _MARGIN + _MAX_ESCAPE_BYTES * max(map(len, hidden), default=0)
 
     def of(self, summary: str, output: bytes = b"") -> str:

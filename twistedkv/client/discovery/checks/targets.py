@@ -40,7 +40,7 @@ _FRAMING_HEADERS: Final = ("connection", "content-length", "keep-alive", "te", "
 
 @dataclass(frozen=True, slots=True)
 class CheckTarget:
-    """Where a check connects, and what it asks.
+    """The address that a network check connects to, and the request that it sends.
 
     Attributes:
         authority: the value of ``Host``.
@@ -64,15 +64,15 @@ class CheckTarget:
     def secrets(self) -> Iterator[str]:
         """The query, long parts of the path and the values of the headers, and the parts that a server may repeat."""
         parameters = self.query.split("&")
-        values = [each.partition("=")[2] for each in parameters]
+        values = [parameter.partition("=")[2] for parameter in parameters]
         tokens = _TOKEN_IN_PATH.findall(self.path) if self.kind == "http" else []
-        for each in (self.query, *parameters, *values, *tokens):
-            yield from (each, unquote(each), unquote_plus(each))
-        for each in self.headers.values():
-            yield each
-            for part in re.split("[,;]", each):  # of a list, such as cookies
+        for secret in (self.query, *parameters, *values, *tokens):
+            yield from (secret, unquote(secret), unquote_plus(secret))
+        for header in self.headers.values():
+            yield header
+            for part in re.split("[,;]", header):  # of a list, such as cookies
                 yield from (part.strip(), part.partition("=")[2].strip('"= '))
-            scheme, _, credentials = each.partition(" ")
+            scheme, _, credentials = header.partition(" ")
             yield credentials.strip("= ")
             if scheme.lower() == "basic":  # RFC 7617
                 with suppress(ValueError):
@@ -81,12 +81,12 @@ class CheckTarget:
 
 
 def is_url(text: str) -> bool:
-    """Otherwise it is a command."""
+    """Whether the text of a check is a URL, and not a command."""
     return re.match(r"\w+://", text) is not None
 
 
 def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.PathLike[str]) -> CheckTarget:
-    """Raises ValueError if a check with these arguments could never work."""
+    """Parse the URL and headers of a check. Raises ValueError if a check with these arguments could never work."""
     try:
         url = urlsplit(text)
         scheme = _SCHEMES[url.scheme]
