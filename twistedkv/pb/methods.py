@@ -216,4 +216,4 @@ REVOKE = _once("Certificates/Revoke", pki.RevokeRequest, pki.RegisterResponse, A
 ROTATE = _once("Certificates/Rotate", pki.RotateRequest, pki.RegisterResponse, ADMIN)
 ADOPT = _retried("Certificates/Adopt", pki.AdoptRequest, pki.RegisterResponse, ADMIN)
 
-ENDLESS_PATHS = frozenset(each.path for each in (WATCH, LEASE_KEEP_ALIVE, OBSERVE))  # only their client ends them
+ENDLESS_PATHS = frozenset(method.path for method in (WATCH, LEASE_KEEP_ALIVE, OBSERVE))  # only their client ends them

@@ -38,7 +38,7 @@ class PostgreSQLPlugin:
         if "dbname" not in parts.parameters:
             names = (*LOCATION, "user")
             user = parts.user
-        query = [each for each in parts.query if unquote(each).partition("=")[0] in names]
+        query = [parameter for parameter in parts.query if unquote(parameter).partition("=")[0] in names]
         return with_query(_base(url, user, parts.place), query)
 
     def normalized_location(self, location: str) -> str:

@@ -163,4 +163,4 @@ def _has_unknown_value(part: Message) -> bool:
     """
     unknown = UnknownFieldSet(part)
     enums = {field.number for field in part.DESCRIPTOR.fields if field.enum_type is not None}
-    return any(unknown[each].field_number in enums for each in range(len(unknown)))
+    return any(unknown[at].field_number in enums for at in range(len(unknown)))

@@ -19,8 +19,8 @@ from twistedkv.pb import raft_pb2
 from twistedkv.pb.encode import varint, varint_of_id
 from twistedkv.raft.messages import ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMeta
 
-_TYPES: Final = {int(each): each for each in MessageType}
-_ENTRY_TYPES: Final = {int(each): each for each in EntryType}
+_TYPES: Final = {int(kind): kind for kind in MessageType}
+_ENTRY_TYPES: Final = {int(kind): kind for kind in EntryType}
 
 # snapshot { metadata { conf_state { auto_leave: false } index: 0 term: 0 } }
 _NO_SNAPSHOT: Final = bytes.fromhex("4a0a12080a02280010001800")
@@ -147,7 +147,7 @@ def _entry(decoded: raft_pb2.Entry) -> Entry:
     if not decoded.HasField("Type"):
         # The parser stores an unknown type separately. Applying such an entry as a normal one would do damage.
         unknown = UnknownFieldSet(decoded)
-        if any(unknown[each].field_number == raft_pb2.Entry.TYPE_FIELD_NUMBER for each in range(len(unknown))):
+        if any(unknown[at].field_number == raft_pb2.Entry.TYPE_FIELD_NUMBER for at in range(len(unknown))):
             raise DecodeError(f"entry {decoded.Index} has an unknown type")
     return Entry(decoded.Term, decoded.Index, decoded.Data)
 

@@ -82,12 +82,12 @@ class ClusterParts:
 
         Replicas are left out, so that one that is down or damaged neither holds up a decision nor causes an alarm.
         """
-        return [each.id for each in self.membership.listed() if each.id != self.member_id and not each.is_replica]
+        return [peer.id for peer in self.membership.listed() if peer.id != self.member_id and not peer.is_replica]
 
     def others_may_compare_hashes(self) -> bool:
         """Whether another member may ask for the hash of a compaction, because it has not said that it will not."""
         known = self.release.others.known()
-        return not all(each in known and known[each].ignores_hashes for each in self.other_ids())
+        return not all(member_id in known and known[member_id].ignores_hashes for member_id in self.other_ids())
 
 
 @dataclass(frozen=True, slots=True)

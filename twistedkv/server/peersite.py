@@ -80,5 +80,5 @@ async def ask_others(
             if cluster.peers.active_since(member_id) is not None:  # otherwise, the loss of its streams was logged
                 _log.warn("no answer from member {peer:x} at {path}: {error!r}", peer=member_id, path=path, error=error)
 
-    await all_of([Deferred.fromCoroutine(ask(each)) for each in cluster.other_ids()])
+    await all_of([Deferred.fromCoroutine(ask(member_id)) for member_id in cluster.other_ids()])
     return answers

@@ -108,11 +108,11 @@ class RequestWaiters:
     def up_to(self, request_id: int, but: Container[int] = ()) -> list[Waiter[Any]]:
         """Remove and return the waiters up to this id (inclusive), except those in ``but``. Ids must be ascending."""
         taken: list[Waiter[Any]] = []
-        for each in list(self._waiters):
-            if each > request_id:
+        for waiter_id in list(self._waiters):
+            if waiter_id > request_id:
                 break
-            if each not in but:
-                taken.append(self.take(each))
+            if waiter_id not in but:
+                taken.append(self.take(waiter_id))
         return taken
 
     def empty(self) -> list[Waiter[Any]]:

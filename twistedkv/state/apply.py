@@ -87,7 +87,7 @@ class Alarms:
 
     def raised(self, kind: int) -> bool:
         """Whether any member has raised this kind of alarm."""
-        return any(each == kind for each, _ in self._raised)
+        return any(raised == kind for raised, _ in self._raised)
 
     def activate(self, member: int, kind: pb.AlarmType) -> pb.AlarmMember:
         """Raise an alarm. Raising it again changes nothing."""

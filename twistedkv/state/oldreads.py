@@ -54,6 +54,7 @@ def are_checked_by_all(cluster_version: str) -> bool:
 def without_ranges(txn: Transaction) -> Transaction:
     """A copy of the transaction without its top-level ranges."""
     success, failure = (
-        [each for each in operations if not isinstance(each, RangeRequest)] for operations in (txn.success, txn.failure)
+        [operation for operation in operations if not isinstance(operation, RangeRequest)]
+        for operations in (txn.success, txn.failure)
     )
     return txn._replace(success=success, failure=failure)

@@ -41,16 +41,16 @@ class Transaction(NamedTuple):
         has_revision = False
         # Slices are lists. Iterating over protobuf's own sequences is slower, because it ends with an IndexError.
         for requests, operations in ((request.success[:], success), (request.failure[:], failure)):
-            for each in requests:
-                if each.HasField("request_put"):  # several times as fast as WhichOneof
-                    operations.append(each.request_put)
-                elif each.HasField("request_range"):
-                    operations.append(each.request_range)
-                    has_revision = has_revision or each.request_range.revision != 0
-                elif each.HasField("request_delete_range"):
-                    operations.append(each.request_delete_range)
-                elif each.HasField("request_txn"):
-                    inner = cls.of(each.request_txn)
+            for op in requests:
+                if op.HasField("request_put"):  # several times as fast as WhichOneof
+                    operations.append(op.request_put)
+                elif op.HasField("request_range"):
+                    operations.append(op.request_range)
+                    has_revision = has_revision or op.request_range.revision != 0
+                elif op.HasField("request_delete_range"):
+                    operations.append(op.request_delete_range)
+                elif op.HasField("request_txn"):
+                    inner = cls.of(op.request_txn)
                     operations.append(inner)
                     has_revision = has_revision or inner.has_revision
                 else:
@@ -100,10 +100,10 @@ def check_lengths(request: TxnRequest, max_ops: int) -> int:
         raise errors.TooManyOpsError
     return max(
         sum(
-            check_lengths(each.request_txn, max_ops - longest)
-            if each.HasField("request_txn")
-            else bool(each.request_range.range_end or each.request_delete_range.range_end)
-            for each in branch
+            check_lengths(op.request_txn, max_ops - longest)
+            if op.HasField("request_txn")
+            else bool(op.request_range.range_end or op.request_delete_range.range_end)
+            for op in branch
         )
         for branch in (request.success, request.failure)
     )

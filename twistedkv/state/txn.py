@@ -97,10 +97,10 @@ class RequestExecutor:
         """Whether these ranges are a few single keys at the current revision, whose pairs are small and in memory."""
         if len(ranges) > _QUICK_KEYS:
             return False
-        for each in ranges:
-            if each.range_end or each.revision:
+        for request in ranges:
+            if request.range_end or request.revision:
                 return False
-            pair = self.store.index.get(each.key)
+            pair = self.store.index.get(request.key)
             if pair is not None and (type(pair) is not bytes or len(pair) >= SMALL_BYTES):
                 return False
         return True
@@ -230,7 +230,7 @@ class RequestExecutor:
                 deletes.append(operation)
             elif type(operation) is PutRequest:
                 if operation.ignore_value or operation.ignore_lease:
-                    deleted = KeySet((each.key, each.range_end) for each in deletes)
+                    deleted = KeySet((delete.key, delete.range_end) for delete in deletes)
                     if self.store.index.get(operation.key) is None or deleted.covers(operation.key, b""):
                         raise KeyNotFoundError
                     keeping.append(operation)
@@ -249,7 +249,7 @@ class RequestExecutor:
 
     def _check_size(self, deletes: Iterable[DeleteRangeRequest]) -> None:
         index = self.store.index
-        if len(index) > MAX_DELETED and sum(index.count(each.key, each.range_end) for each in deletes) > MAX_DELETED:
+        if len(index) > MAX_DELETED and sum(index.count(op.key, op.range_end) for op in deletes) > MAX_DELETED:
             raise TooManyOpsError
 
     def _completed(self, request: PutRequest) -> Steps[PutRequest]:
@@ -349,8 +349,8 @@ class RequestExecutor:
 def ranges_read(txn: Transaction) -> list[RangeRequest]:
     """All that a transaction may read: the ranges of its compares and of both branches, at any depth."""
     ranges = [
-        RangeRequest(key=each.key, range_end=each.range_end, keys_only=each.target != Compare.VALUE)
-        for each in txn.compares
+        RangeRequest(key=compare.key, range_end=compare.range_end, keys_only=compare.target != Compare.VALUE)
+        for compare in txn.compares
     ]
     for operation in chain(txn.success, txn.failure):
         if type(operation) is RangeRequest:
@@ -382,6 +382,6 @@ def _holds(compare: Compare, number: Callable[[bytes, int], int]) -> bool:
 
 def _compares_at_once(txn: Transaction) -> bool:
     """Whether all compares, at any depth, are evaluated in one step."""
-    return not any(each.range_end or each.target == Compare.VALUE for each in txn.compares) and all(
-        _compares_at_once(each) for each in (*txn.success, *txn.failure) if type(each) is Transaction
+    return not any(compare.range_end or compare.target == Compare.VALUE for compare in txn.compares) and all(
+        _compares_at_once(op) for op in (*txn.success, *txn.failure) if type(op) is Transaction
     )

@@ -91,11 +91,11 @@ def declared_in(*classes: type) -> dict[str, Exposes]:
         TypeError: a declaration does not say what it exposes, so encryption could not wrap it.
     """
     declared: dict[str, Any] = {}
-    for each in classes:
-        for name, member in vars(each).items():
+    for base in classes:
+        for name, member in vars(base).items():
             if isfunction(member) and not name.startswith("_"):
                 declared[name] = getattr(member, "exposes", None)
-        for name, hint in get_type_hints(each, include_extras=True).items():
+        for name, hint in get_type_hints(base, include_extras=True).items():
             declared[name] = next((part for part in get_args(hint) if isinstance(part, Exposes)), None)
     unmarked = [name for name, exposes in declared.items() if exposes is None]
     if unmarked:

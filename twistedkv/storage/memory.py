@@ -136,7 +136,7 @@ class MemoryBackend:
         return [revisions[position] if position < len(revisions) else 0 for position in positions]
 
     def scan_times(self, first: int, last: int, limit: int) -> list[RevisionTime]:
-        return [RevisionTime(each, self._times[each]) for each in islice(self._times.irange(first, last), limit)]
+        return [RevisionTime(main, self._times[main]) for main in islice(self._times.irange(first, last), limit)]
 
     def replace_times(self, first: int, times: list[RevisionTime]) -> None:
         for revision in list(self._times.irange(first)):
@@ -163,7 +163,7 @@ class MemoryBackend:
             keys = self._by_key.irange(key)
         else:
             keys = self._by_key.irange(key, range_end, inclusive=(True, False))
-        newest = (self._newest(each, last) for each in keys)
+        newest = (self._newest(key, last) for key in keys)
         return (row for row in newest if row is not None and not row.tombstone)
 
     def _newest(self, key: bytes, last: int) -> RevisionRow | None:

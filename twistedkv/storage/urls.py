@@ -69,7 +69,7 @@ def without_login(url: str) -> str:
 
 def without_secrets(parameters: Iterable[str]) -> list[str]:
     """Those parameters, each ``name=value``, that do not look like a password or a key."""
-    return [each for each in parameters if not _SECRET_PARAMETER.match(unquote(each))]
+    return [parameter for parameter in parameters if not _SECRET_PARAMETER.match(unquote(parameter))]
 
 
 def with_query(base: str, parameters: Iterable[str]) -> str:

@@ -147,9 +147,11 @@ class BackupArchive:
 
         Both endings count, because the place may be a copy of another kind of place.
         """
-        found = [each for each in map(Backup.named, self.place.names()) if each is not None and each.is_complete]
-        found.sort(key=lambda each: each.is_compressed == self.place.wants_compression)  # the original wins
-        return sorted({each.plain_name: each for each in found}.values())
+        found = [
+            backup for backup in map(Backup.named, self.place.names()) if backup is not None and backup.is_complete
+        ]
+        found.sort(key=lambda backup: backup.is_compressed == self.place.wants_compression)  # the original wins
+        return sorted({backup.plain_name: backup for backup in found}.values())
 
     def changes(self, series: str) -> SeriesListing:
         """All bases and pieces of a series."""
@@ -165,25 +167,25 @@ class BackupArchive:
 
     def _snapshots(self) -> list[Backup]:
         """The snapshots that may be deleted, also the incomplete ones."""
-        found = [each for each in map(Backup.named, self.place.names()) if each is not None]
+        found = [backup for backup in map(Backup.named, self.place.names()) if backup is not None]
         # A snapshot with the other ending is a copy that somebody has packed or unpacked.
-        return sorted(each for each in found if each.is_compressed == self.place.wants_compression)
+        return sorted(backup for backup in found if backup.is_compressed == self.place.wants_compression)
 
     def _changes(self, series: str, after: str) -> SeriesListing:
         listed = self.place.names(folder_of(series), after) if series else []
         names = [name for name in listed if not name.endswith(INCOMPLETE)]
-        bases = [each for each in map(BaseSnapshot.named, names) if each is not None]
-        pieces = [each for each in map(LogSegment.named, names) if each is not None]
+        bases = [base for base in map(BaseSnapshot.named, names) if base is not None]
+        pieces = [segment for segment in map(LogSegment.named, names) if segment is not None]
         return SeriesListing(sorted(bases), pieces)
 
     # --- deleting ----------------------------------------------------------------------------------------
 
     def delete_incomplete(self, member_id: int, series: str) -> None:
         """Delete the incomplete snapshots of a member. Call this before the member writes its first one."""
-        for each in self._snapshots():
-            is_own = each.member == f"{member_id:x}" and each.series == series
-            if is_own and not each.is_complete:
-                self.place.delete(each.name)
+        for backup in self._snapshots():
+            is_own = backup.member == f"{member_id:x}" and backup.series == series
+            if is_own and not backup.is_complete:
+                self.place.delete(backup.name)
 
     def prune(self, newest: Backup, keep: RetentionPolicy) -> None:
         """Delete what the series of ``newest`` no longer needs. Raises the first error after all else is done."""
@@ -210,7 +212,7 @@ def authority_files(directory: Path) -> dict[str, str]:
     Raises:
         OSError: one cannot be read. The directory need not exist.
     """
-    further = [each.name for each in directory.glob("*.crt") if not each.with_suffix(".key").exists()]
+    further = [path.name for path in directory.glob("*.crt") if not path.with_suffix(".key").exists()]
     files = {}
     for name in (*sorted(further), AUTHORITY_CERTIFICATES, AUTHORITY_KEY):  # a new CA's key is saved first
         with suppress(FileNotFoundError):

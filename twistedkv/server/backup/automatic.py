@@ -235,12 +235,12 @@ class AutoBackup(PeriodicTask, Collector):
         clock was set back. It must also have appeared lately, or have been the newest one at the member's start.
         """
         # A member of an earlier release writes no base, and may be the first to write in every interval.
-        positions = {each: at for each, at in positions_of(listing.backups, listing.bases).items() if at.last}
+        positions = {backup: at for backup, at in positions_of(listing.backups, listing.bases).items() if at.last}
         seen_s = self.clock.seconds()
         if self._appeared_s is None:
-            newest = max((each.last for each in positions.values()), default=0)
-            self._appeared_s = {each: -math.inf for each, at in positions.items() if at.last < newest}
-        self._appeared_s = {each: self._appeared_s.get(each, seen_s) for each in positions}
+            newest = max((position.last for position in positions.values()), default=0)
+            self._appeared_s = {backup: -math.inf for backup, at in positions.items() if at.last < newest}
+        self._appeared_s = {backup: self._appeared_s.get(backup, seen_s) for backup in positions}
         for backup, appeared_s in self._appeared_s.items():
             is_new = seen_s - appeared_s < NEW_INTERVALS * self.every_s
             if is_new and self._interval_of(backup.taken_s) == self._interval_of(now_s):
@@ -260,7 +260,7 @@ class AutoBackup(PeriodicTask, Collector):
         The leader is last, and the others are in the order of their IDs.
         """
         me = self.cluster.member_id
-        line = sorted({me, *self.cluster.membership.members}, key=lambda each: (each == self.node.leader, each))
+        line = sorted({me, *self.cluster.membership.members}, key=lambda member: (member == self.node.leader, member))
         turn_s = self.every_s / 2 * line.index(me) / len(line)
         in_interval_s = self.wall_s() % self.every_s
         running_s = self.clock.seconds() - self._started_s  # members that start together take turns, too
@@ -332,8 +332,8 @@ class AutoBackup(PeriodicTask, Collector):
     # --- on the task's thread ----------------------------------------------------------------------------
 
     def _list(self, series: str, now_s: float) -> _Listing:
-        of_cluster = [each for each in self.archive.backups() if each.cluster == f"{self.cluster.cluster_id:x}"]
-        own = [each for each in of_cluster if each.series == series]
+        of_cluster = [backup for backup in self.archive.backups() if backup.cluster == f"{self.cluster.cluster_id:x}"]
+        own = [backup for backup in of_cluster if backup.series == series]
         if not self._has_listed:
             self._has_listed = True
             self._after_first_listing(series, other_series=len(of_cluster) - len(own))

@@ -204,10 +204,10 @@ def positions_of(
     backups: Iterable[Backup], bases: Iterable[BaseSnapshot], unknown: int = 0
 ) -> dict[Backup, SnapshotPosition]:
     """The position of each snapshot. ``unknown`` is taken for the index of those that have no base."""
-    indexes = {each.plain_name: each.last for each in bases}
+    indexes = {base.plain_name: base.last for base in bases}
     return {
-        each: SnapshotPosition(each.revision, indexes.get(each.plain_name, unknown), each.taken_s, each.name)
-        for each in backups
+        backup: SnapshotPosition(backup.revision, indexes.get(backup.plain_name, unknown), backup.taken_s, backup.name)
+        for backup in backups
     }
 
 

@@ -228,9 +228,9 @@ def cluster_of(file: EtcdFile) -> ClusterPart:
     directory = file.v2_store()
     index = directory.index
     create_nodes(directory, members, file.original_version)
-    for each in directory.nodes():
-        if each.modified > index:  # the index has counted these nodes already, when the cluster created them
-            each.created = each.modified = 0
+    for child in directory.nodes():
+        if child.modified > index:  # the index has counted these nodes already, when the cluster created them
+            child.created = child.modified = 0
     nodes = {key: node for bucket, key, node in records_of(directory) if bucket is Bucket.DIRECTORY and node}
     directory = load_store(nodes, {}, index)
     meta = SnapshotMeta(file.index, file.term or 0, members.conf_state())

@@ -45,7 +45,7 @@ class AmbiguousError(BackupError):
     """
 
     def __init__(self, reason: str, choices: list[RestoreCandidate]) -> None:
-        lines = "".join(f"\n  {each.options}: {each.description}" for each in choices)
+        lines = "".join(f"\n  {choice.options}: {choice.description}" for choice in choices)
         super().__init__(f"{reason}; choose with these options:{lines}")
         self.reason = reason
         self.choices = choices
@@ -60,7 +60,7 @@ class SeriesHistory(NamedTuple):
 
     def __str__(self) -> str:
         text = f"{self.spans[0].start} to {self.end}"
-        parents = sorted({each.parent for each in self.links})
+        parents = sorted({link.parent for link in self.links})
         return f"{text}, made from {' and '.join(parents)}" if parents else text
 
     @property
@@ -71,15 +71,15 @@ class SeriesHistory(NamedTuple):
     @property
     def cluster(self) -> str:
         """The ID of the cluster, in hex."""
-        return next(each.backup.cluster for span in self.spans for each in span.snapshots)
+        return next(snapshot.backup.cluster for span in self.spans for snapshot in span.snapshots)
 
     @property
     def earliest_ms(self) -> int:
         """The earliest time at which the series is known to have existed, even if those backups were deleted."""
-        times = [each.time_ms for each in self.links]
+        times = [link.time_ms for link in self.links]
         for span in self.spans:
-            times += [each.moment.time_ms for each in span.snapshots]
-            times += [each.time_ms for each in span.pieces]
+            times += [snapshot.moment.time_ms for snapshot in span.snapshots]
+            times += [segment.time_ms for segment in span.pieces]
         return min(times)
 
     def replaces(self, other: SeriesHistory) -> bool:
@@ -87,10 +87,10 @@ class SeriesHistory(NamedTuple):
 
         A series that lacks the last changes of the other one, and has none of its own, may have been only a trial.
         """
-        links = [each for each in self.links if each.parent == other.series]
+        links = [link for link in self.links if link.parent == other.series]
         if not links:
             return False
-        has_all_changes = 0 < other.end.last <= max(each.last for each in links)
+        has_all_changes = 0 < other.end.last <= max(link.last for link in links)
         if has_all_changes and self.cluster == other.cluster:  # the cluster has only changed its series
             return True
         has_own_changes = self.end.revision > self.spans[0].start.revision
@@ -128,13 +128,13 @@ def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> R
         plan = _plan_for_position(str(archive.place), history, target)
     else:
         plan = _plan_for_time(archive, history, target.time_ms)
-    return plan._replace(others=tuple(each for each in histories if each is not history))
+    return plan._replace(others=tuple(other for other in histories if other is not history))
 
 
 def newest_snapshot(archive: BackupArchive, series: str = "") -> Backup:
     """The snapshot that is last in the log of the series that :func:`choose` takes. Raises as that function does."""
     history = _choose_history(str(archive.place), _histories(archive, series), RestoreTarget())
-    restorable = [each for each in history.spans if each.snapshots]
+    restorable = [window for window in history.spans if window.snapshots]
     return restorable[-1].snapshots[-1].backup
 
 
@@ -148,40 +148,42 @@ def _histories(archive: BackupArchive, series: str) -> list[SeriesHistory]:
     }
     histories = []
     for name, spans in grouped.items():
-        if any(each.snapshots for each in spans):
-            links = [each for each in read_links(archive, name) if each.parent in grouped]
+        if any(window.snapshots for window in spans):
+            links = [link for link in read_links(archive, name) if link.parent in grouped]
             histories.append(SeriesHistory(name, spans, links))
     if not histories:
         raise BackupError(f"{archive.place} has no snapshot" + (f" of the series {series}" if series else ""))
-    return sorted(histories, key=lambda each: each.end.time_ms)
+    return sorted(histories, key=lambda history: history.end.time_ms)
 
 
 def _choose_history(place: str, histories: list[SeriesHistory], target: RestoreTarget) -> SeriesHistory:
     if target.time_ms is None:
-        begun = [each for each in histories if not target.is_before(each.spans[0].start)]
+        begun = [history for history in histories if not target.is_before(history.spans[0].start)]
     else:
-        begun = [each for each in histories if each.earliest_ms <= target.time_ms]
+        begun = [history for history in histories if history.earliest_ms <= target.time_ms]
     if not begun:
         raise BackupError(f"the backups in {place} begin later, at {_earliest(histories)}")
 
     if target.is_position:
-        candidates = [each for each in begun if not target.is_after(each.end)]
+        candidates = [history for history in begun if not target.is_after(history.end)]
     else:
-        candidates = [each for each in begun if not _has_given_way(each, begun, target)]
+        candidates = [history for history in begun if not _has_given_way(history, begun, target)]
     candidates = candidates or begun
     if len(candidates) > 1:
-        choices = [RestoreCandidate(each.series, target, f"--series {each.series}", str(each)) for each in candidates]
+        choices = [
+            RestoreCandidate(match.series, target, f"--series {match.series}", str(match)) for match in candidates
+        ]
         raise AmbiguousError(f"{place} has {len(choices)} possible histories", choices)
     return candidates[0]
 
 
 def _has_given_way(history: SeriesHistory, others: list[SeriesHistory], target: RestoreTarget) -> bool:
     """Whether a series had ended by the target, and another one had taken its place."""
-    return not target.is_before(history.end) and any(each.replaces(history) for each in others)
+    return not target.is_before(history.end) and any(other.replaces(history) for other in others)
 
 
 def _earliest(histories: list[SeriesHistory]) -> RestorePoint:
-    return min((each.spans[0].start for each in histories), key=lambda start: start.time_ms)
+    return min((history.spans[0].start for history in histories), key=lambda start: start.time_ms)
 
 
 def _with_printed_time(target: RestoreTarget, histories: list[SeriesHistory]) -> RestoreTarget:
@@ -195,9 +197,10 @@ def _with_printed_time(target: RestoreTarget, histories: list[SeriesHistory]) ->
 
 
 def _plan_for_position(place: str, history: SeriesHistory, target: RestoreTarget) -> RestorePlan:
-    begun = [each for each in history.spans if not target.is_before(each.start)]
+    begun = [window for window in history.spans if not target.is_before(window.start)]
     if target.last is not None:
-        begun = [each for each in begun if each.end.last] or begun  # the index of a snapshot without a base is unknown
+        # The index of a snapshot without a base is unknown.
+        begun = [window for window in begun if window.end.last] or begun
     span = begun[-1]
     is_beyond = target.is_after(span.end)
     if not span.snapshots or (is_beyond and span is not history.spans[-1]):
@@ -208,7 +211,7 @@ def _plan_for_position(place: str, history: SeriesHistory, target: RestoreTarget
 
 
 def _plan(span: RecoveryWindow, target: RestoreTarget, time_ms: int | None) -> RestorePlan:
-    usable = [each for each in span.snapshots if target.can_start_from(each.moment)]
+    usable = [snapshot for snapshot in span.snapshots if target.can_start_from(snapshot.moment)]
     snapshot = usable[-1] if usable else span.snapshots[0]
     pieces = []
     reached = snapshot.moment
@@ -223,8 +226,8 @@ def _plan(span: RecoveryWindow, target: RestoreTarget, time_ms: int | None) -> R
 def _gap(place: str, history: SeriesHistory, span: RecoveryWindow) -> BackupError:
     """The error for a moment in the gap that follows a span, or in a span that has no snapshot."""
     following = history.spans.index(span) + 1
-    earlier = [each for each in history.spans[:following] if each.snapshots]
-    later = [each for each in history.spans[following:] if each.snapshots]
+    earlier = [window for window in history.spans[:following] if window.snapshots]
+    later = [window for window in history.spans[following:] if window.snapshots]
     text = "no snapshot comes before these changes"
     if earlier:
         end = earlier[-1].end
@@ -259,16 +262,16 @@ def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int)
     if not fitting:
         raise BackupError(f"the backups in {place} begin later, at {history.spans[0].start}")
 
-    restorable = [each for each in fitting if not _is_in_gap(history, each, time_ms)]
+    restorable = [mark for mark in fitting if not _is_in_gap(history, mark, time_ms)]
     if not restorable:
         raise _gap(place, history, fitting[-1].span)
     may_begin_later = marks[0].earliest_ms > time_ms + SKEW_MS
     if len(fitting) > 1 or may_begin_later:
         reason = f"a member's clock was wrong, so the backups in {place} do not tell the state at {time_text(time_ms)}"
-        raise AmbiguousError(reason, [_choice_of(each, _following(marks, each)) for each in restorable])
+        raise AmbiguousError(reason, [_choice_of(mark, _following(marks, mark)) for mark in restorable])
 
     (mark,) = fitting
-    seen_ms = [each for each in _snapshot_times(mark) if each <= time_ms]
+    seen_ms = [taken_ms for taken_ms in _snapshot_times(mark) if taken_ms <= time_ms]
     plan = _plan(mark.span, mark.target, time_ms=max([mark.time_ms, *seen_ms]))
     following = _following(marks, mark)
     if following is not None:
@@ -282,7 +285,7 @@ def _marks_of(archive: BackupArchive, span: RecoveryWindow, time_ms: int) -> lis
     There may be ten thousand pieces, so only those around ``time_ms`` and around the steps of a clock are read.
     """
     if not span.snapshots:
-        return [_end_of(span, each) for each in span.pieces]
+        return [_end_of(span, segment) for segment in span.pieces]
     start = span.snapshots[0]
     marks = [_Mark(span, start.moment.last, start.moment.time_ms, int(start.backup.taken_s * 1000))]
     for number, piece in enumerate(span.pieces):
@@ -339,9 +342,9 @@ def _fitting(runs: list[list[_Mark]], time_ms: int) -> list[_Mark]:
         if mark is None:
             continue
         # If a later clock has passed the end of such a run before the time, both clocks agree that this end is past.
-        reached_ms = max([mark.time_ms, *(each for each in _snapshot_times(mark) if each <= time_ms)])
-        passed = [each for each in unfinished if each.time_ms <= reached_ms]
-        fitting = [each for each in fitting if each not in passed]
+        reached_ms = max([mark.time_ms, *(taken_ms for taken_ms in _snapshot_times(mark) if taken_ms <= time_ms)])
+        passed = [mark for mark in unfinished if mark.time_ms <= reached_ms]
+        fitting = [mark for mark in fitting if mark not in passed]
         fitting.append(mark)
         if mark is run[-1]:
             unfinished.append(mark)
@@ -359,12 +362,12 @@ def _last_before(run: list[_Mark], time_ms: int) -> _Mark | None:
 
 
 def _following(marks: list[_Mark], mark: _Mark) -> _Mark | None:
-    return next((each for each in marks if each.span is mark.span and each.last > mark.last), None)
+    return next((later for later in marks if later.span is mark.span and later.last > mark.last), None)
 
 
 def _snapshot_times(mark: _Mark) -> list[int]:
     """The times of the snapshots that show that the cluster was still at this position."""
-    return [each.moment.time_ms for each in mark.span.snapshots if each.moment.last == mark.last]
+    return [snapshot.moment.time_ms for snapshot in mark.span.snapshots if snapshot.moment.last == mark.last]
 
 
 def _is_in_gap(history: SeriesHistory, mark: _Mark, time_ms: int) -> bool:
@@ -375,7 +378,7 @@ def _is_in_gap(history: SeriesHistory, mark: _Mark, time_ms: int) -> bool:
     if span is history.spans[-1] or mark.last < span.end.last:
         return False
     continues_ms = history.spans[history.spans.index(span) + 1].start.time_ms
-    return not any(time_ms <= each <= continues_ms for each in (mark.time_ms, *_snapshot_times(mark)))
+    return not any(time_ms <= at_ms <= continues_ms for at_ms in (mark.time_ms, *_snapshot_times(mark)))
 
 
 def _choice_of(mark: _Mark, following: _Mark | None) -> RestoreCandidate:

@@ -38,21 +38,21 @@ def select_snapshots(
         snapshots: all that the place has, also the incomplete ones.
         bases: of the series.
     """
-    of_cluster = [each for each in snapshots if each.cluster == newest.cluster]
-    abandoned = [each for each in of_cluster if not each.is_complete and each.taken_s < newest.taken_s - _DAY_S]
-    of_series = [each for each in of_cluster if each.is_complete and each.series == newest.series]
+    of_cluster = [backup for backup in snapshots if backup.cluster == newest.cluster]
+    abandoned = [backup for backup in of_cluster if not backup.is_complete and backup.taken_s < newest.taken_s - _DAY_S]
+    of_series = [backup for backup in of_cluster if backup.is_complete and backup.series == newest.series]
     positions = positions_of([*of_series, newest], bases, unknown=_index_of(newest, bases))
-    own = sorted((each for each in of_series if positions[each] <= positions[newest]), key=positions.__getitem__)
+    own = sorted((backup for backup in of_series if positions[backup] <= positions[newest]), key=positions.__getitem__)
 
     recent = {*_newest(own, keep.newest), *_newest(_last_of_each(own, _HOUR_S), keep.hours)}
     kept = set(recent)
     for period_s, count in ((_DAY_S, keep.days), (_WEEK_S, keep.weeks)):
         kept.update(_of_long_periods(own, period_s, count))
-    outdated = [each for each in own if each not in kept]
+    outdated = [backup for backup in own if backup not in kept]
 
     surplus = [*abandoned, *outdated]
-    remaining = {each.plain_name for each in set(snapshots).difference(surplus)}
-    return RetentionDecision([each.name for each in surplus], remaining, recent={each.plain_name for each in recent})
+    remaining = {backup.plain_name for backup in set(snapshots).difference(surplus)}
+    return RetentionDecision([backup.name for backup in surplus], remaining, {backup.plain_name for backup in recent})
 
 
 def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDecision) -> list[str]:
@@ -64,10 +64,10 @@ def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDe
     bases = bases_in(names)
     # The bases of later snapshots stay, because another member may have written these after they were listed.
     end = (_index_of(newest, bases), newest.name)
-    earlier = [each for each in bases if (each.last, each.snapshot) < end]
-    orphans = [each.name for each in earlier if each.plain_name not in selection.remaining]
+    earlier = [base for base in bases if (base.last, base.snapshot) < end]
+    orphans = [base.name for base in earlier if base.plain_name not in selection.remaining]
 
-    needed_after = min((each.last for each in bases if each.plain_name in selection.recent), default=0)
+    needed_after = min((base.last for base in bases if base.plain_name in selection.recent), default=0)
     old_pieces = []
     for name in names:
         piece = LogSegment.named(name)
@@ -83,7 +83,7 @@ def bases_in(names: Sequence[str]) -> list[BaseSnapshot]:
 
 
 def _index_of(backup: Backup, bases: Sequence[BaseSnapshot]) -> int:
-    return next((each.last for each in bases if each.plain_name == backup.plain_name), 0)
+    return next((base.last for base in bases if base.plain_name == backup.plain_name), 0)
 
 
 def _newest(backups: Sequence[Backup], count: int) -> list[Backup]:
@@ -125,8 +125,8 @@ def _of_long_periods(backups: Sequence[Backup], period_s: int, count: int) -> li
 
 def _last_of_each(backups: Sequence[Backup], period_s: int) -> list[Backup]:
     """The last backup in each period that has one. Both lists are in the order of the log."""
-    last_ones = set({_period_of(each, period_s): each for each in backups}.values())
-    return [each for each in backups if each in last_ones]
+    last_ones = set({_period_of(backup, period_s): backup for backup in backups}.values())
+    return [backup for backup in backups if backup in last_ones]
 
 
 def _period_of(backup: Backup, period_s: int) -> float:

@@ -72,14 +72,14 @@ class S3Store:
         with self._explained():
             lister = self._client.get_paginator("list_objects_v2")
             pages = lister.paginate(Bucket=self._bucket, Prefix=prefix, Delimiter="/", **start)
-            keys = [each["Key"] for page in pages for each in page.get("Contents", ())]
+            keys = [entry["Key"] for page in pages for entry in page.get("Contents", ())]
         return sorted(key.removeprefix(prefix) for key in keys)
 
     def size(self, name: str) -> int | None:
         key = self._prefix + name
         with self._explained():  # unlike HEAD, a list has an error message
             found = self._client.list_objects_v2(Bucket=self._bucket, Prefix=key, MaxKeys=1).get("Contents", ())
-        return next((each["Size"] for each in found if each["Key"] == key), None)
+        return next((entry["Size"] for entry in found if entry["Key"] == key), None)
 
     def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
         digest = hashlib.sha256()

@@ -121,7 +121,7 @@ def read_piece(archive: BackupArchive, series: str, piece: LogSegment) -> Segmen
         data_bytes = sum(size for _time, _term, _kind, size in _RECORD.iter_unpack(records))
         if head["name"] != name or records_bytes + data_bytes != len(body):
             raise ValueError("its content does not fit its name")
-        options = {each: int(head["options"][each]) for each in _OPTIONS}
+        options = {option: int(head["options"][option]) for option in _OPTIONS}
     except (ValueError, KeyError, TypeError, struct.error) as error:
         raise BackupError(f"{archive.place}/{name} is damaged: {error}") from error
     return SegmentContent(options, _decoded(piece.first, records, body))
@@ -130,12 +130,12 @@ def read_piece(archive: BackupArchive, series: str, piece: LogSegment) -> Segmen
 def read_links(archive: BackupArchive, series: str) -> list[SeriesLink]:
     """The links of a series, oldest first."""
     found = map(SeriesLink.named, archive.place.names(folder_of(series), after=BEFORE_BASES))
-    return sorted((each for each in found if each is not None), key=lambda each: each.time_ms)
+    return sorted((link for link in found if link is not None), key=lambda link: link.time_ms)
 
 
 def write_link(archive: BackupArchive, series: str, link: SeriesLink) -> None:
     """Store a link, unless the series has one that says as much."""
-    if not any(each.parent == link.parent and each.last >= link.last for each in read_links(archive, series)):
+    if not any(known.parent == link.parent and known.last >= link.last for known in read_links(archive, series)):
         archive.place.write(folder_of(series) + link.name, (), reread=False)
 
 

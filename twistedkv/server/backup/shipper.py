@@ -162,8 +162,8 @@ class LogShipper(PeriodicTask, Collector):
         Otherwise it may have been committed much later, or have replaced another entry. With the time of the WAL, it
         would then be restored for moments at which it had not happened yet.
         """
-        voters = [each for each in self.cluster.membership.members.values() if not each.is_learner]
-        return index <= self.times.wal_commit or [each.id for each in voters] == [self.cluster.member_id]
+        voters = [member for member in self.cluster.membership.members.values() if not member.is_learner]
+        return index <= self.times.wal_commit or [voter.id for voter in voters] == [self.cluster.member_id]
 
     def _is_due(self) -> bool:
         """Whether this member should write a piece now."""
@@ -177,7 +177,7 @@ class LogShipper(PeriodicTask, Collector):
     def _position_in_line(self) -> float:
         """From 0 for the first member to 1 for the last. The leader is first, and the others follow by their IDs."""
         me = self.cluster.member_id
-        line = sorted({me, *self.cluster.membership.members}, key=lambda each: (each != self.node.leader, each))
+        line = sorted({me, *self.cluster.membership.members}, key=lambda member: (member != self.node.leader, member))
         return line.index(me) / max(len(line) - 1, 1)
 
     # --- shipping ----------------------------------------------------------------------------------------
@@ -227,13 +227,13 @@ class LogShipper(PeriodicTask, Collector):
     async def _write_piece(self, series: str, stored: list[LogSegment]) -> None:
         """Write the oldest entries, up to where the place has a piece already."""
         first = self.backlog.oldest.first
-        next_stored = min((each.first for each in stored if each.first > first), default=None)
+        next_stored = min((segment.first for segment in stored if segment.first > first), default=None)
         with self.backlog.writing(PIECE_BYTES, before=next_stored) as batches:
             member_id = self.cluster.member_id
             await self.worker.run(
                 write_piece, self.archive, batches, series=series, member_id=member_id, options=self.options
             )
-        follows_a_piece = any(each.first < first <= each.last + 1 for each in stored)
+        follows_a_piece = any(segment.first < first <= segment.last + 1 for segment in stored)
         if series != self._shipped_series or not follows_a_piece:
             self.check_snapshot()
         self._shipped_series = series

@@ -99,7 +99,7 @@ def pki_files(directory: Path) -> dict[str, str]:
 def trust_files(archive: BackupArchive, series: str) -> list[TrustFile]:
     """The trust files of a series, oldest first. Earlier releases have written none."""
     matches = map(_NAME.fullmatch, archive.place.names(folder_of(series), after=_PREFIX))
-    return sorted(TrustFile(int(each["index"]), int(each["member"], 16), series) for each in matches if each)
+    return sorted(TrustFile(int(match["index"]), int(match["member"], 16), series) for match in matches if match)
 
 
 def write_trust(archive: BackupArchive, file: TrustFile, copy: TrustCopy) -> None:
@@ -260,6 +260,6 @@ class TrustBackup(PeriodicTask):
 
     def _delete_earlier(self, file: TrustFile, other_members: Collection[int]) -> None:
         """Delete the earlier files of this member and of removed ones. Another member may have a key that we lack."""
-        for each in trust_files(self.archive, file.series):
-            if each.last < file.last and each.member not in other_members:
-                self.archive.place.delete(each.name)
+        for older in trust_files(self.archive, file.series):
+            if older.last < file.last and older.member not in other_members:
+                self.archive.place.delete(older.name)

@@ -126,7 +126,7 @@ def recovery_windows(archive: BackupArchive, series: str = "") -> list[RecoveryW
 def covering(pieces: Iterable[LogSegment], last: int) -> list[LogSegment]:
     """The pieces that continue the log after the index ``last``, up to the first gap."""
     chain = []
-    for piece in sorted(pieces, key=lambda each: each.first):
+    for piece in sorted(pieces, key=lambda segment: segment.first):
         if piece.continues(last):
             chain.append(piece)
             last = piece.last
@@ -143,7 +143,7 @@ def time_text(time_ms: int) -> str:
 
 
 def _spans_of_series(series: str, backups: list[Backup], changes: SeriesListing) -> list[RecoveryWindow]:
-    bases = {each.plain_name: each for each in changes.bases}
+    bases = {base.plain_name: base for base in changes.bases}
     with_base = []
     without_base = []  # of an earlier release, or the writer was killed before it wrote the base
     for backup in backups:
@@ -156,11 +156,11 @@ def _spans_of_series(series: str, backups: list[Backup], changes: SeriesListing)
     spans = _joined(series, with_base, changes.pieces)
     reached = spans[-1].end.last if spans else 0
     for snapshot in without_base:
-        if not any(_rank(each.start) <= _rank(snapshot.moment) <= _rank(each.end) for each in spans):
+        if not any(_rank(window.start) <= _rank(snapshot.moment) <= _rank(window.end) for window in spans):
             spans.append(RecoveryWindow(series, [snapshot], []))
     spans = _in_order(spans)
 
-    stranded = [each for each in changes.pieces if each.last > reached]
+    stranded = [segment for segment in changes.pieces if segment.last > reached]
     if stranded:
         ends_without_base = bool(spans) and not spans[-1].end.last
         are_in_a_snapshot = ends_without_base and _rank(RestorePoint.after(stranded[-1])) <= _rank(spans[-1].end)
@@ -176,9 +176,9 @@ def _rank(moment: RestorePoint) -> tuple[int, int]:
 
 def _in_order(spans: list[RecoveryWindow]) -> list[RecoveryWindow]:
     """Sort the snapshots without a base in among the other spans, which keep their order."""
-    with_base = [each for each in spans if each.start.last]
-    without_base = sorted((each for each in spans if not each.start.last), key=lambda each: _rank(each.start))
-    return list(merge(with_base, without_base, key=lambda each: _rank(each.start)))
+    with_base = [window for window in spans if window.start.last]
+    without_base = sorted((window for window in spans if not window.start.last), key=lambda window: _rank(window.start))
+    return list(merge(with_base, without_base, key=lambda window: _rank(window.start)))
 
 
 def _joined(series: str, snapshots: list[WindowSnapshot], pieces: list[LogSegment]) -> list[RecoveryWindow]:

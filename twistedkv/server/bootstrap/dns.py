@@ -58,7 +58,7 @@ def system_resolver(reactor: Reactor, file: str = RESOLVER_FILE) -> IResolver:
         lines = []
     words = [line.split() for line in lines]
     listed = [word[1] for word in words if len(word) > 1 and word[0] == "nameserver"]
-    servers = [(each, dns.PORT) for each in listed] or [(LOCAL_NAME_SERVER, dns.PORT)]
+    servers = [(address, dns.PORT) for address in listed] or [(LOCAL_NAME_SERVER, dns.PORT)]
     resolver: IResolver = ResolverChain([hosts.Resolver(), Resolver(servers=servers, reactor=reactor)])
     return resolver
 

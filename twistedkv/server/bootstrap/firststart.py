@@ -97,10 +97,10 @@ async def found_or_join(
         answers = await others(everything=True)
         founding = joined(cluster, config.name, answers)
         if config.replica:
-            same = [each for each in answers if each.cluster_id == founding.cluster_id]
+            same = [answer for answer in answers if answer.cluster_id == founding.cluster_id]
             check_replica(founding.member_id, same, config.max_learners)
-        known = [each for answer in answers for each in answer.members]
-        if any(each.id == founding.member_id and each.client_urls for each in known):
+        known = [member for answer in answers for member in answer.members]
+        if any(member.id == founding.member_id and member.client_urls for member in known):
             _log.warn(
                 "member {member:x} was started before and has lost its log; the cluster may lose acknowledged writes",
                 member=founding.member_id,
@@ -122,8 +122,8 @@ async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord)
             f"no member answers at {', '.join(record.peer_urls)}; start this member again when one does"
         )
     for answer in answers:
-        if any(set(each.peer_urls) == set(map(str, own)) for each in answer.members):
-            others = {f"{each.id:x}": tuple(map(parse_url, each.peer_urls)) for each in answer.members}
+        if any(set(member.peer_urls) == set(map(str, own)) for member in answer.members):
+            others = {f"{member.id:x}": tuple(map(parse_url, member.peer_urls)) for member in answer.members}
             cluster = InitialCluster({name: urls for name, urls in others.items() if set(urls) != set(own)})
             return joined(InitialCluster(cluster | {config.name: own}), config.name, answers)
     raise BootstrapError(
@@ -200,7 +200,7 @@ async def _survey(dialler: PeerDialer, urls: Sequence[MemberURL], everything: bo
         everything: whether to ask for more than the members; needed to join their cluster.
     """
     answers = await all_of([Deferred.fromCoroutine(_ask_all(dialler, url, everything)) for url in urls])
-    return [each for each in answers if each is not None]
+    return [answer for answer in answers if answer is not None]
 
 
 async def _ask_all(dialler: PeerDialer, url: MemberURL, everything: bool) -> RunningCluster | None:

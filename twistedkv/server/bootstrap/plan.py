@@ -122,7 +122,7 @@ def check_not_started(member: int, clusters: Iterable[RunningCluster]) -> None:
         BootstrapError: another member knows its client URLs.
     """
     for cluster in clusters:
-        if any(each.id == member and each.client_urls for each in cluster.members):
+        if any(info.id == member and info.client_urls for info in cluster.members):
             raise BootstrapError(f"member {member:x} has already been bootstrapped")
 
 
@@ -152,9 +152,9 @@ def joined(cluster: InitialCluster, name: str, answers: Sequence[RunningCluster]
         raise BootstrapError(misfits[0])
     ours = {str(url) for url in cluster[name]}
     me = next(member.id for member in running.members if set(member.peer_urls) == ours)
-    answers = [each for each in answers if each.cluster_id == running.cluster_id]
-    _check_members([each for each in running.members if each.id != me], answers)
-    _check_cluster_version({each.versions.cluster for each in answers if each.versions.cluster})
+    answers = [answer for answer in answers if answer.cluster_id == running.cluster_id]
+    _check_members([member for member in running.members if member.id != me], answers)
+    _check_cluster_version({answer.versions.cluster for answer in answers if answer.versions.cluster})
     return BootstrapPlan(me, running.cluster_id, (), HardState(), _remotes(running.members, me))
 
 
@@ -167,10 +167,10 @@ def check_replica(me: int, answers: Iterable[RunningCluster], max_learners: int)
         BootstrapError: one of these is not so.
     """
     for running in answers:
-        for each in running.members:
-            if each.id == me and not each.is_learner:
+        for member in running.members:
+            if member.id == me and not member.is_learner:
                 raise voter_as_replica(me)
-        theirs, learners = running.versions.max_learners, sum(each.is_learner for each in running.members)
+        theirs, learners = running.versions.max_learners, sum(member.is_learner for member in running.members)
         if theirs not in (0, max_learners) or learners > max_learners:
             raise BootstrapError(
                 f"--max-learners is {max_learners}, but it must be the same on all members, and the member at "
@@ -195,9 +195,9 @@ def _check_members(others: Iterable[MemberInfo], answers: Iterable[RunningCluste
     Raises:
         BootstrapError: a member is too old, or may be.
     """
-    by_url = {each.url: each.versions for each in answers}
-    known = [each.cluster for each in by_url.values() if major_minor(each.cluster)]
-    has_ours = any(each.feature_level > FIRST_LEVEL for each in by_url.values())
+    by_url = {answer.url: answer.versions for answer in answers}
+    known = [versions.cluster for versions in by_url.values() if major_minor(versions.cluster)]
+    has_ours = any(versions.feature_level > FIRST_LEVEL for versions in by_url.values())
     is_new = has_ours or any(not is_too_old(version) for version in known)
     for member in others:
         reported = [by_url[url].server for url in member.peer_urls if url in by_url and by_url[url].server]
@@ -236,7 +236,7 @@ def parse_members(body: bytes) -> list[MemberInfo]:
     listed = json.loads(body)
     if not isinstance(listed, list) or not listed:
         raise ValueError("no members")
-    return [MemberInfo.from_json(json.dumps(each).encode()) for each in listed]
+    return [MemberInfo.from_json(json.dumps(member).encode()) for member in listed]
 
 
 def parse_versions(body: bytes) -> VersionResponse:
@@ -365,7 +365,7 @@ def _to_be_alone(members: Membership, me: int, urls: Sequence[str]) -> Iterator[
     """The changes that remove all other members. Each is valid when it is applied, and there is always a voter."""
     voters = [member.id for member in members.voters() if member.id != me]
     learners = [member.id for member in members.listed() if member.is_learner and member.id != me]
-    changes = [ConfChange(type=ConfChangeRemoveNode, node_id=each) for each in (*learners, *voters)]
+    changes = [ConfChange(type=ConfChangeRemoveNode, node_id=node_id) for node_id in (*learners, *voters)]
     ours = members.members.get(me)
     if ours is None or ours.is_learner:
         context = MemberInfo(me, tuple(urls)).to_json() if ours is None else promotion(me)

@@ -95,7 +95,7 @@ async def _register(config: Config, client: Client) -> InitialCluster:
             await anext(aiter(changes))
             registered = await client.get_prefix(f"{directory}/members/")
     _check_place(registered, own, size)
-    text = ",".join(each.value.decode(errors="replace") for each in _in_order(registered)[:size])
+    text = ",".join(pair.value.decode(errors="replace") for pair in _in_order(registered)[:size])
     try:
         return parse_cluster(text)
     except ValueError as error:
@@ -114,11 +114,11 @@ def _size(found: KeyValue | None, token: str) -> int:
 
 
 def _in_order(registered: list[KeyValue]) -> list[KeyValue]:
-    return sorted(registered, key=lambda each: each.create_revision)
+    return sorted(registered, key=lambda pair: pair.create_revision)
 
 
 def _check_place(registered: list[KeyValue], own: str, size: int) -> None:
     """Check that this member is one of the first ``size``, or would be the next."""
-    earlier = [each.key.decode() for each in _in_order(registered)]
+    earlier = [pair.key.decode() for pair in _in_order(registered)]
     if (earlier.index(own) if own in earlier else len(earlier)) >= size:
         raise BootstrapError("discovery: cluster is full")

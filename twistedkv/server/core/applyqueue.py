@@ -125,7 +125,7 @@ class ApplyQueue:
     def hold(self, until: Deferred[None]) -> Deferred[None]:
         """Fires between two entries. No later entry is applied before ``until`` has fired."""
         held: Deferred[None] = Deferred()
-        self._holds = [(each, end) for each, end in self._holds if not each.called]  # without the cancelled ones
+        self._holds = [(hold, end) for hold, end in self._holds if not hold.called]  # without the cancelled ones
         self._holds.append((held, until))
         if not self._paused and not self._is_adding:  # a reply may lead here; add() then pauses
             self._pause(_next_slice())

@@ -142,7 +142,7 @@ class MemberEvents:
         adjustTicks.
         """
         node, peers = self.node, self.peers
-        active = sum(peers.active_since(each) is not None for each in self.applier.membership.members)
+        active = sum(peers.active_since(member_id) is not None for member_id in self.applier.membership.members)
         if active > 1 and not node.leader:
             for _ in range(node.config.election_ticks - 2):
                 node.tick()

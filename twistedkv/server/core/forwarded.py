@@ -60,11 +60,11 @@ class ForwardedProposals:
         if not self._can_pass_on:
             return
         held, self.held, self.held_bytes = self.held, deque(), 0
-        for each in held:
-            if not self._can_pass_on or self._has_to_wait(each.proposal):
-                self._hold(each)
+        for forwarded in held:
+            if not self._can_pass_on or self._has_to_wait(forwarded.proposal):
+                self._hold(forwarded)
             else:
-                self._step(each.proposal)
+                self._step(forwarded.proposal)
 
     @property
     def _can_pass_on(self) -> bool:

@@ -275,8 +275,8 @@ class LeaseClock:
             self._restart(leases)  # or the checkpoint would shorten a deadline that is computed later
             remaining = ((lease.id, self.remaining_s(lease.id)) for lease in leases if lease.id in self.lessor)
             due = [
-                LeaseCheckpoint(ID=each, remaining_TTL=int(left_s))
-                for each, left_s in remaining
+                LeaseCheckpoint(ID=lease_id, remaining_TTL=int(left_s))
+                for lease_id, left_s in remaining
                 if left_s > CHECKPOINT_S
             ]
             yield self._propose_checkpoints(due) if due else None

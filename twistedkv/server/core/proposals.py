@@ -248,13 +248,13 @@ class ProposalQueue:
         """Fail the leader-only requests of terms in which this member no longer leads."""
         node = self.node
         now = node.term if node.role is Role.LEADER else None
-        for request_id in [each for each, term in self._leader_only.items() if term != now]:
+        for request_id in [request_id for request_id, term in self._leader_only.items() if term != now]:
             self._drop(request_id, LeaderChangedError())
 
     def _refuse_v2(self, refusal: KVError) -> None:
         """Fail the v2 requests that are not proposed yet."""
         self._has_v2 = False
-        for request_id in [each for each, data in self._pending.items() if is_v2_entry(data)]:
+        for request_id in [request_id for request_id, data in self._pending.items() if is_v2_entry(data)]:
             self._drop(request_id, refusal)
 
     def _drop(self, request_id: int, error: KVError) -> None:

@@ -259,7 +259,7 @@ class ReadPool:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        for reservation in [each for connection in self._in_turn() for each in connection.waiting]:
+        for reservation in [read for connection in self._in_turn() for read in connection.waiting]:
             self._refuse(reservation, StoppedError())
         for reservation in list(self._growing):
             _wake(reservation, StoppedError())
@@ -275,8 +275,8 @@ class ReadPool:
         self._queue.setdefault(connection.client, {})[connection] = None
         while self.waiting_bytes > WAITING_BYTES:
             # Not simply the new read, or one client could have those of all others refused.
-            of_client = max(self._queue.values(), key=lambda queue: sum(each.waiting_bytes for each in queue))
-            busiest = max(of_client, key=lambda each: each.waiting_bytes)
+            of_client = max(self._queue.values(), key=lambda queue: sum(read.waiting_bytes for read in queue))
+            busiest = max(of_client, key=lambda read: read.waiting_bytes)
             error = RPCError(Code.RESOURCE_EXHAUSTED, "twistedkv: too many reads are waiting; send fewer at a time")
             self._refuse(next(reversed(busiest.waiting)), error)
         self._grant()
@@ -411,7 +411,7 @@ class ReadPool:
     def _make_room(self) -> None:
         """Discard the responses of clients that are too slow, the largest first, until no read waits for the pool."""
         too_slow = [connection for connection in self._connections.values() if connection.is_too_slow]
-        for connection in sorted(too_slow, key=lambda each: each.held.total_bytes, reverse=True):
+        for connection in sorted(too_slow, key=lambda connection: connection.held.total_bytes, reverse=True):
             if not self._is_full:
                 return
             unread, connection.unread = connection.unread, {}

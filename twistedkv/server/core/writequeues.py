@@ -80,7 +80,7 @@ class WriteQueues:
         self._count(queue, write.size_bytes)
         self._advance(queue)
         while self.held_bytes > MAX_HELD_BYTES:
-            longest = max(self._queues.values(), key=lambda each: each.held_bytes)
+            longest = max(self._queues.values(), key=lambda queue: queue.held_bytes)
             self._refuse(longest, longest.writes.pop(), TooManyRequestsError())
 
     def stop(self) -> None:

@@ -33,8 +33,8 @@ def free_memory_bytes(root: Path = Path("/")) -> int | None:
             own = Path(path.lstrip("/"))
             for controller in _CONTROLLERS:
                 if controller.name in name.split(","):
-                    found += [_left_in(root / controller.mount / each, controller) for each in (own, *own.parents)]
-    return min((each for each in found if each is not None), default=None)
+                    found += [_left_in(root / controller.mount / group, controller) for group in (own, *own.parents)]
+    return min((left for left in found if left is not None), default=None)
 
 
 def _left_in(cgroup: Path, controller: _Controller) -> int | None:

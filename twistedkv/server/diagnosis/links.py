@@ -54,8 +54,8 @@ class LinkTester:
         self._callers.fire(result)
 
     async def _test_all(self) -> list[Link]:
-        others = [each for each in self._cluster.membership.listed() if each.id != self._cluster.member_id]
-        tests = [Deferred.fromCoroutine(self._test(each.id, url)) for each in others for url in each.peer_urls]
+        others = [member for member in self._cluster.membership.listed() if member.id != self._cluster.member_id]
+        tests = [Deferred.fromCoroutine(self._test(member.id, url)) for member in others for url in member.peer_urls]
         return await all_of(tests)
 
     async def _test(self, member_id: int, url: str) -> Link:

@@ -266,7 +266,7 @@ class EtcdFile:
         if TIMES not in self.buckets:
             return
         for key, value in self.items(TIMES):
-            time = RevisionTime(*(_number(TIMES, key.hex(), each) for each in (key, value)))
+            time = RevisionTime(*(_number(TIMES, key.hex(), field) for field in (key, value)))
             if time.revision:
                 yield time
             elif time.second != last:

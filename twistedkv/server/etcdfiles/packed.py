@@ -103,10 +103,10 @@ def _content(file: IO[bytes], kind: str, name: str) -> Iterator[IO[bytes]]:
             content = file
         elif kind == "zip":
             zipped = opened.enter_context(zipfile.ZipFile(file))
-            content = _choose({each: partial(zipped.open, each) for each in zipped.namelist()}, name)
+            content = _choose({entry: partial(zipped.open, entry) for entry in zipped.namelist()}, name)
         elif kind == "tar":
             tar = opened.enter_context(tarfile.TarFile(fileobj=file))
-            content = _choose({each.name: partial(tar.fileobject, tar, each) for each in tar if each.isfile()}, name)
+            content = _choose({info.name: partial(tar.fileobject, tar, info) for info in tar if info.isfile()}, name)
         else:
             try:
                 content = import_module(_MODULES[kind]).open(file)
@@ -121,10 +121,10 @@ def _content(file: IO[bytes], kind: str, name: str) -> Iterator[IO[bytes]]:
 def _choose(files: dict[str, Callable[[], IO[bytes]]], name: str) -> IO[bytes]:
     """Open the snapshot in an archive, which may also have other files, such as those that macOS adds."""
     kinds = {}
-    for each, open_file in files.items():
+    for entry, open_file in files.items():
         with open_file() as file:
-            kinds[each] = _kind(file)
-    found = [each for each in files if kinds[each] == _DATABASE] or [each for each in files if kinds[each]]
+            kinds[entry] = _kind(file)
+    found = [entry for entry in files if kinds[entry] == _DATABASE] or [entry for entry in files if kinds[entry]]
     if not found:
         raise SnapshotDamagedError(f"{name} is an archive without a snapshot")
     if len(found) > 1:

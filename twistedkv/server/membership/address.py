@@ -131,7 +131,7 @@ class PeerAddress:
             return True
         # DNS may be late. An address that was only guessed for a wildcard must not replace a name for that reason.
         is_guessed = not self._config.address and self._advertised == reachable(listened)
-        has_port = any(is_wildcard(each.host) and each._replace(host=url.host) == url for each in listened)
+        has_port = any(is_wildcard(listener.host) and listener._replace(host=url.host) == url for listener in listened)
         return is_guessed and has_port and not is_address(url.host)
 
     def _obstacle(self) -> str:

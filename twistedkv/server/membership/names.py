@@ -19,7 +19,7 @@ from twistedkv.state.cluster.members import MemberInfo, Membership
 
 def members_named(membership: Membership, name: str) -> list[MemberInfo]:
     """The members that have published this name, as a replica or not."""
-    return [each for each in membership.listed() if plain_name(each.name) == plain_name(name)]
+    return [member for member in membership.listed() if plain_name(member.name) == plain_name(name)]
 
 
 class InvitedNames:
@@ -53,27 +53,27 @@ class InvitedNames:
                     f"or run `tkv member remove {member.id:x}` first"
                 )
         rivals = self._rivals(invitation)
-        if any(self._is_being_redeemed(each) and now_s < each.expires for each in rivals):
+        if any(self._is_being_redeemed(rival) and now_s < rival.expires for rival in rivals):
             raise _refusal(
                 f"another machine is joining as {name}; if it has given up, run `tkv member invite {name}` again"
             )
-        return [Record(issued=each) for each in rivals]
+        return [Record(issued=rival) for rival in rivals]
 
     def supersede(self, invitation: Issued) -> list[Record]:
         """The records with which a new invitation ends the unfinished joins that would keep it from its name."""
         if invitation.use != Issued.MEMBER_INVITATION:
             return []
-        return [revocation(each) for each in self._rivals(invitation) if self._is_being_redeemed(each)]
+        return [revocation(rival) for rival in self._rivals(invitation) if self._is_being_redeemed(rival)]
 
     def _rivals(self, invitation: Issued) -> list[Issued]:
         """The other invitations for a member of the same name."""
         return [
-            each
-            for each in self._register.all_issued()
-            if each.use == Issued.MEMBER_INVITATION
-            and plain_name(each.name) == plain_name(invitation.name)
-            and each.key != invitation.key
-            and not each.is_revoked
+            issued
+            for issued in self._register.all_issued()
+            if issued.use == Issued.MEMBER_INVITATION
+            and plain_name(issued.name) == plain_name(invitation.name)
+            and issued.key != invitation.key
+            and not issued.is_revoked
         ]
 
     def _is_being_redeemed(self, invitation: Issued) -> bool:
@@ -82,8 +82,8 @@ class InvitedNames:
 
     def _unstarted(self, name: str) -> list[MemberInfo]:
         """The members that have got certificates for this name, and have not published any name yet."""
-        holders = {each.member for each in self._register.all_issued() if plain_name(each.name) == plain_name(name)}
-        return [each for each in self._membership.listed() if each.id in holders and not each.name]
+        holders = {key.member for key in self._register.all_issued() if plain_name(key.name) == plain_name(name)}
+        return [member for member in self._membership.listed() if member.id in holders and not member.name]
 
 
 def _refusal(text: str) -> RPCError:

@@ -48,14 +48,14 @@ async def hand_over(member: Member, limit_s: float, linger_s: float = 0.0) -> No
             this one, which passes them on.
     """
     cluster = member.cluster
-    others = [each.id for each in cluster.membership.voters() if each.id != cluster.member_id]
+    others = [voter.id for voter in cluster.membership.voters() if voter.id != cluster.member_id]
     if not member.is_leader or not others:
         return
     connected_s: dict[int, float] = {}
-    for each in others:
-        since_s = cluster.peers.active_since(each)
-        if since_s is not None and not _is_stuck(member, each):
-            connected_s[each] = since_s
+    for voter_id in others:
+        since_s = cluster.peers.active_since(voter_id)
+        if since_s is not None and not _is_stuck(member, voter_id):
+            connected_s[voter_id] = since_s
     if not connected_s:
         _log.warn("cannot transfer leadership: no other voter is connected and working")
         return

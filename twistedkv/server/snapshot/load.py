@@ -82,7 +82,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         Downgrade.from_json(cluster.get(DOWNGRADE, b"{}")),
         directory,
         AuthStore(
-            store.record, *(backend.records(each) for each in (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES))
+            store.record, *(backend.records(bucket) for bucket in (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES))
         ),
         check_known(int(cluster.get(FEATURE_LEVEL, b"%d" % FIRST_LEVEL))),
         register,

@@ -71,7 +71,7 @@ class IncomingSnapshots:
 
     def drop_but(self, index: int) -> None:
         """Delete all waiting snapshots except the one at ``index``."""
-        for other in [each for each in self.waiting if each != index]:
+        for other in [other for other in self.waiting if other != index]:
             self.delete(self.waiting.pop(other))
 
     def delete(self, path: Path) -> None:

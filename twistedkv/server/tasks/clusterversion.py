@@ -108,7 +108,7 @@ class ClusterVersion(PeriodicTask):
         self._warn_of_newer(versions)
         current, downgrade = self.applier.cluster_version, self.applier.downgrade
         wanted = decide(current, versions, downgrade)
-        have_started = all(each.name for each in cluster.membership.members.values())
+        have_started = all(member.name for member in cluster.membership.members.values())
         if wanted and (have_started or downgrade.enabled or not current):
             _log.info(
                 "changing the cluster version from {current} to {wanted}", wanted=wanted, current=current or "none"
@@ -230,11 +230,11 @@ def decide(current: str, versions: Mapping[int, VersionResponse | None], downgra
         versions: the answer of each member; None if it did not answer.
         downgrade: the current downgrade.
     """
-    reported = [each and major_minor(each.server) for each in versions.values()]
-    known = [each for each in reported if each]
+    reported = [answer and major_minor(answer.server) for answer in versions.values()]
+    known = [version for version in reported if version]
     if not known or len(known) < len(reported):
         return "" if current else MIN_CLUSTER_VERSION  # which every member supports
-    has_etcd = any(each is not None and each.feature_level == FIRST_LEVEL for each in versions.values())
+    has_etcd = any(answer is not None and answer.feature_level == FIRST_LEVEL for answer in versions.values())
     lowest = min(known) if has_etcd else min(*known, _NEW)
     wanted = f"{lowest[0]}.{lowest[1]}.0"
     if not current:
@@ -253,7 +253,7 @@ def is_over(downgrade: Downgrade, versions: Mapping[int, VersionResponse | None]
     """Whether a downgrade is in progress and all members run its target version."""
     target = major_minor(downgrade.target)
     return downgrade.enabled and all(
-        each is not None and major_minor(each.server) == target for each in versions.values()
+        answer is not None and major_minor(answer.server) == target for answer in versions.values()
     )
 
 

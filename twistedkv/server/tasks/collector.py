@@ -96,8 +96,8 @@ class MemberMetrics(Collector):
         yield from hub.metrics.collect()
         me, membership = f"{cluster.member_id:x}", applier.membership
         peers = Metric("etcd_network_known_peers", "1 for a member, 0 for a removed one.", "gauge")
-        for each in sorted(membership.members.keys() | membership.removed):
-            peers.add_sample(peers.name, {"Local": me, "Remote": f"{each:x}"}, each in membership.members)
+        for peer_id in sorted(membership.members.keys() | membership.removed):
+            peers.add_sample(peers.name, {"Local": me, "Remote": f"{peer_id:x}"}, peer_id in membership.members)
         yield peers
         alarms = Metric("etcd_debugging_server_alarms", "1 for each active alarm.", "gauge")
         for alarm in applier.alarms.listed():

@@ -270,13 +270,13 @@ class CompactionHashCheck(MemberComparison):
             return True
         majority = max(holders.values(), key=len)
         known = len(majority) > (others + 1) // 2
-        found = {f"{each:x}": value for value, ids in holders.items() for each in ids}
+        found = {f"{member_id:x}": value for value, ids in holders.items() for member_id in ids}
         _log.error(
             "the members' data differ at the compaction to revision {revision}: {hashes}",
             revision=ours.revision,
             hashes=found,
         )
-        corrupt = [each for ids in holders.values() if ids is not majority for each in ids] if known else [0]
+        corrupt = [member_id for ids in holders.values() if ids is not majority for member_id in ids] if known else [0]
         for member_id in corrupt:
             await self._raise_alarm(member_id)
         return True
@@ -341,6 +341,6 @@ def _decode(reply: PeerReply) -> MemberHash:
         found = MemberHash(fields["header"]["revision"], fields.get("hash", 0), fields.get("compact_revision", 0))
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError("invalid answer") from error
-    if not all(isinstance(each, int) for each in found):
+    if not all(isinstance(number, int) for number in found):
         raise ValueError("invalid answer")
     return found

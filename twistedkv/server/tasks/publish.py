@@ -92,7 +92,7 @@ class _NameChoice:
             self._former = plain_name(me.name)
         wanted = self._config.name
         if self._holder is None and plain_name(wanted) != self._former:
-            namesakes = [each for each in members_named(self._membership, wanted) if each.id != me.id]
+            namesakes = [member for member in members_named(self._membership, wanted) if member.id != me.id]
             self._holder = namesakes[0] if namesakes else None
         name = wanted if self._holder is None else self._former
         return replica_name(name) if name and self._config.replica else name

@@ -50,10 +50,10 @@ class OtherVersions:
     def note(self) -> None:
         """Store the versions of all connected members."""
         members, is_changed = self._applier.membership.members, False
-        for each in members:
-            version = self._peers.version(each)
-            if version is not None and version != self._last.get(each):
-                self._last[each] = version
+        for member_id in members:
+            version = self._peers.version(member_id)
+            if version is not None and version != self._last.get(member_id):
+                self._last[member_id] = version
                 is_changed = True
         for gone in self._last.keys() - members.keys():
             del self._last[gone]
@@ -87,7 +87,7 @@ class OtherVersions:
         etcd stops at an entry that sets a cluster version above its own. The log has such entries after a downgrade.
         """
         version = self._peers.version(member_id) or PeerVersion(0, 0)  # it is still connecting
-        return version.is_ours or all(_cluster_version_in(each) <= version[:2] for each in entries)
+        return version.is_ours or all(_cluster_version_in(entry) <= version[:2] for entry in entries)
 
 
 def _cluster_version_in(entry: Entry) -> tuple[int, int]:
@@ -116,7 +116,7 @@ class ReportedRelease:
         target = major_minor(downgrade.target)
         if downgrade.enabled and target is not None and target == major_minor(self.cluster):
             return release_of(target)
-        etcds = [(each.major, each.minor) for each in self.others.known().values() if not each.is_ours]
+        etcds = [(other.major, other.minor) for other in self.others.known().values() if not other.is_ours]
         return release_of(min(etcds)) if etcds else SERVER_VERSION
 
     @property

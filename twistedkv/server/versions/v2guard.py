@@ -66,10 +66,10 @@ class V2Guard:
     def refusal(self) -> RPCError | None:
         """The error for changes of v2 keys; ``None`` if they are allowed now."""
         members, versions, leader = self.applier.membership.members, self.others.known(), self.node.leader
-        for each, version in versions.items():
-            if version >= WITHOUT_KEYS and (members[each].name or each == leader):
+        for peer_id, version in versions.items():
+            if version >= WITHOUT_KEYS and (members[peer_id].name or peer_id == leader):
                 return _refusal(
-                    f"member {each:x} runs etcd {version[0]}.{version[1]}, which has no v2 API; "
+                    f"member {peer_id:x} runs etcd {version[0]}.{version[1]}, which has no v2 API; "
                     "`tkv v2 export` copies them to v3 keys"
                 )
         if leader and leader != self.node.config.id and leader not in versions:
@@ -85,11 +85,11 @@ class V2Guard:
         if self._has_to_wait(proposal.sender):
             return False  # otherwise it would publish itself and count as started
         if any(map(_is_old, proposal.entries)):
-            entries = [_upgraded(each) if _is_old(each) else each for each in proposal.entries]
+            entries = [_upgraded(entry) if _is_old(entry) else entry for entry in proposal.entries]
             refusal = self.refusal()
             if refusal is not None and any(map(_is_old, entries)):
                 _log.warn("dropped a proposal from {peer:x}: {error}", peer=proposal.sender, error=refusal)
-                entries = [each for each in entries if not _is_old(each)]
+                entries = [entry for entry in entries if not _is_old(entry)]
             proposal.entries = entries
         return bool(proposal.entries)
 
@@ -153,7 +153,7 @@ class V2Guard:
     def _has_quorum(self) -> bool:
         """Whether the voters that have started can commit without the others."""
         members, voters = self.applier.membership.members, self.node.configuration.all_voters
-        started = sum(each in members and bool(members[each].name) for each in voters)
+        started = sum(voter in members and bool(members[voter].name) for voter in voters)
         return started > len(voters) // 2
 
 
@@ -190,4 +190,4 @@ def _is_for_keys(entry: Entry) -> bool:
 def _unknown_to(version: PeerVersion | None, entries: Iterable[Entry]) -> Iterator[bool]:
     """For each entry in the old form, whether it would crash a member of this version."""
     takes_members = version is not None and version < WITHOUT_OLD_FORM
-    return (not takes_members or _is_for_keys(each) for each in entries if _is_old(each))
+    return (not takes_members or _is_for_keys(entry) for entry in entries if _is_old(entry))

@@ -161,7 +161,7 @@ class EventDelivery:
 
 def _from_place(responses: list[EncodedResponse], start: int) -> list[EncodedResponse]:
     """The responses from the first one on that begins at place ``start`` or later."""
-    return next((responses[number:] for number, each in enumerate(responses) if each.start >= start), [])
+    return next((responses[number:] for number, response in enumerate(responses) if response.start >= start), [])
 
 
 def _cost(responses: list[EncodedResponse]) -> tuple[int, int]:

@@ -63,7 +63,7 @@ class FeedSubscriptions:
 
     def discard(self, feed: WatchFeed) -> None:
         """Undo :meth:`add`."""
-        self._set(tuple(each for each in self.feeds if each is not feed))
+        self._set(tuple(other for other in self.feeds if other is not feed))
 
     def is_held(self, revision: int) -> bool:
         """Whether any feed still has the changes of ``revision``."""

@@ -140,7 +140,7 @@ class WatchStream:
             watch_id = self._next_id
             self._next_id += 1
         puts, deletes = (
-            each not in request.filters for each in (WatchCreateRequest.NOPUT, WatchCreateRequest.NODELETE)
+            kind not in request.filters for kind in (WatchCreateRequest.NOPUT, WatchCreateRequest.NODELETE)
         )
         options = WatchOptions(key, range_end, puts, deletes, request.prev_kv, request.fragment)
         watch = StreamWatch(self, watch_id, options, revision, request)
@@ -279,7 +279,7 @@ class WatchStream:
 
     def _answer_progress(self, feed: WatchFeed) -> Steps[bool]:
         """Answer progress requests while a notice with the feed's revision is correct for every watch."""
-        for _ in range(sum(each.count for each in self._progress)):  # later requests must not keep the feed here
+        for _ in range(sum(asked.count for asked in self._progress)):  # later requests must not keep the feed here
             if not self._progress or self._behind or feed is not self._feed:
                 break
             requests = self._progress[0]

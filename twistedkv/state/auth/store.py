@@ -40,10 +40,10 @@ class UserPermissions(NamedTuple):
     @classmethod
     def of(cls, roles: Iterable[Role]) -> UserPermissions:
         """The permissions of all ``roles`` together: [a, c) and [c, e) cover [a, e)."""
-        granted = [each for role in roles for each in role.keyPermission]
+        granted = [perm for role in roles for perm in role.keyPermission]
         return cls(
-            KeySet((each.key, each.range_end) for each in granted if each.permType != Permission.WRITE),
-            KeySet((each.key, each.range_end) for each in granted if each.permType != Permission.READ),
+            KeySet((perm.key, perm.range_end) for perm in granted if perm.permType != Permission.WRITE),
+            KeySet((perm.key, perm.range_end) for perm in granted if perm.permType != Permission.READ),
         )
 
 
@@ -291,12 +291,12 @@ class AuthStore:
             raise errors.InvalidAuthManagementError
         role = self._role(request.name)
         # As in etcd, only the first permission with this key is compared, so later ones may be duplicates.
-        first = next((each for each in role.keyPermission if each.key >= new.key), None)
+        first = next((perm for perm in role.keyPermission if perm.key >= new.key), None)
         if first is not None and (first.key, first.range_end) == (new.key, new.range_end):
             first.permType = new.permType
         else:
             role.keyPermission.append(new)
-            role.keyPermission.sort(key=lambda each: each.key)
+            role.keyPermission.sort(key=lambda perm: perm.key)
         self._put_role(role)
         self._commit()
 
@@ -304,7 +304,7 @@ class AuthStore:
     def _revoke_permission(self, request: pb.AuthRoleRevokePermissionRequest) -> None:
         role = self._role(request.role)
         gone = (request.key, request.range_end)
-        left = [each for each in role.keyPermission if (each.key, each.range_end) != gone]
+        left = [perm for perm in role.keyPermission if (perm.key, perm.range_end) != gone]
         if len(left) == len(role.keyPermission):
             raise errors.PermissionNotGrantedError
         self._put_role(Role(name=role.name, keyPermission=left))

@@ -46,7 +46,7 @@ class CertificateRegistry:
         self._records = {
             key: Record.FromString(value) for key, value in (stored or {}).items() if key.startswith(PREFIX)
         }
-        self.revoked = {each.key for each in self.all_issued() if each.is_revoked}
+        self.revoked = {issued.key for issued in self.all_issued() if issued.is_revoked}
 
     def restore(self, other: CertificateRegistry) -> None:
         """Take over the records of ``other``; do not use ``other`` afterwards."""
@@ -66,7 +66,7 @@ class CertificateRegistry:
 
     def all_issued(self) -> list[Issued]:
         """What is known about all keys, in an order that differs between members."""
-        return [each.issued for each in self._records.values() if each.HasField("issued")]
+        return [record.issued for record in self._records.values() if record.HasField("issued")]
 
     def records(self) -> dict[bytes, Record]:
         """All records, by their keys. Later changes of the register do not show in them."""
@@ -103,7 +103,7 @@ class CertificateRegistry:
 
     def remove_member(self, member_id: int, others: Iterable[int], write: Write) -> None:
         """Revoke the keys of a member, except those that one of the ``others`` uses, too, because they were copied."""
-        shared = {key for each in others for key in self.progress(each).keys}
+        shared = {key for other in others for key in self.progress(other).keys}
         progress = self.progress(member_id)
         for issued in self.all_issued():
             is_of_member = issued.member == member_id or issued.key in progress.keys

@@ -35,7 +35,7 @@ class MemberInfo:
     def to_json(self) -> bytes:
         """Encode as in etcd's ``members`` bucket and in a ConfChange's context; empty fields are left out."""
         optional = {"isLearner": self.is_learner, "name": self.name, "clientURLs": self.client_urls}
-        fields = {"id": self.id, "peerURLs": self.peer_urls} | {key: each for key, each in optional.items() if each}
+        fields = {"id": self.id, "peerURLs": self.peer_urls} | {key: value for key, value in optional.items() if value}
         return json.dumps(fields, separators=(",", ":")).encode()
 
     @classmethod
@@ -59,7 +59,7 @@ class MemberInfo:
 
 def _urls_in(fields: Mapping[str, object], key: str, member: int) -> tuple[str, ...]:
     found = fields.get(key) or []  # Go writes an empty list as null
-    if not isinstance(found, list) or not all(isinstance(each, str) for each in found):
+    if not isinstance(found, list) or not all(isinstance(text, str) for text in found):
         raise ValueError(f"the {key} of member {member:x} are not a list of strings")
     return tuple(found)
 
@@ -71,7 +71,7 @@ def member_id(peer_urls: Iterable[str], token: str) -> int:
 
 def cluster_id(member_ids: Iterable[int]) -> int:
     """The cluster id: the first 8 bytes of the SHA-1 of its founding members' ids, ascending, 8 bytes each."""
-    return _hash_id(b"".join(each.to_bytes(8, "big") for each in sorted(member_ids)))
+    return _hash_id(b"".join(member_id.to_bytes(8, "big") for member_id in sorted(member_ids)))
 
 
 def _hash_id(data: bytes) -> int:
@@ -94,7 +94,7 @@ class Membership:
     ) -> Membership:
         """Load from the ``members`` bucket (key: the id in hex, value: JSON) and the keys of ``members_removed``."""
         loaded = [MemberInfo.from_json(value) for value in records.values()]
-        return cls({member.id: member for member in loaded}, (int(each, 16) for each in removed), max_learners)
+        return cls({member.id: member for member in loaded}, (int(hex_id, 16) for hex_id in removed), max_learners)
 
     def copy(self) -> Membership:
         """An independent copy, for changes that are not applied yet."""
@@ -107,7 +107,7 @@ class Membership:
 
     def listed(self) -> Sequence[MemberInfo]:
         """All members, by ascending id."""
-        return [self.members[each] for each in sorted(self.members)]
+        return [self.members[member_id] for member_id in sorted(self.members)]
 
     def voters(self) -> Sequence[MemberInfo]:
         """All members except learners, by ascending id."""
@@ -135,7 +135,7 @@ class Membership:
         """Check that a member can be removed. Learners always can, and the last voter never."""
         member = self.members.get(member_id)
         if member is None or not member.is_learner:
-            rest = [each for each in self.voters() if each.id != member_id]
+            rest = [voter for voter in self.voters() if voter.id != member_id]
             _check_quorum(_count_started(rest), len(rest))
 
     def check(self, change: ConfChange) -> None:
@@ -180,7 +180,7 @@ class Membership:
         return member
 
     def _check_urls(self, member: MemberInfo) -> None:
-        taken = {url for each in self.members.values() if each.id != member.id for url in each.peer_urls}
+        taken = {url for other in self.members.values() if other.id != member.id for url in other.peer_urls}
         if taken & set(member.peer_urls):
             raise errors.PeerURLExistsError
 
@@ -222,7 +222,7 @@ def _is_promotion(change: ConfChange) -> bool:
 
 def members_json(members: Iterable[MemberInfo]) -> bytes:
     """The list of members that the peer port returns, with a newline at the end."""
-    return b"[%b]\n" % b",".join(each.to_json() for each in members)
+    return b"[%b]\n" % b",".join(member.to_json() for member in members)
 
 
 def promotion(member_id: int) -> bytes:
@@ -234,5 +234,5 @@ def bootstrap_changes(members: Iterable[MemberInfo]) -> list[bytes]:
     """The first entries of a new cluster's log: an encoded ConfChange for each member, by ascending id."""
     return [
         ConfChange(id=0, type=ConfChangeAddNode, node_id=member.id, context=member.to_json()).SerializeToString()
-        for member in sorted(members, key=lambda each: each.id)
+        for member in sorted(members, key=lambda member: member.id)
     ]

@@ -51,7 +51,7 @@ class QuotaStore:
 
     def keep(self, other: QuotaStore, has_user: Callable[[str], bool], write: Write) -> None:
         """Keep these quotas instead of those of a snapshot, ``other``, and write them to the new database."""
-        self._records = {key: each for key, each in self._records.items() if _has_subject(each, has_user)}
+        self._records = {key: record for key, record in self._records.items() if _has_subject(record, has_user)}
         for key in sorted(other._records.keys() - self._records.keys()):
             write(Bucket.CLUSTER, key, None)
         for key, quota in self._records.items():

@@ -97,7 +97,7 @@ class V2Role:
     @property
     def is_change(self) -> bool:
         """Whether a request with this role changes an existing one instead of creating one."""
-        return any(each is not None and not each.is_empty for each in (self.grant, self.revoke))
+        return any(change is not None and not change.is_empty for change in (self.grant, self.revoke))
 
     @classmethod
     def decoded(cls, data: bytes) -> V2Role:

@@ -273,7 +273,7 @@ def _stored_events(keys: Iterable[bytes], records: Mapping[bytes, bytes]) -> Ite
 
 def _encode_event(event: V2Event) -> bytes:
     node, previous = event.node, event.previous or _NOTHING
-    texts = [each.encode("utf-8", "surrogateescape") for each in (node.key, node.value or "", previous.value or "")]
+    texts = [text.encode("utf-8", "surrogateescape") for text in (node.key, node.value or "", previous.value or "")]
     numbers = [number for view in (node, previous) for number in (view.modified, view.created, view.expires_ns)]
     bits = (
         event.refresh

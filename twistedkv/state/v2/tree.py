@@ -153,7 +153,7 @@ class V2Store:
         view = node.view()
         if node.children:
             slices = V2Listing(node, set()).slices(recursive, sort, hidden, SLICE)
-            view = nested(each for found in slices for each in found or ())
+            view = nested(child for found in slices for child in found or ())
         return V2Event(V2Action.GET, view, None, self.index)
 
     def find(self, path: str, recursive: bool) -> V2Node:

@@ -144,7 +144,7 @@ class V2Hub:
         untold = self.history.last + 1
         history.limit(self.history.limit_bytes)
         self.history = history
-        self._run(self._catch_up_all([each for at_path in self._watchers.values() for each in at_path], untold))
+        self._run(self._catch_up_all([watcher for at_path in self._watchers.values() for watcher in at_path], untold))
 
     def notify(self, event: V2Event) -> None:
         """Record an event and notify watchers, except of a refresh."""

@@ -126,7 +126,7 @@ class ReplaceContract(BackendCase):
                 watched.append(ref(rows))
                 batch = Batch(rows)
                 del rows
-                held.append(sum(each() is not None for each in watched))
+                held.append(sum(reference() is not None for reference in watched))
                 yield batch
 
         self.backend.replace(batches())

@@ -37,7 +37,7 @@ class TimesContract(BackendCase):
 
     def write_times(self, rows: Sequence[RevisionRow], *times: tuple[int, int]) -> None:
         """Write rows with times, given as revision and second."""
-        self.timed.write(Batch(list(rows), times=[RevisionTime(*each) for each in times]))
+        self.timed.write(Batch(list(rows), times=[RevisionTime(*pair) for pair in times]))
 
     def all_times(self) -> list[RevisionTime]:
         """All times in the backend."""
@@ -82,7 +82,7 @@ class TimesContract(BackendCase):
         mains = range(1, 1_001)
         self.write_times([put(main, b"key") for main in mains], *((main, 2 * main) for main in mains))
         for count in (1, 49, 50, 51, 100, 999):
-            self.assert_times(range(1, count + 1), [2 * each for each in range(1, count + 1)])
+            self.assert_times(range(1, count + 1), [2 * number for number in range(1, count + 1)])
             self.assert_first_after(range(0, 2 * count, 2), list(range(1, count + 1)))
 
     def test_times_are_scanned_in_order(self) -> None:

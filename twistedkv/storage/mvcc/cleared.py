@@ -62,7 +62,7 @@ class ClearingRecords(MutableMapping[Place, bytes | None]):
         del self.others[place]
 
     def __iter__(self) -> Iterator[Place]:
-        deleted = ((BUCKET, key) for each in self._cleared for key in each.keys)
+        deleted = ((BUCKET, key) for cleared in self._cleared for key in cleared.keys)
         return chain(self.others, (place for place in deleted if place not in self.others))
 
     def __len__(self) -> int:
@@ -73,4 +73,4 @@ class ClearingRecords(MutableMapping[Place, bytes | None]):
 
 
 def _prefixes(cleared: Sequence[ClearedPrefix]) -> tuple[bytes, ...]:
-    return tuple(sorted({each.prefix for each in cleared}))
+    return tuple(sorted({entry.prefix for entry in cleared}))

@@ -192,7 +192,7 @@ def _created(chunk: IndexChunk, revision: int) -> IndexChunk:
     created = chunk.column(CREATE_REVISION)
     if max(created, default=0) <= revision:
         return chunk
-    return IndexChunk.gathered((chunk, at) for at, each in enumerate(created) if each <= revision)
+    return IndexChunk.gathered((chunk, at) for at, created_at in enumerate(created) if created_at <= revision)
 
 
 def _merged(sources: list[IndexChunk], count: int, size: SliceSize) -> Steps[list[IndexChunk]]:

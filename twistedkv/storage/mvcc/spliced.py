@@ -38,11 +38,11 @@ class SplicedSequence(Sequence[T]):
         self._trash = trash
         self.parts: list[Insertion[T]] = []
         done = 0
-        for each in (*insertions, Insertion[T](len(items), 0, list)):
-            if each.position > done:
-                self.parts.append(Insertion(done, each.position - done, items[done : each.position].copy))
-                done = each.position
-            self.parts.append(each)
+        for insertion in (*insertions, Insertion[T](len(items), 0, list)):
+            if insertion.position > done:
+                self.parts.append(Insertion(done, insertion.position - done, items[done : insertion.position].copy))
+                done = insertion.position
+            self.parts.append(insertion)
         self._starts = list(accumulate((part.size for part in self.parts), initial=0))
         self._last: tuple[int, list[T]] = -1, []  # the part that was read last
 

@@ -118,7 +118,7 @@ class Store:
 
     def frozen(self, ranges: Iterable[RangeRequest]) -> Store:
         """A copy for reading inside these ranges at the current revision. It keeps their replaced pairs in memory."""
-        index = self.index.frozen_within((each.key, each.range_end) for each in ranges)
+        index = self.index.frozen_within((request.key, request.range_end) for request in ranges)
         frozen = Store(index, self.revision, self.compacted)
         frozen.slice, frozen.deletions, frozen._page_totals = self.slice, self.deletions, self._page_totals
         return frozen
@@ -294,7 +294,7 @@ class Store:
         for place in places_within(self.batch.records, cleared):
             self.batch.records[place] = None
         self._cleared += cleared
-        weight = self._weight(sum(len(each.keys) for each in cleared))
+        weight = self._weight(sum(len(prefix.keys) for prefix in cleared))
         self._later_row_count += weight
         self.batch_bytes += weight * _ROW_BYTES
 

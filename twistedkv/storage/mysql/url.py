@@ -104,8 +104,8 @@ def _server(text: str) -> ServerAddress:
 
 def _parameters(query: str) -> dict[str, str]:
     found = {}
-    for each in filter(None, query.split("&")):
-        name, _, value = map(unquote, each.partition("="))
+    for parameter in filter(None, query.split("&")):
+        name, _, value = map(unquote, parameter.partition("="))
         name = name.lower().replace("_", "-")
         if name == "tls":
             name, value = "ssl-mode", _KINE_TLS.get(value.lower(), "unknown")

@@ -81,7 +81,7 @@ class MySQLExpressions(Expressions):
             .where(row.c.revision == revision)
         )
         tries = *(latest.where(first > main - window) for window in _WINDOWS), latest
-        return self.time(func.coalesce(*(each.scalar_subquery() for each in tries)))
+        return self.time(func.coalesce(*(attempt.scalar_subquery() for attempt in tries)))
 
 
 def _is_placeholder(connection: Connection, definition: str | None, query: str) -> bool:

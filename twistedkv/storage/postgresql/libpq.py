@@ -236,7 +236,7 @@ def connect(
     except UnicodeError as error:
         raise psycopg.OperationalError("a host is not a valid name; check it in --storage") from error
     reasons = []
-    for attempt in sorted(attempts, key=lambda each: _address(each) in _failed):
+    for attempt in sorted(attempts, key=lambda attempt: _address(attempt) in _failed):
         try:
             session = DriverConnection.connect(make_conninfo("", **attempt), context=context)
         except psycopg.errors.ConnectionTimeout:

@@ -57,10 +57,10 @@ def _read(parts: dict[str, str]) -> PostgreSQLURL:
     hosts, ports = _split_servers(parts["servers"].split(","))
     written = {"user": parts["user"], "password": parts["password"], "host": hosts, "port": ports}
     parameters = {name: _decode(value) for name, value in {**written, "dbname": parts["path"][1:]}.items() if value}
-    query = [each for each in parts["query"].split("&") if each]
+    query = [parameter for parameter in parts["query"].split("&") if parameter]
     listed = []  # the values of all parameters named host
-    for each in query:
-        name, value = each.split("=", 1)
+    for parameter in query:
+        name, value = parameter.split("=", 1)
         name, value = _decode(name), _decode(value.replace("+", " ") if name == "options" else value)
         if not re.fullmatch(r"[\w.-]+", name):
             raise ValueError("this is not the name of a parameter")

@@ -348,7 +348,7 @@ class SQLBackend:
     def erase(self, convert: Callable[[bytes], bytes]) -> bool:
         with self._connected() as connection:
             with self._transaction(connection):
-                tables = [each.name for each in (raft_log, authority) if inspect(connection).has_table(each.name)]
+                tables = [table.name for table in (raft_log, authority) if inspect(connection).has_table(table.name)]
                 stored = connection.scalar(select(authority.c.key)) if authority.name in tables else None
                 converted = None if stored is None else convert(stored)
                 if converted != stored:

@@ -108,7 +108,7 @@ key_revisions = Table(
 
 # Of the tables that have more columns now.
 _FIRST_COLUMNS = {key_revisions.name: ("key", "revision"), revisions.name: RevisionRow._fields} | {
-    f"bucket_{each.value}": ("key", "value") for each in Bucket
+    f"bucket_{bucket.value}": ("key", "value") for bucket in Bucket
 }
 
 # The entry of key_revisions for each row. The column tombstone is stored after the value, so reading it may

@@ -241,7 +241,7 @@ class SQLite(SeekingDialect):
         entry = key_revisions.c
         newest = func.max(entry.revision).label("revision")
         grouped = entries.with_only_columns(
-            *(newest if each is entry.revision else each for each in entries.selected_columns)
+            *(newest if column is entry.revision else column for column in entries.selected_columns)
         )
         return grouped.group_by(entry.key).having(entry.value_bytes != constant(DELETED)).order_by(entry.key)
 

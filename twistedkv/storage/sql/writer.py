@@ -142,7 +142,9 @@ class BatchWriter:
         preparer = connection.dialect.identifier_preparer
         columns = ", ".join(map(preparer.format_column, table.c))
         inserting = text(f"INSERT INTO {preparer.format_table(table)} ({columns}) VALUES {rows}{self._ending(table)}")
-        return inserting.bindparams(*(bindparam(name, type_=each.type) for name, each in zip(names, cycle(table.c))))
+        return inserting.bindparams(
+            *(bindparam(name, type_=column.type) for name, column in zip(names, cycle(table.c)))
+        )
 
     def _compile(self, connection: Connection, statement: _Statement) -> str:
         table = statement.table

@@ -339,9 +339,9 @@ class WAL(DurableWAL):
         recovered.written_s = path.stat().st_mtime
         self._key_ids = recovery.contents.key_ids
         self._resume(recovered, recovery.contents.last_index)
-        for each in recovery.ends:
-            segment = _Segment(each.name, highest_index=each.highest_index)
-            add_segment(self._segments, segment, each.name.first_index - 1)
+        for segment_end in recovery.ends:
+            segment = _Segment(segment_end.name, highest_index=segment_end.highest_index)
+            add_segment(self._segments, segment, segment_end.name.first_index - 1)
         self._open_end(end)
         self._end_segment_if_replaced()
         return recovered

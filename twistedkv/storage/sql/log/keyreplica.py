@@ -191,7 +191,7 @@ class KeyReplica:
         If such a key has a newer row, the next update reads that row.
         """
         gone: list[bytes] = []
-        newest = (each for chunk in self._index.chunks for each in zip(chunk.keys, chunk.column(REVISION), strict=True))
+        newest = (pair for chunk in self._index.chunks for pair in zip(chunk.keys, chunk.column(REVISION), strict=True))
         while True:
             keys = {revision: key for key, revision in islice(newest, KEYS_PER_STEP)}
             if not keys:

@@ -238,7 +238,7 @@ class PlainRowPages:
         self._keys = cache(lambda: PlainKeyPages(dialect))
         is_small = _size <= constant(SMALL_BYTES)
         small = select(
-            *(case((is_small, each)) if each.name in ("key", "value") else each for each in row_columns(version))
+            *(case((is_small, col)) if col.name in ("key", "value") else col for col in row_columns(version))
         )
         self._scan = _in_order(small)
         self._rows = small.where(_row.revision.in_(_wanted)).order_by(_row.revision)
