@@ -50,7 +50,7 @@ OPEN, OPTIONAL, IDENTITY, KEYS, ADMIN = RequiredAccess
 
 @dataclass(frozen=True, eq=False)
 class Method(Generic[Q, R]):
-    """A method of the API.
+    """A method of the gRPC API.
 
     Attributes:
         path: such as "/etcdserverpb.KV/Put".

@@ -31,7 +31,7 @@ class PostgreSQLPlugin:
         return SQLBackend(PostgreSQLWithLog(url_with(parse(url).parameters)))
 
     def location_of(self, url: str) -> str:
-        """With the user only if the URL names no database, because then the user's name selects it."""
+        """The location, with the user only if the URL names no database, because then the user's name selects it."""
         parts = parse(url)
         names: tuple[str, ...] = LOCATION
         user = ""
@@ -42,7 +42,7 @@ class PostgreSQLPlugin:
         return with_query(_base(url, user, parts.place), query)
 
     def normalized_location(self, location: str) -> str:
-        """With the scheme ``postgresql``."""
+        """The location with the scheme ``postgresql``."""
         _, _, rest = location.partition(":")
         return f"postgresql:{rest}"
 

@@ -36,7 +36,7 @@ class SQLitePlugin:
         return SQLBackend(SQLite(parsed.set(drivername="sqlite")))
 
     def normalized_location(self, location: str) -> str:
-        """With the absolute path of the file."""
+        """The location with the absolute path of the file."""
         _, slashes, path = location.partition(":///")
         return f"sqlite:///{os.path.abspath(path)}" if slashes else location
 

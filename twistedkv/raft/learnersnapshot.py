@@ -52,7 +52,7 @@ def answer(node: RaftState, request: Message) -> Message | None:
 
 
 class LearnerSearch:
-    """Asks the learners in turn, and stays with one for as long as it promises its state.
+    """Searches for a learner that can send its state: asks each in turn, and stays with one while it promises to.
 
     Attributes:
         promises: how many have arrived.

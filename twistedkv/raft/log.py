@@ -35,7 +35,7 @@ def count_within(entries: Sequence[Entry], limit_bytes: int) -> int:
 
 
 class RaftLog:
-    """The log. The driver loads and compacts it; the node does everything else.
+    """The Raft log in memory. The driver loads and compacts it; the node does everything else.
 
     Args:
         entries: consecutive and durable, starting at ``compacted + 1``.

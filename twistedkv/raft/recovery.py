@@ -36,7 +36,7 @@ _RESPONSES: Final = frozenset({*RESPONSE_TO.values(), MessageType.APPEND_RESPONS
 
 
 class RecoveryMode(Enum):
-    """How the member takes part in its cluster."""
+    """How a member that has lost its state takes part in its cluster."""
 
     # It claims to have no entries, and never campaigns.
     ASKING = "asking"
@@ -56,7 +56,7 @@ _TRANSITIONS: Final = {
 
 
 class RecoveringNode(RaftNode):
-    """A node that is driven like any other, except that its driver ignores committed entries and takes snapshots.
+    """The Raft node of a member that has lost its state. Its driver ignores committed entries and takes snapshots.
 
     Args:
         conf_state: the configuration at the beginning of ``log``.

@@ -82,7 +82,7 @@ class MessageOutbox:
 
 
 class RaftState:
-    """The state that the roles share. Only :class:`~twistedkv.raft.node.RaftNode` changes the term and the role.
+    """The state that a node's roles share. Only :class:`~twistedkv.raft.node.RaftNode` changes the term and the role.
 
     Args:
         log: the durable log; only the node may change it from now on.

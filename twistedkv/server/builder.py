@@ -88,13 +88,13 @@ def build_member(
     raft: RaftConfig,
     tokens: TokenProvider,
     applier_type: type[Applier] = Applier,
-    reactions_type: type[MemberEvents] = MemberEvents,
+    events_type: type[MemberEvents] = MemberEvents,
 ) -> Member:
     """Create and connect the parts of a member. Call :meth:`Member.start` to start it.
 
     Args:
         tokens: notified of logins when they are applied.
-        applier_type, reactions_type: subclasses for tests that observe the member.
+        applier_type, events_type: subclasses for tests that observe the member.
     """
 
     def drive() -> None:
@@ -115,7 +115,7 @@ def build_member(
     # What clients wait for: proposals, reads, watches and leases.
     requests = _build_requests(host, storage, life, state, wal, cluster)
     # What happens when time passes, the leader changes or entries are applied.
-    reactions = reactions_type(
+    reactions = events_type(
         node=wal.node,
         applier=state.applier,
         wal_writer=wal.writer,

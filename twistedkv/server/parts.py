@@ -44,9 +44,7 @@ class HostEnvironment:
     metrics: Metrics
     worker: StorageWorker  # the thread that owns the database
     wal_worker: StorageWorker  # the thread that writes the WAL
-    connect: Callable[
-        [PeerReceiver], PeerTransport
-    ]  # returns the transport to the other members, which calls the receiver
+    connect: Callable[[PeerReceiver], PeerTransport]  # returns the transport to the others, which calls the receiver
     on_failure: Callable[[BaseException], None]  # called once, after the member has stopped because of an error
     monotonic_s: Callable[[], float]  # the clock for leases
     wall_s: Callable[[], float]  # the time of day in seconds since 1970
@@ -80,7 +78,7 @@ class ClusterParts:
     def other_ids(self) -> list[int]:
         """The ids of the other members whose versions and hashes count, ascending.
 
-        Replicas are left out, so that one that is down or damaged neither holds up a decision nor causes an alarm.
+        Replicas are left out, so that one that is down or corrupt neither holds up a decision nor causes an alarm.
         """
         return [peer.id for peer in self.membership.listed() if peer.id != self.member_id and not peer.is_replica]
 

@@ -1,4 +1,4 @@
-"""When leases expire.
+"""Tracks when leases expire.
 
 Only the leader measures time. A new leader restarts every lease's time, and an expired lease is revoked by a log entry.
 Sources: etcd ``server/lease/lessor.go``, ``lease_queue.go``.

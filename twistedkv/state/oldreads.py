@@ -54,7 +54,6 @@ def are_checked_by_all(cluster_version: str) -> bool:
 def without_ranges(txn: Transaction) -> Transaction:
     """A copy of the transaction without its top-level ranges."""
     success, failure = (
-        [operation for operation in operations if not isinstance(operation, RangeRequest)]
-        for operations in (txn.success, txn.failure)
+        [op for op in operations if not isinstance(op, RangeRequest)] for operations in (txn.success, txn.failure)
     )
     return txn._replace(success=success, failure=failure)

@@ -176,7 +176,7 @@ class RequestExecutor:
     # --- preparing ---------------------------------------------------------------------------------
 
     def _choose(self, txn: Transaction, path: list[bool], operations: list[Operation]) -> Steps[None]:
-        """Find out what will be executed.
+        """Evaluate the compares, and determine which operations will be executed.
 
         Args:
             path: receives whether the compares succeed, for the transaction and then for each inner one that will run.

@@ -244,7 +244,7 @@ class PagedBackend(Backend, Protocol):
 
 
 class DatabaseFiles(Protocol):
-    """The files of a database that is closed, for healing. All methods block, and may raise OSError."""
+    """The files of a closed database, for automatic repair. All methods block, and may raise OSError."""
 
     def check_readable(self) -> None:
         """Read the files from the disk itself, past any cache.
@@ -292,11 +292,11 @@ class UnreadableError(BackendError):
 class DamagedError(BackendError, MustStopError):
     """The database returned something other than was written to it, or found its own file malformed.
 
-    The member stops using the database, and examines all of it before it believes that the damage is real.
+    The member stops using the database, and runs an integrity check before it believes that the corruption is real.
     """
 
 
 def without_advice(message: str) -> str:
-    """An error of the storage without its advice, which is meant for a database that does not heal."""
+    """The text of a storage error without its advice, which is meant for a database without automatic repair."""
     reason, _, _ = message.partition("; ")
     return reason

@@ -5,7 +5,7 @@
 :class:`PagedBackend`     old revisions without their values; all of its methods or none
 :class:`SizedBackend`     pages that are limited by bytes; any of its methods
 :class:`FindsPrevious`    the previous pairs of many events in one query
-:class:`Capabilities`     for a database on a server, and for finding damage; any of its attributes
+:class:`Capabilities`     for a database on a server, and for finding corruption; any of its attributes
 ========================  ==========================================================================================
 
 With ``TimedBackend``, ``tkv history`` shows times, and ``tkv get --at "1 hour ago"`` works. ``PagedBackend`` speeds up
@@ -51,7 +51,7 @@ class Capabilities(NamedTuple):
     # then refuses the request. It is called on another thread after open(), and must not block.
     size_refusal: Annotated[Callable[[int], str], Exposes.NOTHING] = lambda size_bytes: ""
 
-    # Looks for damage briefly, at a start. It may raise DamagedError.
+    # Looks for corruption briefly, at a start. It may raise DamagedError.
     quick_check: Annotated[Callable[[], None], Exposes.NOTHING] = lambda: None
 
     # Reads everything in short steps. It may raise DamagedError.
@@ -60,10 +60,10 @@ class Capabilities(NamedTuple):
     # Deletes the times of a TimedBackend from a main revision on, and stores these instead, in one transaction.
     replace_times: Annotated[Callable[[int, list[RevisionTime]], None] | None, Exposes.NOTHING] = None
 
-    # Lets healing keep a damaged database under another name.
+    # Lets a repair keep a corrupt database under another name.
     files: Annotated[DatabaseFiles | None, Exposes.NOTHING] = None
 
-    # Makes a closed database usable again that is too damaged for open() or replace(). It may lose all data.
+    # Makes a closed database usable again that is too corrupt for open() or replace(). It may lose all data.
     recreate_tables: Annotated[Callable[[], None] | None, Exposes.NOTHING] = None
 
     # Whether several servers of the database accept writes, while this member goes on. It is called on another thread.

@@ -79,7 +79,7 @@ def verify_columns(columns: Sequence[Sequence[Any]]) -> None:
         expected = [(head & _HALF) << 32 | rest for head, rest in zip(heads, map(value, data), strict=True)]
         if checksums == expected and {0, 1}.issuperset(deleted):
             return
-    for row in zip(*columns, strict=True):  # finds the damaged row, and accepts rows without a checksum
+    for row in zip(*columns, strict=True):  # finds the corrupt row, and accepts rows without a checksum
         verify_row(*row)
 
 

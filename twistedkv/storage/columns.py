@@ -26,7 +26,7 @@ class RecordFields(NamedTuple):
     decode: Callable[[bytes], tuple[object, ...]]
 
     def of(self, record: bytes) -> tuple[object, ...]:
-        """The fields of a record; all are None if it is damaged, because a backend stores any bytes."""
+        """The fields of a record; all are None if it is corrupt, because a backend stores any bytes."""
         try:
             return self.decode(record)
         except (ValueError, TypeError, AttributeError, RecursionError, struct.error, DecodeError):

@@ -1,4 +1,4 @@
-"""The names that release 0.1.1 gave to plugins whose database stores the WAL."""
+"""Compatibility aliases: the names that release 0.1.1 gave to plugins whose database stores the WAL."""
 
 from twistedkv.storage.wal.base import DiskFullError, WALFailedError
 from twistedkv.storage.wal.base import DurableWAL as DurableLog

@@ -89,7 +89,7 @@ class Keyring:
         return data.startswith(self._prefix)
 
     def seal(self, content: bytes, place: bytes) -> bytes:
-        """Encrypt ``content`` for a place."""
+        """Encrypt ``content``, bound to its associated data."""
         head, cipher, counter = self._session
         number = next(counter, None)  # atomic, so no two threads get the same one
         if number is None:
@@ -101,7 +101,7 @@ class Keyring:
         return head + cipher.encrypt(head[12:], content, place)
 
     def open(self, sealed: bytes, place: bytes) -> bytes:
-        """Undo :meth:`seal`.
+        """Decrypt the result of :meth:`seal`.
 
         Raises:
             ValueError: it was changed, is from another place, or has none of the keys.

@@ -71,7 +71,7 @@ class KeyColumns(NamedTuple):
 
 
 class Scanned(Protocol):
-    """A backend, or a reader of its database."""
+    """Anything that can scan rows: a backend, or a reader of its database."""
 
     def scan(self, first: int, last: int, limit: int) -> list[RevisionRow]:
         """See :meth:`~twistedkv.storage.backend.Backend.scan`."""
@@ -133,7 +133,7 @@ class Overstating(Protocol):
     """A backend whose ``columns_at`` sometimes has only upper bounds for the lengths of the values."""
 
     def overstates_lengths(self) -> bool:
-        """Whether that is so now."""
+        """Whether the lengths of the values are only upper bounds now."""
 
 
 def scan_page(source: Scanned, first: int, last: int, limit: int, limit_bytes: int = PAGE_BYTES) -> Page:

@@ -68,7 +68,7 @@ def without_login(url: str) -> str:
 
 
 def without_secrets(parameters: Iterable[str]) -> list[str]:
-    """Those parameters, each ``name=value``, that do not look like a password or a key."""
+    """The parameters, each ``name=value``, that do not look like a password or a key."""
     return [parameter for parameter in parameters if not _SECRET_PARAMETER.match(unquote(parameter))]
 
 

@@ -21,7 +21,7 @@ from collections.abc import Collection
 
 
 class QuorumSelector:
-    """How often a leader needs a quorum for one purpose, and which voters it asks first.
+    """Tracks how often a leader needs a quorum for reads or for writes, and selects the voters that it asks first.
 
     Args:
         busy_rounds: see :attr:`~twistedkv.raft.config.RaftConfig.busy_rounds`.

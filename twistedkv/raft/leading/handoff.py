@@ -18,7 +18,7 @@ from twistedkv.raft.state import NO_MEMBER, RaftState, StuckReason
 
 
 class LeaderHandoff:
-    """The search for a successor during one term.
+    """A stuck leader's search for a successor, during one term.
 
     Args:
         append_probe: appends an empty entry, and returns its index.

@@ -30,11 +30,11 @@ class Leader:
         self._max_size_bytes = config.max_size_per_message_bytes
         self.uncommitted_bytes = 0  # payload of its entries that are not applied yet
         self._reads = ReadIndex()
-        self._read_pace = QuorumSelector(config.busy_rounds)
-        self._write_pace = QuorumSelector(config.busy_rounds)
+        self._read_quorum = QuorumSelector(config.busy_rounds)
+        self._write_quorum = QuorumSelector(config.busy_rounds)
         self._has_unasked_voters = False  # the last round of reads has spared some, and may be unconfirmed
         self._deferred: set[int] = set()  # members for which an append was held back
-        self._succession = LeaderHandoff(state, self._append_probe)
+        self._handoff = LeaderHandoff(state, self._append_probe)
         self._heartbeat_elapsed = self._election_elapsed = 0  # ticks
         self.transferee = 0  # the member that leadership is being transferred to, or 0
         # The log may have a membership change up to this index. Until it is applied, no other change may be appended.
@@ -93,7 +93,7 @@ class Leader:
             raise ProposalDropped("too many entries are not applied")
         self.uncommitted_bytes = ahead + size
         self._log.append(entries)
-        self._write_pace.begin_round()
+        self._write_quorum.begin_round()
         self.broadcast_append()
 
     def _append_probe(self) -> int:
@@ -139,10 +139,10 @@ class Leader:
 
     def _maybe_defer(self, member: int, progress: Progress) -> bool:
         """Leave this member's next append to :meth:`send_deferred` if no client waits for it; True if it did."""
-        pace = self._write_pace
-        if progress.has_clients or not pace.is_busy or progress.state is not ProgressState.REPLICATE:
+        selector = self._write_quorum
+        if progress.has_clients or not selector.is_busy or progress.state is not ProgressState.REPLICATE:
             return False
-        if progress.next <= self._log.last_index and not pace.spares(member):
+        if progress.next <= self._log.last_index and not selector.spares(member):
             return False  # the quorum needs it
         if self.change_is_pending:
             return False  # a member that is being removed would not learn of that
@@ -213,8 +213,8 @@ class Leader:
             return False
         log.commit_to(index)
         self._reads.resume()
-        if self._write_pace.is_busy:
-            self._write_pace.reached([voter for voter in configuration.all_voters if progress[voter].match >= index])
+        if self._write_quorum.is_busy:
+            self._write_quorum.reached([voter for voter in configuration.all_voters if progress[voter].match >= index])
         return True
 
     def commit_alone(self) -> None:
@@ -339,7 +339,7 @@ class Leader:
             if member in deferred:
                 self._send_missing(member, progress)
         if self._reads.check_late() and self._has_unasked_voters:
-            self._read_pace.ask_all()
+            self._read_quorum.ask_all()
             self._ask_voters()
         elif not self._reads.context:
             self._has_unasked_voters = False
@@ -357,10 +357,10 @@ class Leader:
         if self._heartbeat_elapsed >= config.heartbeat_ticks:
             self._heartbeat_elapsed = 0
             self.heartbeat()
-            self._read_pace.end_interval()
-            self._write_pace.end_interval()
+            self._read_quorum.end_interval()
+            self._write_quorum.end_interval()
         if not self.transferee:
-            successor = self._succession.tick()
+            successor = self._handoff.tick()
             if successor:
                 self.transfer(successor)
         return True
@@ -412,7 +412,7 @@ class Leader:
             self._complete(self._log.durable_commit, self._reads.take_waiting())
         else:
             self._reads.begin(self._log.committed, self._id)
-            self._read_pace.begin_round()
+            self._read_quorum.begin_round()
             self._ask_voters()
 
     def _ask_voters(self) -> None:
@@ -422,7 +422,7 @@ class Leader:
         for member, progress in self._state.progress.items():
             if member == self._id or member in learners:
                 continue
-            if self._read_pace.spares(member):
+            if self._read_quorum.spares(member):
                 self._has_unasked_voters = True
             else:
                 self._send_heartbeat(member, progress)
@@ -430,7 +430,7 @@ class Leader:
     def _confirm_reads(self, sender: int, context: bytes) -> None:
         voters, outgoing = self._state.configuration.voters, self._state.configuration.outgoing
         for confirmed in self._reads.acknowledge(sender, context, voters, outgoing):
-            self._read_pace.reached(confirmed.acknowledged)
+            self._read_quorum.reached(confirmed.acknowledged)
             self._complete(confirmed.index, confirmed.requests)
 
     @property

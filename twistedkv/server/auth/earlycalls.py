@@ -30,7 +30,7 @@ class _Early(NamedTuple):
 
 
 class EarlyCalls:
-    """Keeps such calls for :data:`LOGIN_WAIT_S`. Beyond :data:`MAX_EARLY_BYTES`, the oldest one is refused sooner.
+    """Holds calls until their login is applied, for :data:`LOGIN_WAIT_S`; less beyond :data:`MAX_EARLY_BYTES`.
 
     The client of a refused call logs in again.
 
@@ -62,7 +62,7 @@ class EarlyCalls:
             self._take(call)
 
     def _await_next_entry(self) -> None:
-        """Not the entry that a call waits for: the client chooses its index, so it may never come."""
+        """Wait for the next entry, not for a call's own: the client chooses that index, so it may never come."""
         if self._waiting and not self._awaits_entry:
             self._awaits_entry = True
             self._when_applied(self._applier.applied_index + 1, self._retry_due, self._retry_due)

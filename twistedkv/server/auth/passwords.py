@@ -57,7 +57,7 @@ _T = TypeVar("_T")
 _log = Logger()
 
 
-class _PatientThread(Thread):
+class _LowPriorityThread(Thread):
     """A thread with a lower priority than the reactor's. On Linux, a thread has a priority of its own."""
 
     def run(self) -> None:
@@ -71,12 +71,12 @@ class _PatientThread(Thread):
 def patient_threads() -> ThreadPool:
     """Threads for :class:`PasswordHasher`, which delay the reactor's thread as little as possible. Not started yet."""
     pool = ThreadPool(0, MAX_AT_ONCE, "passwords")
-    pool.threadFactory = _PatientThread
+    pool.threadFactory = _LowPriorityThread
     return pool
 
 
 class PasswordHasher:
-    """Hashes passwords and checks them.
+    """Hashes passwords and checks them with bcrypt.
 
     Args:
         in_thread: calls a blocking function in a thread, and fires with its result.

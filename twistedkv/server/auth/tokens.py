@@ -65,7 +65,7 @@ class TokenProvider(Protocol):
 
 @dataclass(slots=True)
 class _Login:
-    """A token in use."""
+    """The state of a simple token that is in use."""
 
     caller: Caller
     used_s: float  # when it was last used

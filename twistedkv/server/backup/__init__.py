@@ -1,17 +1,17 @@
-"""Backups in a directory or a bucket: snapshots, the changes between them, and the state at any moment.
+"""Backups in a directory or a bucket: snapshots, the log between them, and point-in-time restore.
 
 From the bottom up:
 
-- ``place`` and ``bucket`` store named objects. ``names`` says what the objects are called, and ``archive`` compresses
-  and encrypts them. ``retention`` decides which ones to delete, and ``changes`` is the format of the changes.
-- ``spans`` finds what can be restored, ``restoreplan`` the objects for one moment, and ``replay`` rebuilds that moment.
+- ``store`` and ``s3`` store named objects. ``names`` says what the objects are called, and ``archive`` compresses
+  and encrypts them. ``retention`` decides which ones to delete, and ``segments`` is the format of the log segments.
+- ``windows`` finds what can be restored, ``restoreplan`` the objects for one restore point, and ``replay`` rebuilds it.
 - ``location`` and ``manual`` save and read the snapshots that commands name.
-- ``automatic`` and ``shipping`` are two tasks of a member with ``--backup-dir``. ``backlog`` has the changes that
+- ``automatic`` and ``shipper`` are two tasks of a member with ``--backup-dir``. ``backlog`` has the changes that
   wait to be shipped.
 - ``trust`` is a third task, and the format in which it stores the CA and the revocations.
 
-The tasks and the backlog run on the reactor's thread. Whatever uses a place blocks, so the tasks call it on threads of
-their own.
+The tasks and the backlog run on the reactor's thread. Whatever uses a backup store blocks, so the tasks call it on
+threads of their own.
 
 Invariants:
 - Any point in time in the backups is restored exactly, or the gap is named: ``tests/simulation/checks/restores.py``.

@@ -1,4 +1,4 @@
-"""Writes, lists, reads and deletes the backups in a place, with compression and encryption.
+"""Writes, lists, reads and deletes the backups in a backup store, with compression and encryption.
 
 :mod:`twistedkv.server.backup.names` describes the objects.
 """
@@ -37,7 +37,7 @@ _WORTHWHILE: Final = 0.8  # a part is compressed if a sample of it shrinks below
 
 
 class SeriesListing(NamedTuple):
-    """The content of the folder of a series. Both lists ascend."""
+    """The base snapshots and log segments in the folder of a series, both ascending."""
 
     bases: list[BaseSnapshot]
     pieces: list[LogSegment]
@@ -51,12 +51,12 @@ class FetchedSnapshot(NamedTuple):
 
 
 def open_store(where: str) -> BackupStore:
-    """The bucket at an ``s3://`` URL, or the directory at a path."""
+    """Return the backup store for an ``s3://`` URL or a directory's path."""
     return S3Store(where) if where.startswith(SCHEME) else DirectoryStore(Path(where))
 
 
 class BackupArchive:
-    """The backups in a place. Other objects there are ignored.
+    """The backups in a backup store. Other objects there are ignored.
 
     All methods block, and raise :class:`BackupError`.
 
@@ -89,7 +89,7 @@ class BackupArchive:
         self.place.write(name, parts, reread)
 
     def read(self, name: str, authority: dict[str, str] | None = None) -> Iterator[bytes]:
-        """The content that :meth:`write` was given. Damage may show only after the last part.
+        """Return the content of an object, decrypted and decompressed. Corruption may show only after the last part.
 
         Args:
             authority: gets the files of the CA, if the object has them.
@@ -130,7 +130,7 @@ class BackupArchive:
     # --- snapshots and changes ---------------------------------------------------------------------------
 
     def add(self, taken: PendingSnapshot, parts: Iterable[bytes]) -> Backup:
-        """Store a snapshot and its base.
+        """Store a snapshot and the marker of its position in the log, the :class:`BaseSnapshot`.
 
         Args:
             parts: the database and its SHA-256.
@@ -145,7 +145,7 @@ class BackupArchive:
     def backups(self) -> list[Backup]:
         """The complete snapshots of all clusters, by the times in their names, which may be wrong.
 
-        Both endings count, because the place may be a copy of another kind of place.
+        Both endings count, because the backup store may be a copy of one of another kind.
         """
         found = [
             backup for backup in map(Backup.named, self.place.names()) if backup is not None and backup.is_complete
@@ -154,15 +154,15 @@ class BackupArchive:
         return sorted({backup.plain_name: backup for backup in found}.values())
 
     def changes(self, series: str) -> SeriesListing:
-        """All bases and pieces of a series."""
+        """All bases and segments of a series."""
         return self._changes(series, after="")
 
     def pieces(self, series: str, reaching: int) -> list[LogSegment]:
-        """The pieces of a series that end at the index ``reaching`` or later, ascending."""
+        """The segments of a series that end at the index ``reaching`` or later, ascending."""
         return self._changes(series, after=before_pieces(reaching)).pieces
 
     def bases(self, series: str) -> list[BaseSnapshot]:
-        """The bases of a series, ascending. This does not list the pieces, of which there may be thousands."""
+        """The bases of a series, ascending. This does not list the segments, of which there may be thousands."""
         return self._changes(series, after=BEFORE_BASES).bases
 
     def _snapshots(self) -> list[Backup]:
@@ -200,7 +200,7 @@ class BackupArchive:
                 self.place.delete(name)
             except BackupError as error:
                 errors.append(error)
-            if len(errors) > len(snapshots):  # the place is down, and thousands of attempts would take hours
+            if len(errors) > len(snapshots):  # the backup store is down, and thousands of attempts would take hours
                 break
         if errors:
             raise errors[0]
@@ -227,7 +227,7 @@ def path_of(file: IO[bytes]) -> Path:
 
 
 def no_progress(done: int, total: int) -> None:
-    """For callers that show no progress."""
+    """Ignore a progress report, for callers that show none."""
 
 
 def _compressed(parts: Iterable[bytes]) -> Iterator[bytes]:

@@ -74,7 +74,7 @@ class _Stored(NamedTuple):
 
 
 class _Listing(NamedTuple):
-    """What the place has of the cluster's series."""
+    """The objects of the cluster's series in the backup store."""
 
     backups: list[Backup]
     bases: list[BaseSnapshot]
@@ -112,7 +112,7 @@ class AutoBackup(PeriodicTask, Collector):
     def __post_init__(self) -> None:
         super().__init__(self.clock, min(self.every_s / CHECKS_PER_INTERVAL, MAX_CHECK_S))
         self._started_s = 0.0
-        self._has_listed = False  # whether the place could be read since the start
+        self._has_listed = False  # whether the backup store could be read since the start
         self._linked_series = ""  # the last series whose links this process has written
         self._appeared_s: dict[Backup, float] | None = None  # when each was first listed, by the reactor's clock
         self._has_reported_hang = False  # of the current check
@@ -120,7 +120,7 @@ class AutoBackup(PeriodicTask, Collector):
         self._gap_checks_done = 0  # how many of those calls a finished check has dealt with
         self._wanted_key: str | None = None  # the ID that key_changed() was given
         self._written_key: str | None = None  # the ID of the key of this member's last backup
-        self._newest: _Stored | None = None  # in the place, whoever wrote it
+        self._newest: _Stored | None = None  # in the backup store, whoever wrote it
         self._took_s = 0.0  # for the last backup that this member wrote
         self._failures = 0
 
@@ -137,13 +137,13 @@ class AutoBackup(PeriodicTask, Collector):
         self.worker.stop()
 
     def check_changes(self) -> None:
-        """Write a backup out of turn if the newest changes in the place have no snapshot to start from."""
+        """Write an unscheduled backup if the newest log segments have no snapshot to start from."""
         self._gap_checks_wanted += 1
-        self.delay_checks(0)  # changes have just been written, so the place works again
+        self.delay_checks(0)  # changes have just been written, so the backup store works again
         self.check_now()
 
     def key_changed(self, key: str) -> None:
-        """Write a backup out of turn, so that the newest moment can be restored with this key alone.
+        """Write an unscheduled backup, so that the newest state can be restored with the new key alone.
 
         Each member does so, because another one may have shipped changes with a former key until now.
         """
@@ -191,7 +191,7 @@ class AutoBackup(PeriodicTask, Collector):
         _log.error("the automatic backup failed: {reason}", reason=reason)
 
     def collect(self) -> Iterator[Metric]:
-        """The metrics; time and size are those of the newest backup in the place, whichever member wrote it."""
+        """The metrics; time and size are those of the newest stored backup, whichever member wrote it."""
         taken_s = self._newest.backup.taken_s if self._newest else 0
         size_bytes = self._newest.size_bytes if self._newest else 0
         text = "Interval between automatic backups."
@@ -216,7 +216,7 @@ class AutoBackup(PeriodicTask, Collector):
         return applier.series
 
     async def _link_to_parents(self, series: str) -> None:
-        """Record in the place which series this one was made from, so that a restore knows which one is newer."""
+        """Record in the backup store which series this one was made from, so that a restore knows the newer one."""
         if self._linked_series == series:
             return
         meta = await self.state.database.run_after_flush(lambda backend: backend.records(Bucket.META))
@@ -273,7 +273,7 @@ class AutoBackup(PeriodicTask, Collector):
         if await self._went_back_in_time(series):
             return  # the shipper is about to begin a new series
         await self._make_room()
-        stored = await self._copy_to_place()
+        stored = await self._copy_to_store()
         if stored is None:
             return
         self._newest = stored
@@ -291,7 +291,7 @@ class AutoBackup(PeriodicTask, Collector):
             _log.error("the automatic backup was written, but cleaning up after it failed: {error}", error=error)
 
     async def _went_back_in_time(self, series: str) -> bool:
-        """Catch up with the cluster, and return whether the place has changes that the cluster lacks."""
+        """Catch up with the cluster, and return whether the backups have changes that the cluster lacks."""
         applier = self.state.applier
         later = await self.worker.run(self.archive.pieces, series, reaching=applier.applied_index + 1)
         await self.reads.until_readable()
@@ -304,8 +304,8 @@ class AutoBackup(PeriodicTask, Collector):
                 await self.worker.run(self.archive.prune, self._newest.backup, self.keep)
         await self.worker.run(self._check_space, self.quota.size.total)
 
-    async def _copy_to_place(self) -> _Stored | None:
-        """Copy the state to a temporary file, and that to the place. Returns None if the task was stopped."""
+    async def _copy_to_store(self) -> _Stored | None:
+        """Copy the state to a temporary file, and upload that. Returns None if the task was stopped."""
         began_s = self.wall_s()
         with explained(self.data_dir):
             copy = await copy_state(self.state, self.data_dir, wanted=lambda: bool(self.running), pause_s=PAUSE_S)
@@ -356,8 +356,8 @@ class AutoBackup(PeriodicTask, Collector):
 
     def _ends_with_gap(self, series: str) -> bool:
         """Whether the newest changes have no snapshot to start from."""
-        spans = recovery_windows(self.archive, series)
-        return bool(spans) and not spans[-1].can_be_continued
+        windows = recovery_windows(self.archive, series)
+        return bool(windows) and not windows[-1].can_be_continued
 
     def _check_space(self, size_bytes: int) -> None:
         """Fail before the temporary copy could fill the disk that the member needs for its log.

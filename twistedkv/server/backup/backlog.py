@@ -31,12 +31,12 @@ class ShippingBacklog:
     """Batches of entries in the order of the log, within a limit of memory. An installed snapshot leaves a hole.
 
     When the limit is reached, the oldest entries are dropped at once. Two kinds of entries are never dropped: those
-    that are being written, because the thread would keep them in memory anyway, and the newest one, because the piece
+    that are being written, because the thread would keep them in memory anyway, and the newest one, because the segment
     with that entry is what reveals the gap.
 
     Attributes:
         size_bytes: the memory of all entries, including those that are being written. It never exceeds
-            :attr:`limit_bytes`. The thread that writes a piece also has one encoded copy of that piece.
+            :attr:`limit_bytes`. The thread that writes a segment also has one encoded copy of that segment.
     """
 
     def __init__(self) -> None:
@@ -97,14 +97,14 @@ class ShippingBacklog:
 
     @contextmanager
     def writing(self, piece_bytes: int, before: int | None) -> Iterator[Sequence[AppliedBatch]]:
-        """The oldest batches, for one piece. They are removed if the block succeeds, and not dropped meanwhile.
+        """The oldest batches, for one segment. They are removed if the block succeeds, and not dropped meanwhile.
 
-        The piece ends at a hole, or with the batch by which it exceeds ``piece_bytes``.
+        The segment ends at a hole, or with the batch by which it exceeds ``piece_bytes``.
 
         Args:
             before: an index at which the backups continue. Batches that begin there or later are left out.
         """
-        self._writing = self._count_for_piece(piece_bytes, before)
+        self._writing = self._count_for_segment(piece_bytes, before)
         try:
             yield self._batches[: self._writing]
             self._remove(0, self._writing)
@@ -113,7 +113,7 @@ class ShippingBacklog:
             if self.size_bytes > MAX_BYTES:
                 self._drop_oldest()
 
-    def _count_for_piece(self, piece_bytes: int, before: int | None) -> int:
+    def _count_for_segment(self, piece_bytes: int, before: int | None) -> int:
         size_bytes = 0
         following = self.oldest.first
         for count, batch in enumerate(self._batches):

@@ -1,4 +1,4 @@
-"""Finds out what the name in a command means: a file, one object of a bucket, or a place with many backups."""
+"""Resolves the name in a command to a file, one object of a bucket, or a whole backup store."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from twistedkv.server.backup.store import BackupError, BackupStore, DirectorySto
 
 
 class BackupLocation(NamedTuple):
-    """A whole place, or a single snapshot in a bucket."""
+    """A whole backup store, or a single snapshot in a bucket."""
 
     place: BackupStore
     name: str = ""  # of the single snapshot
@@ -24,10 +24,10 @@ class BackupLocation(NamedTuple):
 
 
 def locate(where: str, *, wants_place: bool) -> BackupLocation | None:
-    """What a path or an ``s3://`` URL means; None for a path that is not a directory. May block.
+    """Resolve a path or an ``s3://`` URL; None for a path that is not a directory. May block.
 
     Args:
-        wants_place: the command has an option that only makes sense for a whole place.
+        wants_place: the command has an option that only makes sense for a whole backup store.
 
     Raises:
         BackupError: the URL is invalid, or ``wants_place`` is true and the bucket cannot be listed.

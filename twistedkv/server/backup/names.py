@@ -1,14 +1,14 @@
-"""The objects in a place, and their names. The names alone tell what can be restored.
+"""The names of the objects in a backup store. The names alone tell what can be restored.
 
 A snapshot's name is like ``twistedkv-20261224T050000Z-r1234-8e9e05c52164694d-cdf818194e3a8c32-5be1f0a29c7d3e48.db``:
 time in UTC, revision, the IDs of the member and its cluster, as ``endpoint status`` prints them, and the cluster's
 series. A snapshot has the format of ``snapshot save``; a compressed one ends with ``.db.gz``. The time may be wrong.
 
-Several clusters can share a place. Their IDs follow from their URLs and are often equal, but the series is random
-(:mod:`twistedkv.state.cluster.levels`). Backups of etcd and of earlier releases have none. Their cluster is unknown,
-so a cluster with a series neither counts nor deletes them.
+Several clusters can share a backup store. Their IDs follow from their URLs and are often equal, but the series is
+random (:mod:`twistedkv.state.cluster.levels`). Backups of etcd and of earlier releases have none. Their cluster is
+unknown, so a cluster with a series neither counts nor deletes them.
 
-The folder ``changes/SERIES`` has the *pieces* of the log. For each snapshot it also has an empty object, the *base*,
+The folder ``changes/SERIES`` has the *segments* of the log. For each snapshot it also has an empty object, the *base*,
 whose name says where in the log the snapshot is. Another empty object, a *link*, names the series that this one was
 made from.
 """
@@ -24,7 +24,7 @@ from twistedkv.server.backup.store import INCOMPLETE
 
 DATABASE: Final = ".db"
 COMPRESSED: Final = ".gz"
-BEFORE_BASES: Final = "base"  # the names of pieces sort before this, because they begin with a digit
+BEFORE_BASES: Final = "base"  # the names of segments sort before this, because they begin with a digit
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 _SNAPSHOT: Final = re.compile(
@@ -32,7 +32,7 @@ _SNAPSHOT: Final = re.compile(
     r"-(?P<member>[0-9a-f]{1,16})-(?P<cluster>[0-9a-f]{1,16})(?:-(?P<series>[0-9a-f]{16}))?"
     r"\.db(?:\.gz)?(?:\.part)?"
 )
-_PIECE: Final = re.compile(
+_SEGMENT: Final = re.compile(
     r"(?P<last>\d{20})-(?P<first>\d+)-r(?P<revision>\d+)-t(?P<time_ms>\d+)"
     r"-(?P<checksum>[0-9a-f]{8})-(?P<member>[0-9a-f]{1,16})\.gz(?:\.part)?"
 )
@@ -41,7 +41,7 @@ _LINK: Final = re.compile(r"follows-(?P<parent>[0-9a-f]{16})-(?P<last>\d+)-t(?P<
 
 
 class Backup(NamedTuple):
-    """A snapshot in the place. Backups sort by time."""
+    """A snapshot in the backup store. Backups sort by time."""
 
     taken_s: float  # since 1970
     revision: int
@@ -76,7 +76,7 @@ class Backup(NamedTuple):
 
     @property
     def is_compressed(self) -> bool:
-        """Whether the name says so."""
+        """Whether the name ends like that of a compressed snapshot."""
         return self.name.removesuffix(INCOMPLETE).endswith(COMPRESSED)
 
     @property
@@ -86,7 +86,7 @@ class Backup(NamedTuple):
 
 
 class PendingSnapshot(NamedTuple):
-    """What is known of a snapshot that is not in a place yet."""
+    """The metadata of a snapshot that is not in a backup store yet."""
 
     began_s: float  # since 1970
     done_s: float  # a time at which it had been taken
@@ -97,7 +97,7 @@ class PendingSnapshot(NamedTuple):
     series: str  # empty if the cluster has none
 
     def as_backup(self, *, is_compressed: bool) -> Backup:
-        """The snapshot with its name."""
+        """Return the :class:`Backup` that names this snapshot in a backup store."""
         time = datetime.fromtimestamp(self.began_s, UTC).strftime(_TIME)
         member = f"{self.member_id:x}"
         cluster = f"{self.cluster_id:x}"
@@ -135,7 +135,7 @@ class BaseSnapshot(NamedTuple):
 
 
 class SeriesLink(NamedTuple):
-    """Says that a series was made from another one, for example by a restore."""
+    """A marker that a series was made from another one, for example by a restore."""
 
     parent: str  # the other series
     last: int  # the index up to which this series has the changes of the other one
@@ -156,7 +156,7 @@ class SeriesLink(NamedTuple):
 
 
 class LogSegment(NamedTuple):
-    """Consecutive entries of the log; see :mod:`twistedkv.server.backup.segments`. Pieces may overlap."""
+    """A stored run of log entries; see :mod:`twistedkv.server.backup.segments`. Segments may overlap."""
 
     last: int  # index, inclusive
     first: int
@@ -167,8 +167,8 @@ class LogSegment(NamedTuple):
 
     @classmethod
     def named(cls, name: str) -> LogSegment | None:
-        """The piece with this name in the folder of a series, which may be incomplete; None for any other object."""
-        found = _PIECE.fullmatch(name)
+        """The segment with this name in the folder of a series, which may be incomplete; None for any other object."""
+        found = _SEGMENT.fullmatch(name)
         if found is None:
             return None
         return cls(
@@ -187,12 +187,12 @@ class LogSegment(NamedTuple):
         return f"{indexes}-r{self.revision}-t{self.time_ms}-{self.checksum:08x}-{self.member:x}{COMPRESSED}"
 
     def continues(self, index: int) -> bool:
-        """Whether this piece has the entry that follows the one at ``index``."""
+        """Whether this segment has the entry that follows the one at ``index``."""
         return self.first <= index + 1 <= self.last
 
 
 class SnapshotPosition(NamedTuple):
-    """Sorts the snapshots of a series by the log. The time only decides between snapshots of the same state."""
+    """The sort key of a snapshot: its position in the log, and its time only among snapshots of the same state."""
 
     revision: int
     last: int
@@ -217,5 +217,5 @@ def folder_of(series: str) -> str:
 
 
 def before_pieces(last: int) -> str:
-    """A name that sorts right before the names of all pieces that end at the index ``last`` or later."""
+    """A name that sorts right before the names of all segments that end at the index ``last`` or later."""
     return f"{last:020}"

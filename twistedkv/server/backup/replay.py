@@ -1,4 +1,4 @@
-"""Makes a snapshot of any moment from an earlier snapshot and the changes after it.
+"""Rebuilds the state at a restore point from an earlier snapshot and the log segments after it.
 
 The entries are applied in a temporary database that has the members and the version of the original cluster, because
 the results of entries depend on those. The outcome is an ordinary snapshot, which is then restored like any other.
@@ -47,19 +47,19 @@ _CACHE_BYTES: Final = 8 << 20  # of values; few entries read any
 
 
 class RestoredState(NamedTuple):
-    """Which state a restore has reached."""
+    """The state that a restore has reached."""
 
     series: str
     moment: RestorePoint  # its time is that of the last change, or of the snapshot
     requested_ms: int | None  # the target, if that was a time
-    next_ms: int | None  # this and the following are as in Plan
+    next_ms: int | None  # this and the following are as in RestorePlan
     is_vague: bool
     has_clock_step: bool
     others: tuple[SeriesHistory, ...]
 
 
 class RebuiltSnapshot(NamedTuple):
-    """The result of :func:`rebuilt`."""
+    """A temporary snapshot of a restore's target, as made by :func:`rebuilt`."""
 
     path: Path  # of a verified database, which may have no checksum
     authority: dict[str, str]  # the files of the CA in the snapshot that it was made from
@@ -78,7 +78,7 @@ def rebuilt(
 
     Raises:
         AmbiguousError: see :func:`choose`.
-        BackupError: an object that it needs is missing or damaged; the message names it.
+        BackupError: an object that it needs is missing or corrupt; the message names it.
         BackendError, OSError: the temporary files cannot be written.
     """
     plan = choose(archive, target, series)
@@ -101,7 +101,7 @@ def rebuilt(
         def show_share(done: int, total: int) -> None:
             progress(size_bytes * done // total, size_bytes)
 
-        restored = _restored(plan, target, _apply_pieces(archive, plan, backend, config, show_share))
+        restored = _restored(plan, target, _apply_segments(archive, plan, backend, config, show_share))
 
         with closing(StateCopy(directory, is_encrypted=is_encrypted)) as copy:
             copy.begin(backend, now_ns=0)
@@ -148,18 +148,18 @@ def _database_in(directory: Path, keyring: Keyring | None) -> Backend:
     return encrypted(SQLBackend(SQLite(url)), keyring)
 
 
-def _apply_pieces(
+def _apply_segments(
     archive: BackupArchive, plan: RestorePlan, backend: Backend, config: Config, progress: OnProgress
 ) -> RestorePoint:
-    """Bring a database with the snapshot of the plan to the target. The progress counts pieces."""
+    """Bring a database with the snapshot of the plan to the target. The progress counts segments."""
     options: dict[str, Any] = read_piece(archive, plan.series, plan.pieces[0]).options
     config = replace(config, value_cache_bytes=_CACHE_BYTES, **options)
     replay = _Replay(backend, config, plan.snapshot.moment, plan.target)
-    for done, piece in enumerate(plan.pieces, 1):
+    for done, segment in enumerate(plan.pieces, 1):
         try:
-            replay.apply(piece, read_piece(archive, plan.series, piece).changes)
+            replay.apply(segment, read_piece(archive, plan.series, segment).changes)
         except (ValueError, MustStopError) as error:
-            name = f"{archive.place}/{folder_of(plan.series)}{piece.name}"
+            name = f"{archive.place}/{folder_of(plan.series)}{segment.name}"
             raise BackupError(f"cannot apply {name}: {error}") from error
         except BackupError as error:
             raise BackupError(f"{error}; {replay.moment.option} restores {replay.moment}") from error
@@ -182,11 +182,11 @@ class _Replay:
 
     @property
     def moment(self) -> RestorePoint:
-        """The state that was reached."""
+        """The restore point that was reached."""
         return RestorePoint(self._applier.applied_index, self._applier.store.revision, self._clock.time_ms)
 
-    def apply(self, piece: LogSegment, changes: Iterator[LoggedEntry]) -> None:
-        """Apply the new entries of a piece, up to the target.
+    def apply(self, segment: LogSegment, changes: Iterator[LoggedEntry]) -> None:
+        """Apply the new entries of a segment, up to the target.
 
         Raises:
             ValueError: the entries are from another history, or do not follow those before.
@@ -196,7 +196,7 @@ class _Replay:
             entry = change.entry
             if entry.index == applier.applied_index and entry.term != applier.applied_term:
                 raise ValueError(f"its entry {entry.index} is from another history")
-            if entry.index <= applier.applied_index:  # pieces overlap each other and the snapshot
+            if entry.index <= applier.applied_index:  # segments overlap each other and the snapshot
                 continue
             if store.revision == target.revision or applier.applied_index == target.last:
                 return
@@ -204,8 +204,10 @@ class _Replay:
                 raise ValueError(f"its entry {entry.index} does not follow the entry {applier.applied_index}")
             self._clock.time_ms = change.time_ms
             self._offline.apply(entry)
-        if store.revision != piece.revision:
-            raise ValueError(f"it leads to revision {store.revision}, not {piece.revision}; it is from another history")
+        if store.revision != segment.revision:
+            raise ValueError(
+                f"it leads to revision {store.revision}, not {segment.revision}; it is from another history"
+            )
 
     def flush(self) -> None:
         """Write all changes to the database."""
@@ -214,7 +216,7 @@ class _Replay:
 
 @dataclass(slots=True)
 class _ReplayedClock:
-    """Shows the time of the last change. It is no part of _Replay, so that no cycle keeps the keys in memory."""
+    """A clock at the time of the last change. Separate from _Replay, so that no cycle keeps the keys in memory."""
 
     time_ms: int
 

@@ -25,11 +25,11 @@ from twistedkv.server.backup.windows import (
 )
 
 SKEW_MS: Final = 1000  # times that go back by no more than this are a normal difference between the members' clocks
-_PIECE_MS: Final = 3_600_000  # far more than the time between the first and the last entry of a usual piece
+_SEGMENT_MS: Final = 3_600_000  # far more than the time between the first and the last entry of a usual segment
 
 
 class RestoreCandidate(NamedTuple):
-    """One of the things that a request could mean."""
+    """One of the states that an ambiguous restore request could mean."""
 
     series: str
     target: RestoreTarget
@@ -38,7 +38,7 @@ class RestoreCandidate(NamedTuple):
 
 
 class AmbiguousError(BackupError):
-    """It is not certain which state is meant. The message lists the choices.
+    """A restore request matches several states. The message lists the candidates.
 
     Attributes:
         reason: the message without that list.
@@ -52,40 +52,40 @@ class AmbiguousError(BackupError):
 
 
 class SeriesHistory(NamedTuple):
-    """All that a place has of one series."""
+    """The recovery windows and parent links of one series."""
 
     series: str
-    spans: list[RecoveryWindow]  # in the order of the log
+    windows: list[RecoveryWindow]  # in the order of the log
     links: list[SeriesLink]  # oldest first
 
     def __str__(self) -> str:
-        text = f"{self.spans[0].start} to {self.end}"
+        text = f"{self.windows[0].start} to {self.end}"
         parents = sorted({link.parent for link in self.links})
         return f"{text}, made from {' and '.join(parents)}" if parents else text
 
     @property
     def end(self) -> RestorePoint:
-        """The newest moment."""
-        return self.spans[-1].end
+        """The newest restore point."""
+        return self.windows[-1].end
 
     @property
     def cluster(self) -> str:
         """The ID of the cluster, in hex."""
-        return next(snapshot.backup.cluster for span in self.spans for snapshot in span.snapshots)
+        return next(snapshot.backup.cluster for window in self.windows for snapshot in window.snapshots)
 
     @property
     def earliest_ms(self) -> int:
         """The earliest time at which the series is known to have existed, even if those backups were deleted."""
         times = [link.time_ms for link in self.links]
-        for span in self.spans:
-            times += [snapshot.moment.time_ms for snapshot in span.snapshots]
-            times += [segment.time_ms for segment in span.pieces]
+        for window in self.windows:
+            times += [snapshot.moment.time_ms for snapshot in window.snapshots]
+            times += [segment.time_ms for segment in window.pieces]
         return min(times)
 
     def replaces(self, other: SeriesHistory) -> bool:
-        """Whether this series was made from the other one after that had ended, and has taken its place.
+        """Whether this series was made from the other one after that had ended, and has replaced it.
 
-        A series that lacks the last changes of the other one, and has none of its own, may have been only a trial.
+        A series that lacks the last changes of the other one, and has none of its own, may have been only a test.
         """
         links = [link for link in self.links if link.parent == other.series]
         if not links:
@@ -93,7 +93,7 @@ class SeriesHistory(NamedTuple):
         has_all_changes = 0 < other.end.last <= max(link.last for link in links)
         if has_all_changes and self.cluster == other.cluster:  # the cluster has only changed its series
             return True
-        has_own_changes = self.end.revision > self.spans[0].start.revision
+        has_own_changes = self.end.revision > self.windows[0].start.revision
         had_ended = other.end.time_ms <= links[0].time_ms + SKEW_MS
         return had_ended and (has_all_changes or has_own_changes)
 
@@ -109,16 +109,16 @@ class RestorePlan(NamedTuple):
     next_ms: int | None = None  # the time of the next change, if a time was requested and the backups have a next one
     is_vague: bool = False  # the next changes have no exact time, and may have been made before the requested time
     has_clock_step: bool = False  # a time was requested, and the times of the series go back somewhere
-    others: tuple[SeriesHistory, ...] = ()  # the other series in the place
+    others: tuple[SeriesHistory, ...] = ()  # the other series in the backup store
 
 
 def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> RestorePlan:
-    """The last snapshot before the target, and the pieces that lead from there to the target.
+    """Plan a restore: the last snapshot before the target, and the log segments from there to the target.
 
-    A time after the end of a series means that end, because a cluster without changes writes no pieces.
+    A time after the end of a series means that end, because a cluster without changes writes no segments.
 
     Raises:
-        AmbiguousError: several series could be meant, or several moments have the time.
+        AmbiguousError: several series could be meant, or several restore points have the time.
         BackupError: the target is in a gap or outside the backups.
     """
     histories = _histories(archive, series)
@@ -134,7 +134,7 @@ def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> R
 def newest_snapshot(archive: BackupArchive, series: str = "") -> Backup:
     """The snapshot that is last in the log of the series that :func:`choose` takes. Raises as that function does."""
     history = _choose_history(str(archive.place), _histories(archive, series), RestoreTarget())
-    restorable = [window for window in history.spans if window.snapshots]
+    restorable = [window for window in history.windows if window.snapshots]
     return restorable[-1].snapshots[-1].backup
 
 
@@ -144,97 +144,98 @@ def newest_snapshot(archive: BackupArchive, series: str = "") -> Backup:
 def _histories(archive: BackupArchive, series: str) -> list[SeriesHistory]:
     """The named series or all of them, by the time of their ends."""
     grouped = {
-        name: list(spans) for name, spans in groupby(recovery_windows(archive, series), key=lambda span: span.series)
+        name: list(windows)
+        for name, windows in groupby(recovery_windows(archive, series), key=lambda window: window.series)
     }
     histories = []
-    for name, spans in grouped.items():
-        if any(window.snapshots for window in spans):
+    for name, windows in grouped.items():
+        if any(window.snapshots for window in windows):
             links = [link for link in read_links(archive, name) if link.parent in grouped]
-            histories.append(SeriesHistory(name, spans, links))
+            histories.append(SeriesHistory(name, windows, links))
     if not histories:
         raise BackupError(f"{archive.place} has no snapshot" + (f" of the series {series}" if series else ""))
     return sorted(histories, key=lambda history: history.end.time_ms)
 
 
-def _choose_history(place: str, histories: list[SeriesHistory], target: RestoreTarget) -> SeriesHistory:
+def _choose_history(location: str, histories: list[SeriesHistory], target: RestoreTarget) -> SeriesHistory:
     if target.time_ms is None:
-        begun = [history for history in histories if not target.is_before(history.spans[0].start)]
+        begun = [history for history in histories if not target.is_before(history.windows[0].start)]
     else:
         begun = [history for history in histories if history.earliest_ms <= target.time_ms]
     if not begun:
-        raise BackupError(f"the backups in {place} begin later, at {_earliest(histories)}")
+        raise BackupError(f"the backups in {location} begin later, at {_earliest(histories)}")
 
     if target.is_position:
         candidates = [history for history in begun if not target.is_after(history.end)]
     else:
-        candidates = [history for history in begun if not _has_given_way(history, begun, target)]
+        candidates = [history for history in begun if not _was_replaced(history, begun, target)]
     candidates = candidates or begun
     if len(candidates) > 1:
         choices = [
             RestoreCandidate(match.series, target, f"--series {match.series}", str(match)) for match in candidates
         ]
-        raise AmbiguousError(f"{place} has {len(choices)} possible histories", choices)
+        raise AmbiguousError(f"{location} has {len(choices)} possible histories", choices)
     return candidates[0]
 
 
-def _has_given_way(history: SeriesHistory, others: list[SeriesHistory], target: RestoreTarget) -> bool:
-    """Whether a series had ended by the target, and another one had taken its place."""
+def _was_replaced(history: SeriesHistory, others: list[SeriesHistory], target: RestoreTarget) -> bool:
+    """Whether a series had ended by the target, and another one had replaced it."""
     return not target.is_before(history.end) and any(other.replaces(history) for other in others)
 
 
 def _earliest(histories: list[SeriesHistory]) -> RestorePoint:
-    return min((history.spans[0].start for history in histories), key=lambda start: start.time_ms)
+    return min((history.windows[0].start for history in histories), key=lambda start: start.time_ms)
 
 
 def _with_printed_time(target: RestoreTarget, histories: list[SeriesHistory]) -> RestoreTarget:
-    """Times are printed in whole seconds. So the time that is printed for the earliest moment means that moment."""
+    """Map the printed time of the earliest restore point, which has whole seconds, to that exact point."""
     earliest_ms = _earliest(histories).time_ms
     printed_ms = earliest_ms - earliest_ms % 1000
     return RestoreTarget(time_ms=earliest_ms) if target.time_ms == printed_ms else target
 
 
-# --- a revision, an index, or the newest moment --------------------------------------------------------------
+# --- a revision, an index, or the newest restore point -------------------------------------------------------
 
 
-def _plan_for_position(place: str, history: SeriesHistory, target: RestoreTarget) -> RestorePlan:
-    begun = [window for window in history.spans if not target.is_before(window.start)]
+def _plan_for_position(location: str, history: SeriesHistory, target: RestoreTarget) -> RestorePlan:
+    begun = [window for window in history.windows if not target.is_before(window.start)]
     if target.last is not None:
         # The index of a snapshot without a base is unknown.
         begun = [window for window in begun if window.end.last] or begun
-    span = begun[-1]
-    is_beyond = target.is_after(span.end)
-    if not span.snapshots or (is_beyond and span is not history.spans[-1]):
-        raise _gap(place, history, span)
+    window = begun[-1]
+    is_beyond = target.is_after(window.end)
+    if not window.snapshots or (is_beyond and window is not history.windows[-1]):
+        raise _gap(location, history, window)
     if is_beyond and target.is_position:
-        raise BackupError(f"the backups in {place} end earlier, at {span.end}")
-    return _plan(span, target, time_ms=None if target.is_position else span.end.time_ms)
+        raise BackupError(f"the backups in {location} end earlier, at {window.end}")
+    return _plan(window, target, time_ms=None if target.is_position else window.end.time_ms)
 
 
-def _plan(span: RecoveryWindow, target: RestoreTarget, time_ms: int | None) -> RestorePlan:
-    usable = [snapshot for snapshot in span.snapshots if target.can_start_from(snapshot.moment)]
-    snapshot = usable[-1] if usable else span.snapshots[0]
+def _plan(window: RecoveryWindow, target: RestoreTarget, time_ms: int | None) -> RestorePlan:
+    usable = [snapshot for snapshot in window.snapshots if target.can_start_from(snapshot.moment)]
+    snapshot = usable[-1] if usable else window.snapshots[0]
     pieces = []
     reached = snapshot.moment
-    for piece in covering(span.pieces, reached.last):
+    for segment in covering(window.pieces, reached.last):
         if not target.is_after(reached):
             break
-        pieces.append(piece)
-        reached = RestorePoint.after(piece)
-    return RestorePlan(span.series, snapshot, pieces, target, time_ms)
+        pieces.append(segment)
+        reached = RestorePoint.after(segment)
+    return RestorePlan(window.series, snapshot, pieces, target, time_ms)
 
 
-def _gap(place: str, history: SeriesHistory, span: RecoveryWindow) -> BackupError:
-    """The error for a moment in the gap that follows a span, or in a span that has no snapshot."""
-    following = history.spans.index(span) + 1
-    earlier = [window for window in history.spans[:following] if window.snapshots]
-    later = [window for window in history.spans[following:] if window.snapshots]
+def _gap(location: str, history: SeriesHistory, window: RecoveryWindow) -> BackupError:
+    """The error for a target in the gap after a recovery window, or in a window that has no snapshot."""
+    following = history.windows.index(window) + 1
+    earlier = [window for window in history.windows[:following] if window.snapshots]
+    later = [window for window in history.windows[following:] if window.snapshots]
     text = "no snapshot comes before these changes"
     if earlier:
         end = earlier[-1].end
         text = f"the changes after {end} are missing; {end.option} restores that moment"
     if later:
         text += f"; the backups continue at {later[0].start}"
-    return BackupError(f"{place} has a gap: {text}")
+    return BackupError(f"{location} has a gap: {text}")
 
 
 # --- a time --------------------------------------------------------------------------------------------------
@@ -243,77 +244,79 @@ def _gap(place: str, history: SeriesHistory, span: RecoveryWindow) -> BackupErro
 class _Mark(NamedTuple):
     """A position in the log, and the time at which a member's clock saw the cluster there."""
 
-    span: RecoveryWindow
-    last: int  # as in Moment
+    window: RecoveryWindow
+    last: int  # as in RestorePoint
     time_ms: int  # the position had been reached by then
     earliest_ms: int  # it was not left before then; 0 if that is unknown
 
     @property
     def target(self) -> RestoreTarget:
         """The position as a target."""
-        return RestoreTarget(last=self.last) if self.last else RestoreTarget(revision=self.span.start.revision)
+        return RestoreTarget(last=self.last) if self.last else RestoreTarget(revision=self.window.start.revision)
 
 
 def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int) -> RestorePlan:
-    place = str(archive.place)
-    marks = [mark for span in history.spans for mark in _marks_of(archive, span, time_ms)]
+    location = str(archive.place)
+    marks = [mark for window in history.windows for mark in _marks_of(archive, window, time_ms)]
     runs = _runs(marks)
     fitting = _fitting(runs, time_ms)
     if not fitting:
-        raise BackupError(f"the backups in {place} begin later, at {history.spans[0].start}")
+        raise BackupError(f"the backups in {location} begin later, at {history.windows[0].start}")
 
     restorable = [mark for mark in fitting if not _is_in_gap(history, mark, time_ms)]
     if not restorable:
-        raise _gap(place, history, fitting[-1].span)
+        raise _gap(location, history, fitting[-1].window)
     may_begin_later = marks[0].earliest_ms > time_ms + SKEW_MS
     if len(fitting) > 1 or may_begin_later:
-        reason = f"a member's clock was wrong, so the backups in {place} do not tell the state at {time_text(time_ms)}"
-        raise AmbiguousError(reason, [_choice_of(mark, _following(marks, mark)) for mark in restorable])
+        reason = (
+            f"a member's clock was wrong, so the backups in {location} do not tell the state at {time_text(time_ms)}"
+        )
+        raise AmbiguousError(reason, [_candidate_of(mark, _following(marks, mark)) for mark in restorable])
 
     (mark,) = fitting
     seen_ms = [taken_ms for taken_ms in _snapshot_times(mark) if taken_ms <= time_ms]
-    plan = _plan(mark.span, mark.target, time_ms=max([mark.time_ms, *seen_ms]))
+    plan = _plan(mark.window, mark.target, time_ms=max([mark.time_ms, *seen_ms]))
     following = _following(marks, mark)
     if following is not None:
         plan = plan._replace(next_ms=following.time_ms, is_vague=not following.earliest_ms)
     return plan._replace(has_clock_step=len(runs) > 1)
 
 
-def _marks_of(archive: BackupArchive, span: RecoveryWindow, time_ms: int) -> list[_Mark]:
-    """The marks of a span in the order of the log: one for each piece, or for each entry where that can matter.
+def _marks_of(archive: BackupArchive, window: RecoveryWindow, time_ms: int) -> list[_Mark]:
+    """The marks of a window in the order of the log: one for each segment, or for each entry where that can matter.
 
-    There may be ten thousand pieces, so only those around ``time_ms`` and around the steps of a clock are read.
+    There may be ten thousand segments, so only those around ``time_ms`` and around the steps of a clock are read.
     """
-    if not span.snapshots:
-        return [_end_of(span, segment) for segment in span.pieces]
-    start = span.snapshots[0]
-    marks = [_Mark(span, start.moment.last, start.moment.time_ms, int(start.backup.taken_s * 1000))]
-    for number, piece in enumerate(span.pieces):
+    if not window.snapshots:
+        return [_end_of(window, segment) for segment in window.pieces]
+    start = window.snapshots[0]
+    marks = [_Mark(window, start.moment.last, start.moment.time_ms, int(start.backup.taken_s * 1000))]
+    for number, segment in enumerate(window.pieces):
         before = marks[-1]
-        after = span.pieces[min(number + 1, len(span.pieces) - 1)]
-        has_time = before.earliest_ms <= time_ms < piece.time_ms
-        steps_into = _steps_back(before.earliest_ms, piece.time_ms) and piece.time_ms < time_ms + _PIECE_MS
-        steps_out = _steps_back(piece.time_ms, after.time_ms) and after.time_ms < time_ms + _PIECE_MS
+        after = window.pieces[min(number + 1, len(window.pieces) - 1)]
+        has_time = before.earliest_ms <= time_ms < segment.time_ms
+        steps_into = _steps_back(before.earliest_ms, segment.time_ms) and segment.time_ms < time_ms + _SEGMENT_MS
+        steps_out = _steps_back(segment.time_ms, after.time_ms) and after.time_ms < time_ms + _SEGMENT_MS
         if not (has_time or steps_into or steps_out):
-            marks.append(_end_of(span, piece))
+            marks.append(_end_of(window, segment))
             continue
         try:
-            marks += _marks_in(archive, span, piece, after=before.last)
+            marks += _marks_in(archive, window, segment, after=before.last)
         except BackupError as error:
-            if max(before.time_ms, piece.time_ms) > time_ms:
+            if max(before.time_ms, segment.time_ms) > time_ms:
                 raise BackupError(f"{error}; {before.target.option} restores the moment before it") from error
-            marks.append(_end_of(span, piece))  # the restore may start from a later snapshot, and not need it
+            marks.append(_end_of(window, segment))  # the restore may start from a later snapshot, and not need it
     return marks
 
 
-def _end_of(span: RecoveryWindow, piece: LogSegment) -> _Mark:
-    return _Mark(span, piece.last, piece.time_ms, earliest_ms=piece.time_ms)
+def _end_of(window: RecoveryWindow, segment: LogSegment) -> _Mark:
+    return _Mark(window, segment.last, segment.time_ms, earliest_ms=segment.time_ms)
 
 
-def _marks_in(archive: BackupArchive, span: RecoveryWindow, piece: LogSegment, after: int) -> Iterator[_Mark]:
-    for change in read_piece(archive, span.series, piece).changes:
+def _marks_in(archive: BackupArchive, window: RecoveryWindow, segment: LogSegment, after: int) -> Iterator[_Mark]:
+    for change in read_piece(archive, window.series, segment).changes:
         if change.entry.index > after:
-            yield _Mark(span, change.entry.index, change.time_ms, change.time_ms if change.is_exact else 0)
+            yield _Mark(window, change.entry.index, change.time_ms, change.time_ms if change.is_exact else 0)
 
 
 def _steps_back(earlier_ms: int, later_ms: int) -> bool:
@@ -362,30 +365,30 @@ def _last_before(run: list[_Mark], time_ms: int) -> _Mark | None:
 
 
 def _following(marks: list[_Mark], mark: _Mark) -> _Mark | None:
-    return next((later for later in marks if later.span is mark.span and later.last > mark.last), None)
+    return next((later for later in marks if later.window is mark.window and later.last > mark.last), None)
 
 
 def _snapshot_times(mark: _Mark) -> list[int]:
     """The times of the snapshots that show that the cluster was still at this position."""
-    return [snapshot.moment.time_ms for snapshot in mark.span.snapshots if snapshot.moment.last == mark.last]
+    return [snapshot.moment.time_ms for snapshot in mark.window.snapshots if snapshot.moment.last == mark.last]
 
 
 def _is_in_gap(history: SeriesHistory, mark: _Mark, time_ms: int) -> bool:
     """Whether the changes that were made between a mark and the time may be missing."""
-    span = mark.span
-    if not span.snapshots:
+    window = mark.window
+    if not window.snapshots:
         return True
-    if span is history.spans[-1] or mark.last < span.end.last:
+    if window is history.windows[-1] or mark.last < window.end.last:
         return False
-    continues_ms = history.spans[history.spans.index(span) + 1].start.time_ms
+    continues_ms = history.windows[history.windows.index(window) + 1].start.time_ms
     return not any(time_ms <= at_ms <= continues_ms for at_ms in (mark.time_ms, *_snapshot_times(mark)))
 
 
-def _choice_of(mark: _Mark, following: _Mark | None) -> RestoreCandidate:
+def _candidate_of(mark: _Mark, following: _Mark | None) -> RestoreCandidate:
     description = f"the state at {time_text(mark.time_ms)}, "
     if following is None:
         description += "after the last change"
     else:
         description += f"before a change that is dated {time_text(following.time_ms)}"
-    series = mark.span.series
+    series = mark.window.series
     return RestoreCandidate(series, mark.target, f"--series {series} {mark.target.option}", description)

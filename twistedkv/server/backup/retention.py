@@ -1,4 +1,4 @@
-"""Decides from the names in a place which objects ``--backup-keep`` no longer keeps.
+"""Decides from object names which backups ``--backup-keep`` no longer keeps.
 
 The position in the log says which backups are the newest. Their times only say to which hour, day and week they belong.
 """
@@ -22,7 +22,7 @@ _TRUSTED_AFTER_S: Final = 2 * _DAY_S
 
 
 class RetentionDecision(NamedTuple):
-    """What retention does with the snapshots in a place."""
+    """Which snapshots in a backup store are deleted, and which are kept."""
 
     surplus: list[str]  # the names of those to be deleted
     remaining: set[str]  # the plain names of all others, also of those of other clusters
@@ -35,7 +35,7 @@ def select_snapshots(
     """Apply ``keep`` to the series of ``newest``. Backups that come after it in the log stay, and do not count.
 
     Args:
-        snapshots: all that the place has, also the incomplete ones.
+        snapshots: all that the backup store has, also the incomplete ones.
         bases: of the series.
     """
     of_cluster = [backup for backup in snapshots if backup.cluster == newest.cluster]
@@ -56,7 +56,7 @@ def select_snapshots(
 
 
 def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDecision) -> list[str]:
-    """The bases of deleted snapshots, and the pieces that lie before all recent snapshots.
+    """The bases of deleted snapshots, and the segments that lie before all recent snapshots.
 
     Args:
         names: all in the folder of the series, ascending.
@@ -68,13 +68,13 @@ def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDe
     orphans = [base.name for base in earlier if base.plain_name not in selection.remaining]
 
     needed_after = min((base.last for base in bases if base.plain_name in selection.recent), default=0)
-    old_pieces = []
+    old_segments = []
     for name in names:
-        piece = LogSegment.named(name)
-        if piece is not None and piece.last <= needed_after:
-            old_pieces.append(name)
+        segment = LogSegment.named(name)
+        if segment is not None and segment.last <= needed_after:
+            old_segments.append(name)
     # The last of them stays, so that members can tell that the log has arrived up to there.
-    return orphans + old_pieces[:-1]
+    return orphans + old_segments[:-1]
 
 
 def bases_in(names: Sequence[str]) -> list[BaseSnapshot]:

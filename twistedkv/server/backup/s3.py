@@ -182,7 +182,7 @@ def _loader() -> Any:
 
 
 def _with_checksum(body: bytearray) -> dict[str, Any]:
-    """The arguments for a body that the server refuses if it was damaged on the way."""
+    """The arguments for a body that the server refuses if it was corrupted on the way."""
     checksum = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
     # For bytes, botocore first asks the server. That takes longer, but a refusal is not lost in a broken connection.
     return {"Body": body if len(body) <= _SMALL_BYTES else bytes(body), "ContentMD5": checksum}

@@ -1,6 +1,6 @@
-"""The format of a piece: committed entries of the Raft log, each with its time.
+"""The format of a log segment: committed entries of the Raft log, each with its time.
 
-A piece is a line of JSON, then a record of fixed size for each entry, and then the data of all entries. A record has,
+A segment is a line of JSON, then a record of fixed size for each entry, and then the data of all entries. A record has,
 big-endian::
 
      0  8  time in ms since 1970; negated if it is not exact
@@ -56,7 +56,7 @@ class AppliedBatch:
 
 
 class LoggedEntry(NamedTuple):
-    """An entry that was read from a piece, and its time as in :class:`AppliedBatch`."""
+    """An entry that was read from a segment, and its time as in :class:`AppliedBatch`."""
 
     entry: Entry
     time_ms: int
@@ -64,7 +64,7 @@ class LoggedEntry(NamedTuple):
 
 
 class SegmentContent(NamedTuple):
-    """What was read from a piece."""
+    """The decoded content of a log segment."""
 
     options: dict[str, int]  # see options_of()
     changes: Iterator[LoggedEntry]
@@ -76,20 +76,20 @@ def options_of(config: Config) -> dict[str, int]:
 
 
 def checksum_of(entry: Entry) -> int:
-    """Tells an entry from the one that another history has at the same index."""
+    """A checksum that distinguishes an entry from the one that another history has at the same index."""
     return zlib.crc32(_without_token(entry), entry.term & 0xFFFFFFFF)
 
 
 def write_piece(
     archive: BackupArchive, batches: Sequence[AppliedBatch], *, series: str, member_id: int, options: Mapping[str, int]
 ) -> LogSegment:
-    """Store consecutive batches as one piece.
+    """Store consecutive batches as one segment.
 
     Args:
         options: see :func:`options_of`.
     """
     newest = batches[-1]
-    piece = LogSegment(
+    segment = LogSegment(
         last=newest.last,
         first=batches[0].first,
         revision=newest.revision,
@@ -97,22 +97,22 @@ def write_piece(
         checksum=checksum_of(newest.entries[-1]),
         member=member_id,
     )
-    name = folder_of(series) + piece.name
+    name = folder_of(series) + segment.name
     head = json.dumps({"format": _FORMAT, "name": name, "options": options})
     # Reading each change back would cost as much CPU time as writing it.
     archive.write(name, _encoded(head, batches), reread=False)
-    return piece
+    return segment
 
 
-def read_piece(archive: BackupArchive, series: str, piece: LogSegment) -> SegmentContent:
-    """Read a piece.
+def read_piece(archive: BackupArchive, series: str, segment: LogSegment) -> SegmentContent:
+    """Read a segment.
 
     Raises:
-        BackupError: it cannot be read, or is damaged.
+        BackupError: it cannot be read, or is corrupt.
     """
-    name = folder_of(series) + piece.name
+    name = folder_of(series) + segment.name
     line, _, body = b"".join(archive.read(name)).partition(b"\n")
-    records_bytes = _RECORD.size * (piece.last - piece.first + 1)
+    records_bytes = _RECORD.size * (segment.last - segment.first + 1)
     records = body[:records_bytes]
     try:
         head = json.loads(line)
@@ -124,7 +124,7 @@ def read_piece(archive: BackupArchive, series: str, piece: LogSegment) -> Segmen
         options = {option: int(head["options"][option]) for option in _OPTIONS}
     except (ValueError, KeyError, TypeError, struct.error) as error:
         raise BackupError(f"{archive.place}/{name} is damaged: {error}") from error
-    return SegmentContent(options, _decoded(piece.first, records, body))
+    return SegmentContent(options, _decoded(segment.first, records, body))
 
 
 def read_links(archive: BackupArchive, series: str) -> list[SeriesLink]:
@@ -134,7 +134,7 @@ def read_links(archive: BackupArchive, series: str) -> list[SeriesLink]:
 
 
 def write_link(archive: BackupArchive, series: str, link: SeriesLink) -> None:
-    """Store a link, unless the series has one that says as much."""
+    """Store a link between two series, unless an existing link already covers it."""
     if not any(known.parent == link.parent and known.last >= link.last for known in read_links(archive, series)):
         archive.place.write(folder_of(series) + link.name, (), reread=False)
 

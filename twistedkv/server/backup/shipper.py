@@ -1,12 +1,13 @@
-"""Ships the changes between two snapshots to ``--backup-dir``, so that any moment can be restored.
+"""Ships the log between snapshots to ``--backup-dir``, for point-in-time restore.
 
-Every member keeps the entries that it has applied, until it sees them in the place. The leader ships what has waited
-for :data:`EVERY_S`, and the others what has waited a little longer. So they need no agreement: usually only the leader
-writes, another member steps in if the leader is down or cannot reach the place, and members with directories of their
-own fill one each. Pieces that overlap do no harm. Only applied entries are shipped, and no crash takes those back.
+Every member keeps the entries that it has applied, until it sees them in the backup store. The leader ships what has
+waited for :data:`EVERY_S`, and the others what has waited a little longer. So they need no agreement: usually only the
+leader writes, another member steps in if the leader is down or cannot reach the backup store, and members with
+directories of their own fill one each. Segments that overlap do no harm. Only applied entries are shipped, and no crash
+takes those back.
 
-The entries wait in a :class:`ShippingBacklog`, apart from the Raft log, which is truncated as usual. If the place is
-down for long, the oldest ones are dropped. That leaves a gap, after which a new snapshot is taken.
+The entries wait in a :class:`ShippingBacklog`, apart from the Raft log, which is truncated as usual. If the backup
+store is down for long, the oldest ones are dropped. That leaves a gap, after which a new snapshot is taken.
 """
 
 from __future__ import annotations
@@ -40,17 +41,17 @@ from twistedkv.state.apply import Applier
 EVERY_S: Final = 10.0
 STEP_IN_S: Final = 3.0  # the last member in line waits this much longer
 PIECE_BYTES: Final = 8 << 20  # of memory; the leader ships this much without waiting
-STEP_IN_PIECES: Final = 3  # the last member in line waits for this many more
+STEP_IN_SEGMENTS: Final = 3  # the last member in line waits for this many more
 CHECK_S: Final = 0.5
 RETRY_S: Final = 2.0
-STOP_S: Final = 2.0  # for the last piece; what it lacks is shipped after the next start, or by another member
+STOP_S: Final = 2.0  # for the last segment; what it lacks is shipped after the next start, or by another member
 
 _log = Logger()
 
 
 @dataclass(kw_only=True, eq=False)
 class LogShipper(PeriodicTask, Collector):
-    """Writes a member's changes to the place of the backups, and reports on that in metrics.
+    """Writes a member's applied entries to the backup store as log segments, and exports metrics about that.
 
     Args:
         worker: a thread for this task only, which the task starts and stops. It may hang.
@@ -83,8 +84,8 @@ class LogShipper(PeriodicTask, Collector):
         self.backlog = ShippingBacklog()
         self._noted = 0  # index of the last entry that was added to the backlog
         self._due_bytes = 0.0  # a larger backlog is shipped without waiting
-        self._compared_series = ""  # the last series whose pieces were compared with the log
-        self._shipped_series = ""  # of the last piece that this member wrote
+        self._compared_series = ""  # the last series whose segments were compared with the log
+        self._shipped_series = ""  # of the last segment that this member wrote
         self._failures = 0
 
     def startService(self) -> None:
@@ -97,7 +98,7 @@ class LogShipper(PeriodicTask, Collector):
         self.check_now()
 
     def stopService(self) -> Deferred[None] | None:
-        """Ship the last changes, unless the place is slow. Does not wait for the thread, which may hang."""
+        """Ship the last changes, unless the backup store is slow. Does not wait for the thread, which may hang."""
         if not self.running:
             return None
         self._stop_observing()
@@ -107,12 +108,12 @@ class LogShipper(PeriodicTask, Collector):
         self.worker.stop()
 
     def tick(self) -> None:
-        """Update what :meth:`_note` has no time to find out."""
+        """Update the values that are too slow to compute in :meth:`_note`."""
         self.backlog.set_time(self.clock.seconds())
-        self._due_bytes = PIECE_BYTES * (1 + STEP_IN_PIECES * self._position_in_line())
+        self._due_bytes = PIECE_BYTES * (1 + STEP_IN_SEGMENTS * self._position_in_line())
 
     async def check(self) -> None:
-        """Ship what is due. The pieces of a series that is new to this process are compared with the log at once."""
+        """Ship what is due. The segments of a series that is new to this process are compared with the log at once."""
         if self._is_due() or self.is_failing or self._compared_series != self.applier.series:
             await self._ship()
         if self.is_failing:
@@ -160,13 +161,13 @@ class LogShipper(PeriodicTask, Collector):
         """Whether an entry is known to have been committed when the last process wrote the WAL for the last time.
 
         Otherwise it may have been committed much later, or have replaced another entry. With the time of the WAL, it
-        would then be restored for moments at which it had not happened yet.
+        would then be restored for points in time at which it had not happened yet.
         """
         voters = [member for member in self.cluster.membership.members.values() if not member.is_learner]
         return index <= self.times.wal_commit or [voter.id for voter in voters] == [self.cluster.member_id]
 
     def _is_due(self) -> bool:
-        """Whether this member should write a piece now."""
+        """Whether this member should write a segment now."""
         if not self.backlog:
             return False
         if not self.running:  # this is the last check
@@ -183,7 +184,7 @@ class LogShipper(PeriodicTask, Collector):
     # --- shipping ----------------------------------------------------------------------------------------
 
     async def _ship(self) -> None:
-        """Forget the entries that the place has, and write those that are still due then."""
+        """Forget the entries that the backup store has, and write those that are still due then."""
         while self.backlog and self.applier.series:
             series = self.applier.series
             stored = await self.worker.run(self.archive.pieces, series, reaching=self.backlog.oldest.first - 1)
@@ -195,7 +196,7 @@ class LogShipper(PeriodicTask, Collector):
             self._compared_series = series
             self._forget(stored)
             if self._is_due():
-                await self._write_piece(series, stored)
+                await self._write_segment(series, stored)
             if not self._is_due():
                 return
 
@@ -205,27 +206,27 @@ class LogShipper(PeriodicTask, Collector):
             await self.reads.until_readable()  # this member may just be behind
             if stored[-1].last > self.applier.applied_index:
                 return True
-        for piece in stored:
-            entry = self.backlog.entry_at(piece.last)
-            if entry is not None and checksum_of(entry) != piece.checksum:
+        for segment in stored:
+            entry = self.backlog.entry_at(segment.last)
+            if entry is not None and checksum_of(entry) != segment.checksum:
                 return True
         return False
 
     def _forget(self, stored: list[LogSegment]) -> None:
-        """Remove from the backlog the oldest entries, as far as these pieces have them."""
+        """Remove from the backlog the oldest entries, as far as these segments have them."""
         backlog = self.backlog
         if stored and not backlog.oldest.is_exact:
-            # This batch may be the whole log, of which retention has deleted the beginning from the place. If it were
-            # shipped again, its piece would be restored instead of those that have exact times.
+            # This batch may be the whole log, of which retention has deleted the beginning from the backup store. If it
+            # were shipped again, its segment would be restored instead of those that have exact times.
             backlog.forget(min(stored[-1].last, backlog.oldest.last))
-        while backlog:  # the pieces may continue after a hole in the backlog
+        while backlog:  # the segments may continue after a hole in the backlog
             chain = covering(stored, backlog.oldest.first - 1)
             if not chain:
                 return
             backlog.forget(chain[-1].last)
 
-    async def _write_piece(self, series: str, stored: list[LogSegment]) -> None:
-        """Write the oldest entries, up to where the place has a piece already."""
+    async def _write_segment(self, series: str, stored: list[LogSegment]) -> None:
+        """Write the oldest entries, up to where the backup store has a segment already."""
         first = self.backlog.oldest.first
         next_stored = min((segment.first for segment in stored if segment.first > first), default=None)
         with self.backlog.writing(PIECE_BYTES, before=next_stored) as batches:
@@ -233,7 +234,7 @@ class LogShipper(PeriodicTask, Collector):
             await self.worker.run(
                 write_piece, self.archive, batches, series=series, member_id=member_id, options=self.options
             )
-        follows_a_piece = any(segment.first < first <= segment.last + 1 for segment in stored)
-        if series != self._shipped_series or not follows_a_piece:
+        follows_a_segment = any(segment.first < first <= segment.last + 1 for segment in stored)
+        if series != self._shipped_series or not follows_a_segment:
             self.check_snapshot()
         self._shipped_series = series

@@ -1,4 +1,4 @@
-"""What backups need from a directory or a bucket, and the implementation for a directory."""
+"""The interface of a backup store, and its implementation for a directory."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class BackupError(Exception):
 
 
 class BackupStore(Protocol):
-    """Named objects in folders. Methods raise :class:`BackupError`, and may block for ever. ``str`` gives the place."""
+    """Named objects in folders. Methods raise :class:`BackupError`, and may block for ever. ``str`` is the location."""
 
     @property
     def wants_compression(self) -> bool:

@@ -1,6 +1,6 @@
-"""Keeps a current copy of whom the cluster trusts beside the backups: its CAs, their keys, and the revoked keys.
+"""Backs up the cluster's current trust data: its CAs, their keys, and the revoked keys.
 
-A snapshot has the trust of its own moment, but a restore of any moment needs the latest. So each member writes a
+A snapshot has the trust of its own point in time, but a restore to any point needs the latest. So each member writes a
 *trust file* within seconds of a change, and deletes its earlier ones. Its name in the folder of the series is
 ``trust-INDEX-MEMBER``, and it has a line with a SHA-256, and then JSON. The CA's key is only in the head of an
 encrypted file, as in a snapshot. :mod:`twistedkv.app.restore.trustplan` decides what a restore makes of it.
@@ -53,15 +53,15 @@ _log = Logger()
 
 @dataclass(frozen=True, slots=True, repr=False)
 class TrustCopy:
-    """What one member, snapshot or directory knows about whom a cluster trusts."""
+    """The CAs and revocations of a cluster, as known to one member, snapshot or directory."""
 
-    records: Mapping[bytes, Record]  # of the register, by their keys in the database
+    records: Mapping[bytes, Record]  # of the registry, by their keys in the database
     files: Mapping[str, str]  # some of those that pki_files() returns
     feature_level: int = FIRST_LEVEL
 
     @classmethod
     def in_snapshot(cls, file: EtcdFile, authority: Mapping[str, str]) -> TrustCopy:
-        """The trust at the moment of a snapshot. ``authority`` has the files in the head of an encrypted one."""
+        """The trust data as of a snapshot. ``authority`` has the files in the head of an encrypted one."""
         stored = dict(file.items("cluster"))
         try:
             level = int(stored.get(FEATURE_LEVEL, FIRST_LEVEL))
@@ -71,7 +71,7 @@ class TrustCopy:
 
 
 class TrustFile(NamedTuple):
-    """The name of a trust file. Those of a series sort by their position in the log."""
+    """The name of a trust file. The files of a series sort by their position in the log."""
 
     last: int  # index of the last applied entry
     member: int  # the ID of its writer
@@ -79,7 +79,7 @@ class TrustFile(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The name in the place."""
+        """The name in the backup store."""
         return f"{folder_of(self.series)}{_PREFIX}{self.last}-{self.member:x}"
 
 
@@ -113,10 +113,10 @@ def write_trust(archive: BackupArchive, file: TrustFile, copy: TrustCopy) -> Non
 
 
 def read_trust(archive: BackupArchive, file: TrustFile) -> TrustCopy:
-    """Undo :func:`write_trust`.
+    """Read a trust file that :func:`write_trust` has stored.
 
     Raises:
-        BackupError: the file cannot be read, or is damaged.
+        BackupError: the file cannot be read, or is corrupt.
     """
     path = f"{archive.place}/{file.name}"
     secret: dict[str, str] = {}
@@ -147,7 +147,7 @@ def latest_trust(archive: BackupArchive, series: str) -> list[TrustCopy]:
     try:
         latest = read_trust(archive, listed[-1])
     except BackupError as error:
-        if listed[-1] not in trust_files(archive, series):  # a running member has replaced it during a rehearsal
+        if listed[-1] not in trust_files(archive, series):  # a running member has replaced it during a verification
             return latest_trust(archive, series)
         advice = "it has the latest CA and revocations, so move it away only if you can do without them"
         raise BackupError(f"{error}; {advice}") from error
@@ -163,8 +163,8 @@ def _checksum(text: bytes) -> bytes:
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class _Situation:
-    """What a trust file depends on. While it stays the same, no other file is needed."""
+class _TrustInputs:
+    """The inputs of a trust file. While they stay the same, no new file is needed."""
 
     series: str
     register_changes: int
@@ -174,7 +174,7 @@ class _Situation:
 
 @dataclass(kw_only=True, eq=False)
 class TrustBackup(PeriodicTask):
-    """Writes a member's trust files.
+    """The task that writes a member's CAs and revocations to the backup store.
 
     Args:
         worker: a thread for this task only, which the task starts and stops. It may hang.
@@ -193,9 +193,9 @@ class TrustBackup(PeriodicTask):
     def __post_init__(self) -> None:
         super().__init__(self.clock, CHECK_S)
         self._written: TrustFile | None = None
-        self._has_earlier = False  # than that file; a place that refuses to delete them gets no new one at each retry
-        self._written_in: _Situation | None = None
-        self._seen_s = 0.0  # when the place last had that file
+        self._has_earlier = False  # than that file; a store that refuses to delete them gets no new one at each retry
+        self._written_in: _TrustInputs | None = None
+        self._seen_s = 0.0  # when the backup store last had that file
 
     def startService(self) -> None:
         """Start the task, and write the first file now."""
@@ -204,7 +204,7 @@ class TrustBackup(PeriodicTask):
         self.check_now()
 
     def stopService(self) -> Deferred[None] | None:
-        """Write the last change, unless the place is slow. Does not wait for the thread, which may hang."""
+        """Write the last change, unless the backup store is slow. Does not wait for the thread, which may hang."""
         if not self.running:
             return None
         return self.stop_with_last_check(STOP_S).addCallback(lambda _: self.worker.stop())
@@ -215,14 +215,14 @@ class TrustBackup(PeriodicTask):
             return
         files = await self.worker.run(self._read_files)
         keyring = self.archive.keyring
-        situation = _Situation(
+        inputs = _TrustInputs(
             series=self.applier.series,
             register_changes=self.applier.register.changes,
             encryption_key=keyring.current if keyring else None,
             files=files,
         )
-        if situation != self._written_in or await self._is_gone():
-            await self._write(situation)
+        if inputs != self._written_in or await self._is_gone():
+            await self._write(inputs)
         if self._written is not None and self._has_earlier:
             others = self.cluster.membership.members.keys() - {self.cluster.member_id}
             await self.worker.run(self._delete_earlier, self._written, others)
@@ -242,14 +242,14 @@ class TrustBackup(PeriodicTask):
         self._seen_s = self.clock.seconds()
         return False
 
-    async def _write(self, situation: _Situation) -> None:
+    async def _write(self, inputs: _TrustInputs) -> None:
         applier = self.applier
-        file = TrustFile(applier.applied_index, self.cluster.member_id, situation.series)
-        copy = TrustCopy(applier.register.records(), situation.files, applier.feature_level)
+        file = TrustFile(applier.applied_index, self.cluster.member_id, inputs.series)
+        copy = TrustCopy(applier.register.records(), inputs.files, applier.feature_level)
         await self.worker.run(write_trust, self.archive, file, copy)
         self._written = file
         self._has_earlier = True
-        self._written_in = situation
+        self._written_in = inputs
         self._seen_s = self.clock.seconds()
 
     # --- on the task's thread ----------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Finds out from the names in a place which moments can be restored."""
+"""Computes recovery windows from the object names in a backup store."""
 
 from __future__ import annotations
 
@@ -12,28 +12,28 @@ from twistedkv.server.backup.names import Backup, LogSegment
 
 
 class RestorePoint(NamedTuple):
-    """A state of a cluster. Moments sort by their position in the log."""
+    """A state of a cluster that can be restored. Restore points sort by their position in the log."""
 
     last: int  # index of the last applied entry; 0 for a snapshot without a base
     revision: int
     time_ms: int
 
     @classmethod
-    def after(cls, piece: LogSegment) -> RestorePoint:
-        """The moment at the end of a piece."""
-        return cls(piece.last, piece.revision, piece.time_ms)
+    def after(cls, segment: LogSegment) -> RestorePoint:
+        """The restore point at the end of a segment."""
+        return cls(segment.last, segment.revision, segment.time_ms)
 
     def __str__(self) -> str:
         return f"{time_text(self.time_ms)} (revision {self.revision})"
 
     @property
     def option(self) -> str:
-        """The option of ``snapshot restore`` that names exactly this moment."""
+        """The option of ``snapshot restore`` that names exactly this restore point."""
         return f"--index {self.last}" if self.last else f"--rev {self.revision}"
 
 
 class RestoreTarget(NamedTuple):
-    """The moment to restore: at most one field is set, and none for the newest moment."""
+    """The requested restore point: at most one field is set, and none for the newest state."""
 
     time_ms: int | None = None
     revision: int | None = None
@@ -49,13 +49,13 @@ class RestoreTarget(NamedTuple):
         """The option of ``snapshot restore`` for a target that is a position."""
         return f"--rev {self.revision}" if self.last is None else f"--index {self.last}"
 
-    def is_before(self, moment: RestorePoint) -> bool:
-        """Whether ``moment`` is too late."""
-        return self._distance_to(moment) > 0
+    def is_before(self, point: RestorePoint) -> bool:
+        """Whether the target comes before ``point``."""
+        return self._distance_to(point) > 0
 
-    def is_after(self, moment: RestorePoint) -> bool:
-        """Whether ``moment`` is too early."""
-        return self._distance_to(moment) < 0
+    def is_after(self, point: RestorePoint) -> bool:
+        """Whether the target comes after ``point``."""
+        return self._distance_to(point) < 0
 
     def can_start_from(self, snapshot: RestorePoint) -> bool:
         """Whether a snapshot has nothing that came after the target."""
@@ -63,38 +63,38 @@ class RestoreTarget(NamedTuple):
             return self.is_after(snapshot)  # one with the same revision may have later leases and users
         return not self.is_before(snapshot)
 
-    def _distance_to(self, moment: RestorePoint) -> int:
+    def _distance_to(self, point: RestorePoint) -> int:
         if self.time_ms is not None:
-            return moment.time_ms - self.time_ms
+            return point.time_ms - self.time_ms
         if self.revision is not None:
-            return moment.revision - self.revision
+            return point.revision - self.revision
         if self.last is not None:
-            return moment.last - self.last
-        return -1  # a newer moment is always wanted
+            return point.last - self.last
+        return -1  # a newer restore point is always wanted
 
 
 class WindowSnapshot(NamedTuple):
-    """A backup, and the moment that it has."""
+    """A snapshot in a recovery window, with its restore point."""
 
     moment: RestorePoint
     backup: Backup
 
 
 class RecoveryWindow(NamedTuple):
-    """Snapshots of a series, and the pieces that lead from the first one to the end without a gap."""
+    """Snapshots of a series, and the segments that lead from the first one to the end without a gap."""
 
     series: str  # for backups without one, the cluster ID
-    snapshots: list[WindowSnapshot]  # none if the pieces follow a gap, and cannot be restored
+    snapshots: list[WindowSnapshot]  # none if the segments follow a gap, and cannot be restored
     pieces: list[LogSegment]
 
     @property
     def start(self) -> RestorePoint:
-        """The first moment."""
+        """The first restore point."""
         return self.snapshots[0].moment if self.snapshots else RestorePoint.after(self.pieces[0])
 
     @property
     def end(self) -> RestorePoint:
-        """The last moment, with the last time at which the cluster is known to have had that state."""
+        """The last restore point, with the last time at which the cluster is known to have had that state."""
         ends = []
         if self.snapshots:
             ends.append(self.snapshots[-1].moment)
@@ -104,32 +104,32 @@ class RecoveryWindow(NamedTuple):
 
     @property
     def can_be_continued(self) -> bool:
-        """Whether later pieces can be restored, because the span begins with a snapshot that has a base."""
+        """Whether later segments can be restored, because the window begins with a snapshot that has a base."""
         return bool(self.snapshots) and self.start.last > 0
 
 
 def recovery_windows(archive: BackupArchive, series: str = "") -> list[RecoveryWindow]:
-    """The spans of one series or of all. Those of a series are together, in the order of the log."""
+    """The recovery windows of one series or of all, grouped by series, each in the order of the log."""
     by_series: dict[str, list[Backup]] = {series: []} if series else {}
     for backup in archive.backups():
         name = backup.series or backup.cluster
         if not series or name == series:
             by_series.setdefault(name, []).append(backup)
-    spans = []
+    windows = []
     for name, backups in by_series.items():
         is_cluster_id = bool(backups) and not backups[0].series
         changes = SeriesListing([], []) if is_cluster_id else archive.changes(name)
-        spans += _spans_of_series(name, backups, changes)
-    return spans
+        windows += _windows_of_series(name, backups, changes)
+    return windows
 
 
 def covering(pieces: Iterable[LogSegment], last: int) -> list[LogSegment]:
-    """The pieces that continue the log after the index ``last``, up to the first gap."""
+    """The segments that continue the log after the index ``last``, up to the first gap."""
     chain = []
-    for piece in sorted(pieces, key=lambda segment: segment.first):
-        if piece.continues(last):
-            chain.append(piece)
-            last = piece.last
+    for segment in sorted(pieces, key=lambda segment: segment.first):
+        if segment.continues(last):
+            chain.append(segment)
+            last = segment.last
     return chain
 
 
@@ -139,10 +139,10 @@ def time_text(time_ms: int) -> str:
     return f"{time:%Y-%m-%d %H:%M:%S}"
 
 
-# --- the spans of one series ---------------------------------------------------------------------------------
+# --- the windows of one series -------------------------------------------------------------------------------
 
 
-def _spans_of_series(series: str, backups: list[Backup], changes: SeriesListing) -> list[RecoveryWindow]:
+def _windows_of_series(series: str, backups: list[Backup], changes: SeriesListing) -> list[RecoveryWindow]:
     bases = {base.plain_name: base for base in changes.bases}
     with_base = []
     without_base = []  # of an earlier release, or the writer was killed before it wrote the base
@@ -153,40 +153,40 @@ def _spans_of_series(series: str, backups: list[Backup], changes: SeriesListing)
         else:
             with_base.append(WindowSnapshot(RestorePoint(base.last, backup.revision, base.time_ms), backup))
 
-    spans = _joined(series, with_base, changes.pieces)
-    reached = spans[-1].end.last if spans else 0
+    windows = _joined(series, with_base, changes.pieces)
+    reached = windows[-1].end.last if windows else 0
     for snapshot in without_base:
-        if not any(_rank(window.start) <= _rank(snapshot.moment) <= _rank(window.end) for window in spans):
-            spans.append(RecoveryWindow(series, [snapshot], []))
-    spans = _in_order(spans)
+        if not any(_rank(window.start) <= _rank(snapshot.moment) <= _rank(window.end) for window in windows):
+            windows.append(RecoveryWindow(series, [snapshot], []))
+    windows = _in_order(windows)
 
     stranded = [segment for segment in changes.pieces if segment.last > reached]
     if stranded:
-        ends_without_base = bool(spans) and not spans[-1].end.last
-        are_in_a_snapshot = ends_without_base and _rank(RestorePoint.after(stranded[-1])) <= _rank(spans[-1].end)
+        ends_without_base = bool(windows) and not windows[-1].end.last
+        are_in_a_snapshot = ends_without_base and _rank(RestorePoint.after(stranded[-1])) <= _rank(windows[-1].end)
         if not are_in_a_snapshot:
-            spans.append(RecoveryWindow(series, [], stranded))
-    return spans
+            windows.append(RecoveryWindow(series, [], stranded))
+    return windows
 
 
-def _rank(moment: RestorePoint) -> tuple[int, int]:
-    """Compares moments of which one has no index. The time only decides between those with the same revision."""
-    return moment.revision, moment.time_ms
+def _rank(point: RestorePoint) -> tuple[int, int]:
+    """The sort key for restore points of which one has no index. The time only decides between equal revisions."""
+    return point.revision, point.time_ms
 
 
-def _in_order(spans: list[RecoveryWindow]) -> list[RecoveryWindow]:
-    """Sort the snapshots without a base in among the other spans, which keep their order."""
-    with_base = [window for window in spans if window.start.last]
-    without_base = sorted((window for window in spans if not window.start.last), key=lambda window: _rank(window.start))
+def _in_order(windows: list[RecoveryWindow]) -> list[RecoveryWindow]:
+    """Sort the snapshots without a base in among the other windows, which keep their order."""
+    with_base = [window for window in windows if window.start.last]
+    without_base = sorted((window for window in windows if not window.start.last), key=lambda lone: _rank(lone.start))
     return list(merge(with_base, without_base, key=lambda window: _rank(window.start)))
 
 
 def _joined(series: str, snapshots: list[WindowSnapshot], pieces: list[LogSegment]) -> list[RecoveryWindow]:
-    """A span for each group of snapshots that the pieces connect."""
-    spans: list[RecoveryWindow] = []
+    """A window for each group of snapshots that the segments connect."""
+    windows: list[RecoveryWindow] = []
     for snapshot in sorted(snapshots):
-        if spans and snapshot.moment.last <= spans[-1].end.last:
-            spans[-1].snapshots.append(snapshot)
+        if windows and snapshot.moment.last <= windows[-1].end.last:
+            windows[-1].snapshots.append(snapshot)
         else:
-            spans.append(RecoveryWindow(series, [snapshot], covering(pieces, snapshot.moment.last)))
-    return spans
+            windows.append(RecoveryWindow(series, [snapshot], covering(pieces, snapshot.moment.last)))
+    return windows

@@ -1,1 +1,1 @@
-"""The first start of a member: founds or joins a cluster, optionally by discovery."""
+"""The first start of a member: bootstraps or joins a cluster, optionally by discovery."""

@@ -95,22 +95,22 @@ async def found_or_join(
     others = partial(_survey, PeerDialer(reactor, client_tls), other_urls(cluster, config.name))
     if config.initial_cluster_state is ClusterState.EXISTING:
         answers = await others(everything=True)
-        founding = joined(cluster, config.name, answers)
+        plan = joined(cluster, config.name, answers)
         if config.replica:
-            same = [answer for answer in answers if answer.cluster_id == founding.cluster_id]
-            check_replica(founding.member_id, same, config.max_learners)
+            same = [answer for answer in answers if answer.cluster_id == plan.cluster_id]
+            check_replica(plan.member_id, same, config.max_learners)
         known = [member for answer in answers for member in answer.members]
-        if any(member.id == founding.member_id and member.client_urls for member in known):
+        if any(member.id == plan.member_id and member.client_urls for member in known):
             _log.warn(
                 "member {member:x} was started before and has lost its log; the cluster may lose acknowledged writes",
-                member=founding.member_id,
+                member=plan.member_id,
             )
-        return founding
+        return plan
     if not config.discovery_srv:  # discovery has already matched our URLs
         check_advertised(cluster, config.name, config.initial_advertise_peer_urls)
-    founding = new_cluster(cluster, config.name, token)
-    check_not_started(founding.member_id, await others(everything=False))
-    return founding
+    plan = new_cluster(cluster, config.name, token)
+    check_not_started(plan.member_id, await others(everything=False))
+    return plan
 
 
 async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord) -> BootstrapPlan:
@@ -132,7 +132,7 @@ async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord)
     )
 
 
-def create_wal(location: WALLocation, founding: BootstrapPlan, begin: SnapshotMeta | None = None) -> None:
+def create_wal(location: WALLocation, plan: BootstrapPlan, begin: SnapshotMeta | None = None) -> None:
     """Create the initial WAL atomically: after a crash it is either complete or missing. Blocks.
 
     Args:
@@ -142,9 +142,9 @@ def create_wal(location: WALLocation, founding: BootstrapPlan, begin: SnapshotMe
         FileExistsError: there is a WAL already.
         BackendError, OSError, WALError: it cannot be written.
     """
-    metadata = Metadata(NodeID=founding.member_id, ClusterID=founding.cluster_id, History=founding.history or None)
+    metadata = Metadata(NodeID=plan.member_id, ClusterID=plan.cluster_id, History=plan.history or None)
     identity = metadata.SerializeToString()
-    location.create(RecoveredLog(identity, begin or SnapshotMeta(), founding.hard_state, list(founding.entries)))
+    location.create(RecoveredLog(identity, begin or SnapshotMeta(), plan.hard_state, list(plan.entries)))
 
 
 def continue_from_database(wal: DurableWAL, recovered: RecoveredLog, applied: SnapshotMeta) -> RecoveredLog:

@@ -86,7 +86,7 @@ async def _register(config: Config, client: Client) -> InitialCluster:
     urls = config.initial_advertise_peer_urls
     own = f"{directory}/members/{member_id(map(str, urls), config.discovery_token):x}"
     registered = await client.get_prefix(f"{directory}/members/")
-    _check_place(registered, own, size)
+    _check_position(registered, own, size)
     await client.put(own, str(InitialCluster({config.name: urls})))
     registered = await client.get_prefix(f"{directory}/members/")
     async with client.watch(prefix=f"{directory}/members/", revision=registered.revision + 1) as changes:
@@ -94,7 +94,7 @@ async def _register(config: Config, client: Client) -> InitialCluster:
             _log.info("waiting for members: {count} of {size} have registered", count=len(registered), size=size)
             await anext(aiter(changes))
             registered = await client.get_prefix(f"{directory}/members/")
-    _check_place(registered, own, size)
+    _check_position(registered, own, size)
     text = ",".join(pair.value.decode(errors="replace") for pair in _in_order(registered)[:size])
     try:
         return parse_cluster(text)
@@ -117,7 +117,7 @@ def _in_order(registered: list[KeyValue]) -> list[KeyValue]:
     return sorted(registered, key=lambda pair: pair.create_revision)
 
 
-def _check_place(registered: list[KeyValue], own: str, size: int) -> None:
+def _check_position(registered: list[KeyValue], own: str, size: int) -> None:
     """Check that this member is one of the first ``size``, or would be the next."""
     earlier = [pair.key.decode() for pair in _in_order(registered)]
     if (earlier.index(own) if own in earlier else len(earlier)) >= size:

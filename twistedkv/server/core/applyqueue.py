@@ -411,7 +411,7 @@ def _next_slice() -> Steps[None]:
 
 
 def _kind(request: InternalRaftRequest) -> ApplyLabels:
-    """What a request is counted as if it succeeds."""
+    """The label under which a request is counted if it succeeds."""
     if request.HasField("put"):
         return _PUT
     if request.HasField("txn"):

@@ -1,4 +1,4 @@
-"""The member's reactions to events: clock ticks, changes of the leader or the members, and applied entries."""
+"""Handles a member's events: clock ticks, changes of the leader or the members, and applied entries."""
 
 from __future__ import annotations
 

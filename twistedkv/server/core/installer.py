@@ -114,7 +114,7 @@ class SnapshotInstaller:
         if len(self.apply_queue.applier.quotas):
             # If the snapshot is from etcd, they are only in memory now, and no entry would bring them back.
             self.database.changed()
-            with suppress(BackendError):  # a write that fails is repeated; this member is stopping, or has to heal
+            with suppress(BackendError):  # a write that fails is repeated; this member is stopping, or needs a repair
                 await self.database.run_after_flush(lambda backend: backend.sync())
             if self._stopped:
                 return

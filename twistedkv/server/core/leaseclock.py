@@ -174,8 +174,8 @@ class LeaseClock:
         """Whether to ask a quorum again now, so that later renewals need not wait."""
         return self._confirmed_s is None or self._age_s(self._confirmed_s) >= self.extension_s / 2
 
-    def _age_s(self, moment_s: float) -> float:
-        return self.now_s() - moment_s
+    def _age_s(self, since_s: float) -> float:
+        return self.now_s() - since_s
 
     # --- called by the Lessor ----------------------------------------------------------------------------
 

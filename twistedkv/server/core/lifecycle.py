@@ -15,7 +15,7 @@ _log = Logger()
 
 
 class Lifecycle:
-    """Shared by all parts of a member. :meth:`end` stops it on request, :meth:`halt` after a fatal error.
+    """The running or stopped state that all parts of a member share; see :meth:`end` and :meth:`halt`.
 
     Args:
         on_failure: called once by :meth:`halt`, after the member has stopped.

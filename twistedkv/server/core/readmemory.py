@@ -43,7 +43,7 @@ SMALL_READS_BYTES = 128 << 20  # for the small reads of a member that are runnin
 LARGE_READS_BYTES = 256 << 20  # likewise
 
 # For the reads of one connection, half for the small and half for the large ones. It must not exceed
-# ``Limits.unsent_bytes`` of HTTP/2, or a connection would be closed while its further reads only have to wait.
+# ``HTTP2Limits.unsent_bytes``, or a connection would be closed while its further reads only have to wait.
 CONNECTION_BYTES = 64 << 20
 
 # These apply to the small reads and to the large reads separately.
@@ -53,7 +53,7 @@ WAITING_BYTES = 128 << 20  # for the requests that wait for their turn
 POLL_S = 0.02  # between two measurements of the unread responses
 # A client is too slow if it reads less than this part of its responses in so many measurements, because it would need
 # more than a minute for them. Measurements are counted instead of seconds: a member that pauses must not blame clients.
-PACE_PART = 1 / 30
+MIN_READ_FRACTION = 1 / 30
 PACE_POLLS = 100
 
 _CALL_BYTES: Final = 2_000  # memory of a call, without its request
@@ -63,7 +63,7 @@ _log = Logger()
 
 
 class ReadCall(Protocol):
-    """What the limits need of a read: a :class:`~twistedkv.protocols.rpc.Call`, or a request that looks like one."""
+    """A read as the memory limits see it: a :class:`~twistedkv.protocols.rpc.Call`, or a similar request."""
 
     peer: CallPeer
     message: bytes
@@ -81,7 +81,7 @@ class ReadCall(Protocol):
 
 
 class MemoryAccount(Generic[K]):
-    """The sizes of some items in bytes, in the order in which the items were added."""
+    """Tracks the bytes that each item holds, in the order in which the items were added."""
 
     def __init__(self) -> None:
         self.sizes: dict[K, int] = {}
@@ -114,7 +114,7 @@ class MemoryAccount(Generic[K]):
 
 
 class _Phase(Enum):
-    """A reservation goes through these in order, and may skip any."""
+    """The phases of a reservation, in order. It may skip any."""
 
     WAITING = auto()
     RUNNING = auto()
@@ -165,7 +165,7 @@ class _Connection:
     running: int = 0
     unread: dict[ReadCall, ReadReservation] = field(default_factory=dict)
     held: MemoryAccount[ReadReservation] = field(default_factory=MemoryAccount)  # by the running and the unread ones
-    polls: int = 0  # since the pace of the client was last judged
+    polls: int = 0  # since the client's read rate was last checked
     read_bytes: int = 0  # by the client, in that time
     is_too_slow: bool = False
 
@@ -389,7 +389,7 @@ class ReadPool:
             self._timer = self._clock.callLater(POLL_S, self._poll)
 
     def _measure(self, connection: _Connection) -> None:
-        """Note what the client has read since the last call, and judge its pace when that is due."""
+        """Note what the client has read since the last call, and check its read rate when that is due."""
         unread_bytes = 0  # of the responses that wait only for the client
         for call, reservation in list(connection.unread.items()):
             unsent_bytes = call.unsent_bytes
@@ -404,7 +404,7 @@ class ReadPool:
                 unread_bytes += unsent_bytes
         connection.polls += 1
         if connection.polls >= PACE_POLLS or not unread_bytes:
-            connection.is_too_slow = connection.read_bytes < unread_bytes * PACE_PART
+            connection.is_too_slow = connection.read_bytes < unread_bytes * MIN_READ_FRACTION
             connection.polls = 0
             connection.read_bytes = 0
 

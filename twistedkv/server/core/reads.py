@@ -26,7 +26,7 @@ MAX_READERS = 100_000  # waiting reads; above this, new ones are refused
 
 
 class PendingRead(NamedTuple):
-    """A waiting read."""
+    """A linearizable read that waits for a read index."""
 
     deadline_s: float
     ready: Callable[[], None]
@@ -36,7 +36,7 @@ class PendingRead(NamedTuple):
 
 @dataclass(eq=False)
 class ReadIndexQueue:
-    """The waiting reads. The drive loop sends the requests to the Raft node and reports the answers here.
+    """The reads that wait for a read index. The drive loop sends the requests to Raft and reports the answers here.
 
     Args:
         new_id: creates ids that are unique in the cluster, because the leader gets requests from all members.

@@ -125,7 +125,7 @@ class Replicator:
         self.node.report_snapshot(member_id, failed=True)
         self.life.wake()
 
-    # --- from the transport; see Receiver ----------------------------------------------------------
+    # --- from the transport; see PeerReceiver ------------------------------------------------------
 
     def received(self, message: Message) -> None:
         self._step(message)
@@ -144,7 +144,7 @@ class Replicator:
                 self.forwarded.add(message)
             elif learnersnapshot.is_request(message):
                 self._share_state(message)
-            elif not learnersnapshot.is_state(message):  # too late for a healing; the drive loop deletes its file
+            elif not learnersnapshot.is_state(message):  # too late for a repair; the drive loop deletes its file
                 self.node.step(message)
         except Exception:
             self.life.halt(Failure())

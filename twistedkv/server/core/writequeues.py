@@ -177,5 +177,5 @@ class _Proposed:
 
 
 def client_waiting(waiter: Waiter[Any]) -> Client:
-    """Whose write it is. The waiters of clients, such as calls, have the attribute ``client``."""
+    """The client that has sent a write. The waiters of clients, such as calls, have the attribute ``client``."""
     return getattr(waiter, "client", MEMBER)

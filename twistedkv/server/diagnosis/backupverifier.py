@@ -1,4 +1,4 @@
-"""Runs a test restore of a member's backups when an administrator asks, one at a time, and keeps the last result."""
+"""Verifies a member's backups by a test restore on request, one at a time, and keeps the last result."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Applier
 
-LIMIT_S: Final = 3600.0  # for one rehearsal
+LIMIT_S: Final = 3600.0  # for one verification
 HANGS_S: Final = LIMIT_S + 60  # a process that waits for a lost file system cannot even be killed
-RECENT_S: Final = 3600.0  # for so long, the result of a slow rehearsal is given to callers that would not wait for it
+RECENT_S: Final = 3600.0  # for so long, a slow verification's result is given to callers that would not wait for it
 MIN_FREE_DISK_BYTES: Final = 256 << 20  # are left to the member's WAL and database
 MIN_FREE_MEMORY_BYTES: Final = 64 << 20  # are left to the member
 DIRECTORY_NAME: Final = "twistedkv.rehearsal"  # in the data directory
@@ -34,7 +34,7 @@ _log = Logger()
 
 
 class VerifyJob(NamedTuple):
-    """What :mod:`twistedkv.app.restore.verifyworker` is to restore."""
+    """The description of a test restore, for :mod:`twistedkv.app.restore.verifyworker`."""
 
     place: str
     series: str
@@ -46,7 +46,7 @@ class VerifyJob(NamedTuple):
 
 
 def not_tested(reason: str) -> Rehearsal:
-    """The result of a rehearsal that says nothing about the backups."""
+    """The result of a verification that says nothing about the backups."""
     return Rehearsal(outcome=Rehearsal.NOT_TESTED, reason=reason)
 
 
@@ -71,25 +71,25 @@ class BackupVerifier(Service):
         self._stopping = Event()
         self._callers = DeferredGroup[None]()
         self._current: Deferred[None] = succeed(None)
-        self._is_rehearsing = False
+        self._is_verifying = False
         self._last: Rehearsal | None = None
         self._ended_s = 0.0  # of the last one
 
     def startService(self) -> None:
-        """Start the thread, and delete the files of a rehearsal that a power cut has ended."""
+        """Start the thread, and delete the files of a verification that a power cut has ended."""
         super().startService()
         self.worker.start()
         self.worker.run(shutil.rmtree, self._directory, ignore_errors=True)
 
     def stopService(self) -> None:
-        """Abandon a rehearsal in progress. Does not wait for the thread, which may hang."""
+        """Abandon a verification in progress. Does not wait for the thread, which may hang."""
         super().stopService()
         self._stopping.set()
         self._current.cancel()
         self.worker.stop()
 
     async def result(self, patience_s: float) -> RehearseResponse:
-        """Begin a rehearsal or join the current one, and wait; see ``RehearseRequest`` in ``diagnosis.proto``.
+        """Begin a verification or join the current one, and wait; see ``RehearseRequest`` in ``diagnosis.proto``.
 
         Raises:
             StoppedError: the member stops.
@@ -99,8 +99,8 @@ class BackupVerifier(Service):
             ended = self._callers.add()
             if patience_s:
                 ended.addTimeout(patience_s, self.clock)
-            if not self._is_rehearsing:
-                self._current = Deferred.fromCoroutine(self._rehearse())
+            if not self._is_verifying:
+                self._current = Deferred.fromCoroutine(self._verify())
             with suppress(TimeoutError):
                 await ended
         if not self.running:
@@ -110,17 +110,17 @@ class BackupVerifier(Service):
             place=self.config.backup_dir,
             last=self._last,
             age_seconds=self.clock.seconds() - self._ended_s if is_remembered else 0,
-            is_running=self._is_rehearsing,
+            is_running=self._is_verifying,
         )
 
     def _has_result_for(self, patience_s: float) -> bool:
-        """Whether the last rehearsal is recent, and a new one would take longer than the caller waits."""
+        """Whether the last verification is recent, and a new one would take longer than the caller waits."""
         if self._last is None or not patience_s:
             return False
         return self._last.took_seconds > patience_s and self.clock.seconds() - self._ended_s < RECENT_S
 
-    async def _rehearse(self) -> None:
-        self._is_rehearsing = True
+    async def _verify(self) -> None:
+        self._is_verifying = True
         began_s = self.clock.seconds()
         try:
             result = await self._try()
@@ -131,7 +131,7 @@ class BackupVerifier(Service):
             result.took_seconds = self._ended_s - began_s
             self._last = result
             _log_result(result)
-        self._is_rehearsing = False
+        self._is_verifying = False
         self._callers.fire(None)
 
     async def _try(self) -> Rehearsal:

@@ -38,7 +38,7 @@ def free_memory_bytes(root: Path = Path("/")) -> int | None:
 
 
 def _left_in(cgroup: Path, controller: _Controller) -> int | None:
-    """None if the cgroup has no limit, or is not visible from this container."""
+    """The bytes left in a cgroup; None if it has no limit, or is not visible from this container."""
     try:
         limit_bytes = int((cgroup / controller.limit).read_text())  # "max" without a limit
         used = _numbers_in(cgroup / "memory.stat")

@@ -48,11 +48,11 @@ Leaf = tuple[list[bytes], list[bytes]]  # the keys of a page, and their values
 
 
 class BoltError(ValueError):
-    """The data is not a bbolt database, or is damaged."""
+    """The data is not a bbolt database, or is corrupt."""
 
 
 class BoltWriter:
-    """Writes a database, one bucket after another, with ascending keys in each.
+    """Writes a bbolt database, one bucket after another, with ascending keys in each.
 
     Args:
         write: appends to the file. The first call writes zeros, to be overwritten by the result of :meth:`finish`.
@@ -209,7 +209,7 @@ def ascend(before: bytes, keys: list[bytes]) -> bool:
 
 
 def _meta_page(number: int, root: int, pages: int) -> bytes:
-    # Readers use the meta page with the higher transaction number, or the other one if it is damaged.
+    # Readers use the meta page with the higher transaction number, or the other one if it is corrupt.
     meta = _META.pack(_MAGIC, _VERSION, PAGE_BYTES, 0, root, 0, _FREE_LIST_PAGE, pages, 1 - number)
     return _HEADER.pack(number, _META_PAGE, 0, 0) + meta + _CHECKSUM.pack(_fnv1a(meta))
 
@@ -223,7 +223,7 @@ def _fnv1a(data: bytes) -> int:
 
 
 class ByteSource(Protocol):
-    """The data to read: ``bytes``, or a file with the same interface."""
+    """The content of a bbolt database: ``bytes``, or a file with the same interface."""
 
     def __len__(self) -> int: ...
 
@@ -238,13 +238,13 @@ class _Page(NamedTuple):
 
 
 class BoltReader:
-    """Reads a database, also one written by etcd.
+    """Reads a bbolt database, also one written by etcd.
 
     Args:
         data: the whole file.
 
     Raises:
-        BoltError: both meta pages are damaged, or the file is incomplete.
+        BoltError: both meta pages are corrupt, or the file is incomplete.
     """
 
     def __init__(self, data: ByteSource) -> None:
@@ -274,7 +274,7 @@ class BoltReader:
 
         Raises:
             KeyError: the bucket does not exist.
-            BoltError: a page is damaged.
+            BoltError: a page is corrupt.
         """
         value = self._buckets[name]
         root, _ = _unpack(_BUCKET, value, 0)
@@ -287,7 +287,7 @@ class BoltReader:
         return self._leaves(page, 0, 0, data)
 
     def _meta(self, offset: int) -> tuple[int, int, int, int] | None:
-        """Transaction, page size, root page and number of pages in the meta page at ``offset``; None if damaged."""
+        """Transaction, page size, root page and number of pages in the meta page at ``offset``; None if corrupt."""
         raw = self._data[offset + _HEADER.size : offset + _HEADER.size + _META.size + _CHECKSUM.size]
         if len(raw) < _META.size + _CHECKSUM.size:
             return None
@@ -345,7 +345,7 @@ def _read_leaf(elements: bytes, content: bytes, kind: int) -> Leaf:
     return keys, values
 
 
-# The second meta page is at an offset of one page, but the page size is unknown if the first one is damaged.
+# The second meta page is at an offset of one page, but the page size is unknown if the first one is corrupt.
 _META_PLACES: Final = ((0, 0), *((1 << bits, 1) for bits in range(9, 17)))
 
 

@@ -6,7 +6,7 @@ member, they are in its message (:mod:`twistedkv.server.etcdfiles.reader`); a re
 (:mod:`twistedkv.server.snapshot.memberdata`).
 
 We check that pages are inside the file, keys ascend and messages can be decoded. bbolt pages have no checksums, so this
-does not detect damaged values. Source: etcd ``server/storage/schema``.
+does not detect corrupt values. Source: etcd ``server/storage/schema``.
 """
 
 from __future__ import annotations
@@ -99,27 +99,27 @@ _SHOWN: Final = 200  # bytes of bad input shown in an error message
 
 
 class SnapshotDamagedError(Exception):
-    """A snapshot is damaged or inconsistent; the message says why, in one line."""
+    """A snapshot is corrupt or inconsistent; the message says why, in one line."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterPart:
-    """The part of the state that is not in the database file."""
+    """The part of a member's state that is not in etcd's database file."""
 
-    meta: SnapshotMeta  # the state's place in the log
+    meta: SnapshotMeta  # the state's position in the log
     membership: Membership
     cluster_version: str  # empty: the cluster has not decided on one yet
     directory: V2Store  # the v2 store
 
 
 class EtcdFile:
-    """An open database file. The constructor only reads the small ``meta`` bucket.
+    """An open etcd database file. The constructor only reads the small ``meta`` bucket.
 
     Args:
         data: the whole file; a checksum after the database is ignored.
 
     Raises:
-        SnapshotDamagedError: it is damaged or not an etcd database. All methods may raise this.
+        SnapshotDamagedError: it is corrupt or not an etcd database. All methods may raise this.
     """
 
     def __init__(self, data: ByteSource) -> None:
@@ -151,7 +151,7 @@ class EtcdFile:
 
     @property
     def term(self) -> int | None:
-        """The term of that entry; None before etcd 3.5."""
+        """The term of the last applied entry; None before etcd 3.5."""
         return _number(_META, "term", self._marks["term"]) if "term" in self._marks else None
 
     @property
@@ -178,7 +178,7 @@ class EtcdFile:
 
     @property
     def has_checked_rows(self) -> bool:
-        """Whether the writer has made sure that :meth:`rows` accepts all rows, unless the file was damaged since."""
+        """Whether the writer has made sure that :meth:`rows` accepts all rows, unless the file was corrupted since."""
         return b"checked" in self._own()
 
     def v2_store(self) -> V2Store:
@@ -199,7 +199,7 @@ class EtcdFile:
         for key, value in self.items(_MEMBERS):
             described = _parsed(_MEMBERS, key, MemberInfo.from_json, value)
             if b"%x" % described.id != key:
-                raise _damaged(_MEMBERS, key, f"describes member {described.id:x}")
+                raise _corrupt(_MEMBERS, key, f"describes member {described.id:x}")
             found[described.id] = described
         return found
 
@@ -283,7 +283,7 @@ class EtcdFile:
             for keys, values in self._bolt.leaves(name.encode("latin-1")):
                 if not ascend(before, keys):
                     before, key = next(pair for pair in pairwise([before, *keys]) if pair[0] >= pair[1])
-                    raise _damaged(name, key, f"does not come after {before[:_SHOWN].hex()}")
+                    raise _corrupt(name, key, f"does not come after {before[:_SHOWN].hex()}")
                 if keys:
                     before = keys[-1]
                     yield keys, values
@@ -317,7 +317,7 @@ class EtcdFile:
                     case Bucket.LEASES:
                         lease = _parsed(name, key, Lease.FromString, value)
                         if not lease.ID or lease.ID.to_bytes(8, "big", signed=True) != key:
-                            raise _damaged(name, key, f"holds lease {lease.ID:x}")
+                            raise _corrupt(name, key, f"holds lease {lease.ID:x}")
                     case Bucket.AUTH | Bucket.AUTH_USERS | Bucket.AUTH_ROLES:
                         _parsed(name, key, partial(DECODERS[bucket], key), value)
                     case Bucket.CLUSTER if key == CLUSTER_VERSION:
@@ -364,7 +364,7 @@ def parse_rows(keys: list[bytes], values: list[bytes], before: int = 0) -> list[
         before: the packed revision of the previous row.
 
     Raises:
-        SnapshotDamagedError: a row is damaged.
+        SnapshotDamagedError: a row is corrupt.
     """
     pair = KeyValue()  # one for all rows, because creating it costs as much as parsing
     parse, unpack, new, size = pair.ParseFromString, REVISION.unpack_from, tuple.__new__, REVISION.size
@@ -372,29 +372,29 @@ def parse_rows(keys: list[bytes], values: list[bytes], before: int = 0) -> list[
     for name, value in zip(keys, values, strict=True):
         tombstone = len(name) != size
         if tombstone and name[size:] != b"t":
-            raise _damaged(KEYS, name, "is not a revision")
+            raise _corrupt(KEYS, name, "is not a revision")
         main, mark, sub = unpack(name)
         if mark != b"_" or not 0 < main <= MAX_MAIN or sub > SUB_MASK:
-            raise _damaged(KEYS, name, f"is not a valid revision: {main}, {sub}")
+            raise _corrupt(KEYS, name, f"is not a valid revision: {main}, {sub}")
         revision = main << SUB_BITS | sub
         if revision <= before:  # possible even with ascending keys, because a tombstone's key is longer
-            raise _damaged(KEYS, name, "is duplicated")
+            raise _corrupt(KEYS, name, "is duplicated")
         before = revision
         try:
             parse(value)
         except DecodeError as error:
-            raise _damaged(KEYS, name, f"cannot be read: {str(error)[:_SHOWN]}") from error
+            raise _corrupt(KEYS, name, f"cannot be read: {str(error)[:_SHOWN]}") from error
         key, created, version = pair.key, pair.create_revision, pair.version
         if not key:
             if value or tombstone:
-                raise _damaged(KEYS, name, "has no key")
+                raise _corrupt(KEYS, name, "has no key")
             rows.append(_without_key(revision))
         elif tombstone:
             rows.append(RevisionRow(revision, key, 0, 0, 0, b"", True))
         elif pair.mod_revision == main and 0 < created <= main and version > 0:
             rows.append(new(RevisionRow, (revision, key, created, version, pair.lease, pair.value, False)))
         else:
-            raise _damaged(KEYS, name, "contradicts itself")
+            raise _corrupt(KEYS, name, "contradicts itself")
     return rows
 
 
@@ -407,10 +407,10 @@ def _parsed(bucket: str, key: bytes, parse: Callable[[bytes], T], value: bytes) 
     try:
         return parse(value)
     except (DecodeError, ValueError, RecursionError) as error:
-        raise _damaged(bucket, key, f"cannot be read: {str(error)[:_SHOWN]}") from error
+        raise _corrupt(bucket, key, f"cannot be read: {str(error)[:_SHOWN]}") from error
 
 
-def _damaged(bucket: str, key: bytes, what: str) -> SnapshotDamagedError:
+def _corrupt(bucket: str, key: bytes, what: str) -> SnapshotDamagedError:
     return SnapshotDamagedError(f"bucket {bucket}: {key[:_SHOWN].hex()} {what}")
 
 

@@ -43,7 +43,7 @@ def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Bootstr
         file: its database.
 
     Raises:
-        SnapshotDamagedError: a file is damaged, or they do not belong together.
+        SnapshotDamagedError: a file is corrupt, or they do not belong together.
         OSError: they cannot be read.
     """
     applier = Applier(Store(KeyIndex(0)), Lessor(), Alarms(), Membership())
@@ -62,7 +62,7 @@ def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Bootstr
     for entry in wal.entries[:count]:
         _apply(applier, entry)
     term, vote, commit = wal.hard_state
-    founding = BootstrapPlan(
+    plan = BootstrapPlan(
         wal.metadata.NodeID,
         wal.metadata.ClusterID,
         wal.entries[count:],
@@ -71,7 +71,7 @@ def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Bootstr
     )
     version = applier.cluster_version or file.cluster_version
     cluster = ClusterPart(applier.describe(), applier.membership, version, applier.v2)
-    return founding, cluster
+    return plan, cluster
 
 
 def _load_snapshot(directory: Path, applier: Applier, index: int) -> None:

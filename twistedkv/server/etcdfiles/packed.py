@@ -97,7 +97,7 @@ def _kind(file: IO[bytes]) -> str:
 
 @contextmanager
 def _content(file: IO[bytes], kind: str, name: str) -> Iterator[IO[bytes]]:
-    """Open what is in one layer."""
+    """Open the content of one layer of compression or archiving."""
     with ExitStack() as opened:
         if kind == _ENCRYPTED:
             content = file

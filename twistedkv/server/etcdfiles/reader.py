@@ -28,7 +28,7 @@ from twistedkv.storage.backend import Batch
 
 
 class SnapshotReader:
-    """One snapshot. The constructor makes all checks that do not require reading the whole file.
+    """Reads a snapshot from another member. The constructor makes all checks that need not read the whole file.
 
     The database must have exactly the message's index. With a smaller one, entries would be missing that nobody sends
     again. With a larger one, entries that the log still delivers would be applied twice. (etcd skips entries up to its
@@ -38,12 +38,12 @@ class SnapshotReader:
         v2_text: the message's data; empty if there is no v2 store, which never happens with etcd.
 
     Raises:
-        SnapshotDamagedError: the snapshot is damaged.
+        SnapshotDamagedError: the snapshot is corrupt.
     """
 
     def __init__(self, data: ByteSource, meta: SnapshotMeta, v2_text: bytes) -> None:
         self._file = EtcdFile(data)
-        self._check_place(meta)
+        self._check_position(meta)
         if not v2_text:
             membership = self._merge(Membership(), meta.conf_state)
             only_members = load_or_create({}, {}, None, membership, "")
@@ -65,7 +65,7 @@ class SnapshotReader:
                 then skipped, because parsing them costs as much as writing them to the database.
 
         Raises:
-            SnapshotDamagedError: it is damaged.
+            SnapshotDamagedError: it is corrupt.
         """
         for _ in self._file.batches(self._cluster, {}, with_rows=not (is_intact and self._file.has_checked_rows)):
             yield
@@ -77,13 +77,13 @@ class SnapshotReader:
             marks: additional records for ``Bucket.META``.
 
         Raises:
-            SnapshotDamagedError: it is damaged; may be raised after some batches.
+            SnapshotDamagedError: it is corrupt; may be raised after some batches.
         """
         series = {META_SERIES: self._file.series.encode()} if self._file.series else {}
         return self._file.batches(self._cluster, {**series, **marks})
 
-    def _check_place(self, meta: SnapshotMeta) -> None:
-        """Compare the database's place in the log with the message."""
+    def _check_position(self, meta: SnapshotMeta) -> None:
+        """Compare the database's position in the log with the message."""
         index, term = self._file.index, self._file.term
         if index != meta.index:
             where = "behind" if index < meta.index else "ahead of"

@@ -1,4 +1,4 @@
-"""Examines files written by ``etcdctl snapshot save``: an etcd database followed by its SHA-256.
+"""Checks files written by ``etcdctl snapshot save``: an etcd database followed by its SHA-256.
 
 Sources: etcd ``etcdutl/snapshot/v3_snapshot.go``, ``etcdutl/etcdutl/hashkv_command.go``.
 """
@@ -76,7 +76,7 @@ def snapshot_status(file: EtcdFile, progress: OnProgress) -> SnapshotStatus:
     """Read a whole database for its status. Needs memory for all keys, but not for their values.
 
     Raises:
-        SnapshotDamagedError: it is damaged.
+        SnapshotDamagedError: it is corrupt.
     """
     crc, revision, done = 0, 0, 0
     live: set[bytes] = set()
@@ -103,7 +103,7 @@ def hash_kv_of(file: EtcdFile, revision: int = 0) -> HashKV:
 
     Raises:
         CompactedError, FutureRevisionError: the file does not have this revision.
-        SnapshotDamagedError: the file is damaged.
+        SnapshotDamagedError: the file is corrupt.
     """
     current = revision_of(file)
     if revision > current:

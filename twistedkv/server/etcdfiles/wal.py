@@ -31,7 +31,7 @@ _SECTOR_BYTES: Final = 512
 
 @dataclass(slots=True)
 class EtcdWAL:
-    """The content of a log."""
+    """The content of etcd's write-ahead log."""
 
     metadata: Metadata = field(default_factory=Metadata)
     hard_state: HardState = field(default_factory=HardState)
@@ -46,7 +46,7 @@ def read_wal(directory: Path, after: int, keep: Callable[[Entry], Entry]) -> Etc
         keep: returns what to keep of an entry in memory.
 
     Raises:
-        SnapshotDamagedError: it is damaged, or incomplete.
+        SnapshotDamagedError: it is corrupt, or incomplete.
         OSError: it cannot be read.
     """
     wal = EtcdWAL()

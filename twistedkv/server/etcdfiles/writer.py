@@ -90,7 +90,7 @@ class StateCopy:
             now_ns: since 1970, for the remaining TTLs in the v2 store's events.
 
         Raises:
-            BackendError: the v2 store in the database is damaged.
+            BackendError: the v2 store in the database is corrupt.
         """
         records = {bucket: backend.records(bucket) for bucket in Bucket}
         meta = records.pop(Bucket.META)
@@ -175,7 +175,7 @@ class StateCopy:
                 yield
 
     def _copy_rows(self, backend: Backend) -> Steps[bool]:
-        """Returns whether the rows were checked for a member, and are valid."""
+        """Copy revisions to the file. Returns whether the rows were checked for a member, and are valid."""
         self._writer.begin(KEYS.encode())
         first, is_checked = 0, self._for_member
         while True:

@@ -1,1 +1,1 @@
-"""Checks the data in a database for damage and contradictions."""
+"""Checks the data in a database for corruption and contradictions."""

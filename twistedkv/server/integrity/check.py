@@ -41,7 +41,7 @@ _TIMES_AT_A_TIME: Final = 10_000
 
 
 class DatabaseSummary(NamedTuple):
-    """What a database holds."""
+    """A summary of a database's content, as found by the integrity check."""
 
     keys: int
     rows: int  # one for each change of a key that is left
@@ -61,7 +61,7 @@ def check_database(
         backend: not open.
 
     Returns:
-        None if the database is so damaged that it cannot be read to the end.
+        None if the database is so badly corrupted that it cannot be read to the end.
 
     Raises:
         BackendError: it cannot be opened, or has no data.
@@ -89,7 +89,7 @@ def _check_database(
         if faults.count:
             return None
         _check_wal(name, reader, faults, keyring)
-        # Damage ends a read, so what is wrong with the data is described first, from the rows as they are.
+        # Corruption ends a read, so what is wrong with the data is described first, from the rows as they are.
         content = _check_content(name, _decrypted(reader, keyring), reader.stored_bytes(), faults, progress)
         if not faults.count:
             reader.verify()

@@ -1,4 +1,4 @@
-"""What is wrong with a database, and what the operator can do about it."""
+"""The faults that an integrity check finds in a database, and how the operator can repair them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _LESSER: Final = (
     RepairAction.INDEX,
     RepairAction.TIMES,
     RepairAction.LEASES,
-)  # such faults may follow from damage, and end with it
+)  # such faults may follow from corruption, and end with it
 
 
 class FaultCollector:
@@ -64,5 +64,5 @@ class FaultCollector:
 
 
 def shown(key: bytes) -> str:
-    """A key in a text: the beginning of a long one, with unprintable bytes escaped."""
+    """Format a key for a message: the beginning of a long one, with unprintable bytes escaped."""
     return repr(key[:_KEY_BYTES])[1:] + ("…" if len(key) > _KEY_BYTES else "")

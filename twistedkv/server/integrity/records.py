@@ -63,7 +63,7 @@ def check_records(records: Records, faults: FaultCollector) -> None:
 
 
 def number(meta: Mapping[bytes, bytes], name: bytes, default: int) -> int:
-    """A number in ``Bucket.META``; ``default`` if it is missing or damaged."""
+    """A number in ``Bucket.META``; ``default`` if it is missing or corrupt."""
     text = meta.get(name, b"")
     return int(text) if text.isdigit() else default
 
@@ -158,7 +158,7 @@ def _decode_cluster(key: bytes, value: bytes) -> None:
         QuotaStore({key: value})
 
 
-DECODERS: Final[Mapping[Bucket, Callable[[bytes, bytes], object]]] = {  # each raises an error for a damaged record
+DECODERS: Final[Mapping[Bucket, Callable[[bytes, bytes], object]]] = {  # each raises an error for a corrupt record
     Bucket.META: _decode_mark,
     Bucket.LEASES: _decode_lease,
     Bucket.ALARMS: lambda key, value: AlarmMember.FromString(key),

@@ -1,7 +1,7 @@
-"""Keeps two members from getting one name.
+"""Prevents two members from getting the same name.
 
 The log accepts any name, as in etcd, so the checks come before the proposals. An invitation claims its name when it is
-redeemed. That entry also writes the other invitations for the name, unchanged, so the register refuses the second of
+redeemed. That entry also writes the other invitations for the name, unchanged, so the registry refuses the second of
 two claims that did not know of each other. :mod:`twistedkv.server.tasks.publish` checks the name of any other member.
 """
 
@@ -23,11 +23,11 @@ def members_named(membership: Membership, name: str) -> list[MemberInfo]:
 
 
 class InvitedNames:
-    """The names that invitations promise. Propose the records that a method returns without waiting in between."""
+    """Reserves member names for invitations. Propose the records that a method returns without waiting in between."""
 
     def __init__(self, *, membership: Membership, register: CertificateRegistry) -> None:
         self._membership = membership
-        self._register = register
+        self._registry = register
 
     def check_unpublished(self, name: str) -> None:
         """Raise an RPCError if a member runs under this name."""
@@ -45,9 +45,8 @@ class InvitedNames:
         name = invitation.name
         self.check_unpublished(name)
         for member in self._unstarted(name):
-            if set(member.peer_urls) != set(
-                parse_peer_urls(peer_urls)
-            ):  # at the same URLs, the caller becomes that member
+            # At the same URLs, the caller becomes that member.
+            if set(member.peer_urls) != set(parse_peer_urls(peer_urls)):
                 raise _refusal(
                     f"another invitation has already added {name} at {','.join(member.peer_urls)}; start that member, "
                     f"or run `tkv member remove {member.id:x}` first"
@@ -69,7 +68,7 @@ class InvitedNames:
         """The other invitations for a member of the same name."""
         return [
             issued
-            for issued in self._register.all_issued()
+            for issued in self._registry.all_issued()
             if issued.use == Issued.MEMBER_INVITATION
             and plain_name(issued.name) == plain_name(invitation.name)
             and issued.key != invitation.key
@@ -77,12 +76,12 @@ class InvitedNames:
         ]
 
     def _is_being_redeemed(self, invitation: Issued) -> bool:
-        """Whether it is bound to keys that have no certificates yet."""
-        return any(self._register.issued(key) is None for key in invitation.redeemed_by.split())
+        """Whether an invitation is bound to keys that have no certificates yet."""
+        return any(self._registry.issued(key) is None for key in invitation.redeemed_by.split())
 
     def _unstarted(self, name: str) -> list[MemberInfo]:
         """The members that have got certificates for this name, and have not published any name yet."""
-        holders = {key.member for key in self._register.all_issued() if plain_name(key.name) == plain_name(name)}
+        holders = {key.member for key in self._registry.all_issued() if plain_name(key.name) == plain_name(name)}
         return [member for member in self._membership.listed() if member.id in holders and not member.name]
 
 

@@ -228,9 +228,8 @@ class Reconfiguration:
                 raise ReplicaPromotionError if known.name else LearnerNotReadyError
         progress = self._node.progress
         mine, theirs = progress.get(self._me), progress.get(member_id)
-        if (
-            self._node.role is not Role.LEADER or mine is None
-        ):  # only the leader knows how much of the log the others have
+        # Only the leader knows how much of the log the others have.
+        if self._node.role is not Role.LEADER or mine is None:
             raise NotLeaderError
         try:
             if theirs is None:
@@ -284,7 +283,7 @@ class Reconfiguration:
 
 
 def _may_be_replica(member: MemberInfo) -> bool:
-    """Only its name tells a replica from another learner, and it gets the log before it publishes that."""
+    """Whether a member may be a replica: only its name tells, and it gets the log before it publishes that."""
     return member.is_replica or (member.is_learner and not member.name)
 
 

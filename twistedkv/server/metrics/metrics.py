@@ -126,7 +126,7 @@ class ApplyLabels(NamedTuple):
 
 
 class Histogram:
-    """A histogram.
+    """Counts observations in buckets, for a Prometheus histogram.
 
     Args:
         bounds: upper bounds of the buckets, inclusive and ascending; a last bucket for larger values is added.

@@ -39,7 +39,7 @@ class AppendLatency(NamedTuple):
 
 
 class AppendStats:
-    """The appends in one direction.
+    """Statistics of the Raft appends in one direction, sent or received.
 
     Args:
         clock_s: monotonic.
@@ -114,7 +114,7 @@ class FollowerStats:
 
 
 class PeerStats:
-    """The statistics of one member since it started."""
+    """The replication statistics of one member since it started."""
 
     def __init__(self, clock_s: Callable[[], float]) -> None:
         self.sent = AppendStats(clock_s)

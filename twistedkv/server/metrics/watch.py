@@ -16,7 +16,7 @@ _PREFIX = "etcd_debugging_server_watch_send_loop_"
 
 
 class WatchMetrics:
-    """The durations of one member, measured by its :class:`~twistedkv.server.watch.hub.WatchHub`."""
+    """The send durations of a member's watches, measured by its :class:`~twistedkv.server.watch.hub.WatchHub`."""
 
     def __init__(self) -> None:
         self.control = Histogram(DISK_SECONDS)

@@ -15,7 +15,7 @@ _log = Logger()
 
 
 class SizeLimit:
-    """The limit of the database, which may change while the member runs.
+    """The largest row that the database accepts, which may change while the member runs.
 
     Args:
         size_refusal: see :class:`~twistedkv.storage.capabilities.Capabilities`.

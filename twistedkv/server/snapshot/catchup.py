@@ -31,7 +31,7 @@ _log = Logger()
 
 @dataclass(eq=False)
 class _CatchUp:
-    """One member's way from a snapshot to the end of the log."""
+    """The progress of one member from a snapshot to the end of the log."""
 
     hold: LogHold
     settled_s: float = 0.0  # for how long it has needed only entries that the log keeps anyway
@@ -40,7 +40,7 @@ class _CatchUp:
 
 @dataclass(eq=False)
 class CatchUps:
-    """The members for which the log is kept. :class:`WALCompactor` limits the size of what is kept.
+    """The members that catch up after a snapshot. The log is kept for them, up to the :class:`WALCompactor`'s limit.
 
     Args:
         later: calls a function after a delay, unless the member stops first.

@@ -48,7 +48,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
 
     Raises:
         BackendError: the database cannot be read.
-        DamagedError: it is damaged.
+        DamagedError: it is corrupt.
         NewerClusterError: a later release of twistedkv has written it.
     """
     meta = backend.records(Bucket.META)
@@ -99,7 +99,7 @@ def examine_snapshot(snapshot: Snapshot, path: Path, crc32c: int | None) -> Step
         crc32c: the file's checksum; ``None`` if the sender, such as etcd, did not give one.
 
     Raises:
-        SnapshotDamagedError: it is damaged.
+        SnapshotDamagedError: it is corrupt.
         OSError: the file cannot be read.
     """
     with open_content(path) as file:

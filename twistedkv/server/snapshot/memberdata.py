@@ -69,27 +69,25 @@ class WithRecords:
             yield batch
 
 
-def begin_anew(
-    founding: BootstrapPlan, file: MemberDataSource, bump_revision: int
-) -> tuple[BootstrapPlan, ClusterPart]:
+def begin_anew(plan: BootstrapPlan, file: MemberDataSource, bump_revision: int) -> tuple[BootstrapPlan, ClusterPart]:
     """Move the effect of a new cluster's first entries, which add its members, from the log to the database.
 
     Args:
         bump_revision: also raises the index of the v2 store, which clients remember as they do revisions.
 
     Raises:
-        SnapshotDamagedError: the v2 keys in the file are damaged.
+        SnapshotDamagedError: the v2 keys in the file are corrupt.
     """
     members = Membership()
-    for entry in founding.entries:
+    for entry in plan.entries:
         members.apply(ConfChange.FromString(entry.data))
-    meta = SnapshotMeta(founding.hard_state.commit, founding.hard_state.term, members.conf_state())
+    meta = SnapshotMeta(plan.hard_state.commit, plan.hard_state.term, members.conf_state())
     directory = file.v2_store()
     directory.index += bump_revision
     if directory.index > _MAX_V2_INDEX:
         raise SnapshotDamagedError(f"v2 index {directory.index} would be too high; the highest is {_MAX_V2_INDEX}")
     create_nodes(directory, members, "")
-    return founding._replace(entries=()), ClusterPart(meta, members, "", directory)
+    return plan._replace(entries=()), ClusterPart(meta, members, "", directory)
 
 
 def try_restore(file: EtcdFile, progress: OnProgress) -> None:
@@ -106,7 +104,7 @@ def try_restore(file: EtcdFile, progress: OnProgress) -> None:
 def write_member(
     file: MemberDataSource,
     cluster: ClusterPart,
-    founding: BootstrapPlan,
+    plan: BootstrapPlan,
     backend: Backend,
     wal: WALLocation,
     bump_revision: int,
@@ -116,7 +114,7 @@ def write_member(
     """Write a member's database and WAL. Blocks. After an error both are empty again.
 
     Args:
-        founding: the member's identity, and the log after the state in ``file``.
+        plan: the member's identity, and the log after the state in ``file``.
         backend: an open database, whose content is replaced.
         wal: where to create the WAL, which must not exist.
         bump_revision: see :meth:`EtcdFile.batches`.
@@ -124,15 +122,15 @@ def write_member(
 
     Raises:
         BackendError: the database cannot be written.
-        SnapshotDamagedError: the file is damaged.
+        SnapshotDamagedError: the file is corrupt.
         OSError, WALError: the file cannot be read, or the WAL cannot be written.
     """
-    founding = founding._replace(history=new_history())
-    marks = owner_records(founding.member_id, founding.cluster_id, founding.history) | {META_ORIGIN: origin}
+    plan = plan._replace(history=new_history())
+    marks = owner_records(plan.member_id, plan.cluster_id, plan.history) | {META_ORIGIN: origin}
     backend.replace(observed(file.batches(cluster, marks, bump_revision), file.size_bytes, progress))
     try:
         backend.sync()
-        create_wal(wal, founding, cluster.meta)
+        create_wal(wal, plan, cluster.meta)
     except BaseException:
         backend.replace(())
         raise

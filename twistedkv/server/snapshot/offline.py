@@ -23,7 +23,7 @@ _BATCH_BYTES: Final = 4 << 20
 
 
 class OfflineApplier:
-    """Does what the apply queue of a member does, but without pauses and clients. All methods block.
+    """Applies entries like a member's apply queue, but without pauses and clients. All methods block.
 
     Args:
         loaded: the state in ``backend``.

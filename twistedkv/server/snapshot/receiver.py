@@ -39,7 +39,7 @@ class IncomingSnapshots:
 
     Args:
         data_dir: needs room for a file as large as the state.
-        examine: checks a snapshot by reading its whole file; raises an error if it is damaged. Its steps block.
+        examine: checks a snapshot by reading its whole file; raises an error if it is corrupt. Its steps block.
     """
 
     data_dir: Path
@@ -99,7 +99,7 @@ class IncomingSnapshot:
     def __post_init__(self) -> None:
         self._file: IO[bytes] | None = None
         self._unsynced_bytes = 0
-        self._examination = self._examine()
+        self._check_steps = self._examine()
         self._over = False
         self._began_s = perf_counter()
         self._fsync_s = 0.0
@@ -109,7 +109,7 @@ class IncomingSnapshot:
         return self.incoming.worker.run(self._write, chunk)
 
     def finish(self) -> Deferred[None]:
-        """Sync and check the file, then pass the message to Raft. Fails if the snapshot is damaged."""
+        """Sync and check the file, then pass the message to Raft. Fails if the snapshot is corrupt."""
         return Deferred.fromCoroutine(self._finish())
 
     def abort(self) -> None:
@@ -144,7 +144,7 @@ class IncomingSnapshot:
 
     def _examine_some(self) -> bool:
         """Take one step; returns whether all is done."""
-        return next(self._examination, True) is True
+        return next(self._check_steps, True) is True
 
     def _examine(self) -> Steps[None]:
         self._sync()
@@ -155,7 +155,7 @@ class IncomingSnapshot:
         yield from self.incoming.examine(snapshot, self.path, self.crc32c)
 
     def _discard(self) -> None:
-        self._examination.close()
+        self._check_steps.close()
         if self._file is not None:
             with suppress(OSError):  # on a full disk, it fails to write its buffer, but is closed
                 self._file.close()

@@ -1,4 +1,4 @@
-"""Gives the background tasks, and the handlers for requests from other members, the parts that they need."""
+"""Builds a member's background tasks, and its handlers for requests from other members."""
 
 from __future__ import annotations
 
@@ -144,7 +144,7 @@ class DataTasks(NamedTuple):
 def data_tasks(
     member: Member, *, new_worker: Callable[[str], StorageWorker], new_place: Callable[[Config], BackupStore]
 ) -> DataTasks:
-    """Create the tasks for encryption and backups. Each gets its own thread, and its own connection to the place."""
+    """Create the tasks for encryption and backups. Each gets its own thread and connection to the backup store."""
     config = member.config
     backup = shipping = trust = encryption = None
     if config.backup_dir:

@@ -60,7 +60,7 @@ class ClusterVersion(PeriodicTask):
     applier: Applier  # not its version or downgrade, because entries and snapshots replace those
     cluster: ClusterParts
     node: RaftNode
-    observe_leader: Callable[[Callable[[], None]], Callable[[], None]]  # Reactions.observe_leader
+    observe_leader: Callable[[Callable[[], None]], Callable[[], None]]  # MemberEvents.observe_leader
     proposer: Proposer
     reads: ReadIndexQueue
     clock: IReactorTime

@@ -1,4 +1,4 @@
-"""Gives all of a member's data the first of its encryption keys, while the member serves."""
+"""Rotates the encryption key: encrypts all of a member's data with the first of its keys, while the member serves."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class _FailedErasure(NamedTuple):
 
 @dataclass(kw_only=True, eq=False)
 class KeyChanger(PeriodicTask, Collector):
-    """Reads the keys regularly, and encrypts again what has another key than the first, or none.
+    """Reads the encryption keys regularly, and encrypts again all data that has another key than the first, or none.
 
     Args:
         read_keys: returns the keys of the member's options, or raises BackendError. It blocks.
@@ -91,7 +91,7 @@ class KeyChanger(PeriodicTask, Collector):
         self.worker.stop()
 
     async def check(self) -> None:
-        """Read the keys, and give all data the first one."""
+        """Read the keys, and encrypt all data with the first one."""
         is_first_check = self._is_first_check
         self._is_first_check = False
         is_new_member = is_first_check and self.applier.store.revision == 1

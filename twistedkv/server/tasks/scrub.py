@@ -1,13 +1,13 @@
-"""Reads the whole database slowly, again and again, to find damage before a client needs the data.
+"""Reads the whole database slowly, again and again, to find corruption before a client needs the data.
 
 A row that has vanished has no checksum to fail. The member notices at once if it is a record, a revision since the last
 compaction, or the current state of a key that a start or a read needs. A start also checks that the newest rows can be
 found by their keys. A compaction, and a watch that wants previous values, compare the index with the rows.
 
-Other damage is found only by this scan. Until then, it has these effects:
+Other corruption is found only by this scan. Until then, it has these effects:
 
 - A read of an old revision, a hash or a snapshot can lack other lost rows, and keys whose index entries are lost.
-- A watch can get an older value of a deleted key as its previous value, if the index entry of the last one is damaged.
+- A watch can get an older value of a deleted key as its previous value, if the index entry of the last one is corrupt.
 - The count of a range at an old revision can be wrong. The database counts index entries without verifying them,
   because that would take two to three times as long.
 
@@ -37,7 +37,7 @@ _log = Logger()
 
 
 class DatabaseScrubber(PeriodicTask):
-    """Takes one step of the scan in each interval. The database stops the member if a step finds damage."""
+    """Scans the database, one step in each interval. The database stops the member if a step finds corruption."""
 
     def __init__(self, database: MemberDatabase, clock: IReactorTime) -> None:
         super().__init__(clock, STEP_S)

@@ -38,7 +38,7 @@ _log = Logger()
 
 @dataclass(kw_only=True, eq=False)
 class V2Expiry(PeriodicTask):
-    """Proposes the current time when a key has expired."""
+    """Proposes the current time when a v2 key has expired, which deletes the key."""
 
     tree: V2Store
     node: RaftNode

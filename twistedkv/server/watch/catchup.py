@@ -35,7 +35,7 @@ _log = Logger()
 
 
 class CatchUpFeed(Protocol):
-    """See :class:`twistedkv.server.watch.feed.WatchFeed`."""
+    """The part of :class:`twistedkv.server.watch.feed.WatchFeed` that a catch-up group uses."""
 
     store: Store
     reactor: IReactorTime
@@ -48,8 +48,8 @@ class CatchUpFeed(Protocol):
     def dispatch(self) -> None:
         """Deliver what is pending, and answer progress requests."""
 
-    def lane_for(self, watch: Watch) -> CatchUpGroup | None:
-        """The lane that the watch belongs in; None if it is up to date."""
+    def group_for(self, watch: Watch) -> CatchUpGroup | None:
+        """The catch-up group that the watch belongs in; None if it is up to date."""
 
     def place(self, watch: Watch) -> None:
         """Move the watch to where it belongs."""
@@ -70,7 +70,7 @@ class CatchUpGroup:
         self._arrived: dict[Watch, None] = {}  # join between two rounds, because they would miss a part of the batch
         self._watches = WatchGroups()
         self._rounds = 0
-        self.crowd_waits = 0  # since the last round
+        self.waits = 0  # for a large group, since the last round
         self._running = False
         self._timer: IDelayedCall | None = None
         self._failure = RepeatedError()
@@ -107,12 +107,12 @@ class CatchUpGroup:
         feed = self._feed
         last: int | None = 0
         while last is not None and (self._watches or self._arrived):
-            is_crowd = not self._from_memory and len(self._arrived) >= LARGE_GROUP
+            is_large = not self._from_memory and len(self._arrived) >= LARGE_GROUP
             yield from self._admit()
-            if is_crowd and self.crowd_waits < _LARGE_GROUP_WAITS:
-                self.crowd_waits += 1
+            if is_large and self.waits < _LARGE_GROUP_WAITS:
+                self.waits += 1
                 break
-            self.crowd_waits = 0
+            self.waits = 0
             newest = feed.synced_revision
             last = yield from self._round()
             if self._from_memory and self._watches and last is not None and last >= newest and feed.held_by is None:
@@ -186,14 +186,14 @@ class CatchUpGroup:
         for watch in self._watches:
             if first <= watch.position <= batch.last + 1:
                 watch.position = batch.last + 1
-                if feed.lane_for(watch) is not self:
+                if feed.group_for(watch) is not self:
                     feed.place(watch)
             if self._budget.spend(1 if watch.behind else 3):
                 yield
         return batch.last
 
     def _choose_first(self) -> Steps[int]:
-        """The revision at which the next batch begins, or 0. Removes the watches that the lane cannot serve.
+        """The revision at which the next batch begins, or 0. Removes the watches that this group cannot serve.
 
         A watch whose stream is full stays while others need batches, because its client may have read by then.
         """
@@ -205,7 +205,7 @@ class CatchUpGroup:
                 if not watch.closed:
                     feed.place(watch)
                 budget.spend(10)
-            elif watch.position < feed.store.compacted or feed.lane_for(watch) is not self:
+            elif watch.position < feed.store.compacted or feed.group_for(watch) is not self:
                 feed.place(watch)
             elif not lowest <= watch.position <= highest and watch.accepts():
                 lowest, highest = min(lowest or watch.position, watch.position), max(highest, watch.position)

@@ -26,7 +26,7 @@ _DONE: Any = object()
 
 @dataclass(eq=False)
 class EventDelivery:
-    """What the feeds, their catch-up lanes and the streams share.
+    """Sends events to watches in slices. The feeds, their catch-up groups and the streams share it.
 
     Args:
         term: returns the current Raft term, for headers.
@@ -83,7 +83,7 @@ class EventDelivery:
             oldest, after, count = revisions[0], revisions[-1] + 1, len(revisions)
             whole: list[EncodedResponse] = []
             responses: list[EncodedResponse] = []
-            prepared = -1  # the place at which ``responses`` begin
+            prepared = -1  # the position at which ``responses`` begin
             items, copied_bytes = 1, 0  # their cost for each watch
             for watch in list(group.watches):
                 start = 0 if watch.position <= oldest else bisect_left(revisions, watch.position)
@@ -94,7 +94,7 @@ class EventDelivery:
                     else:
                         encode = self.encoder.with_events
                         whole = whole or (yield from encode(events, range(count), options, header, compacted, budget))
-                        responses = _from_place(whole, start) if start else whole
+                        responses = _from_position(whole, start) if start else whole
                         if start and (places := range(start, responses[0].start if responses else count)):
                             responses[:0] = yield from encode(events, places, options, header, compacted, budget)
                         items, copied_bytes = _cost(responses)
@@ -159,8 +159,8 @@ class EventDelivery:
             self.halt(failure)
 
 
-def _from_place(responses: list[EncodedResponse], start: int) -> list[EncodedResponse]:
-    """The responses from the first one on that begins at place ``start`` or later."""
+def _from_position(responses: list[EncodedResponse], start: int) -> list[EncodedResponse]:
+    """The responses from the first one on that begins at position ``start`` or later."""
     return next((responses[number:] for number, response in enumerate(responses) if response.start >= start), [])
 
 

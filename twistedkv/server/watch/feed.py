@@ -1,15 +1,15 @@
 """Delivers every change of a key range to a set of watches, from a given revision on, exactly once and in order.
 
-A watch belongs to a client's stream, or it is an observation by the member itself. It is in one of two states:
+A watch belongs to a client's stream, or it is an internal watch of the member. It is in one of two states:
 
 - **synced**: it gets new revisions when its feed takes them from the store. It shares a ``WatchGroup`` with the watches
   that get the same events, and costs nothing until a key in its range changes.
 - **behind**: it needs all changes from its ``position`` on, because it started in the past, its stream was full, or a
-  previous pair is only in the database. Only that position is stored for it. A catch-up lane serves many such watches
+  previous pair is only in the database. Only that position is stored for it. A catch-up group serves many such watches
   at once, from the recent changes in memory or from the database.
 
 A watch whose stream is full falls behind, so a slow client holds at most one batch and delays nobody. While the client
-does not read, its watches are *parked*: they are in no lane until the stream has room again.
+does not read, its watches are *parked*: they are in no catch-up group until the stream has room again.
 
 Delivery runs in slices, and watches come and go between them. Two rules keep that simple. A watch becomes synced only
 with a position after the batch that is being delivered, so it skips that batch. And whatever must not see a batch half
@@ -41,7 +41,7 @@ AnswerProgress = Callable[["WatchFeed"], Steps[bool]]
 
 
 class Subscriber(Protocol):
-    """A stream or an observation. All its watches are in one feed."""
+    """A client's stream or an internal watch. All its watches are in one feed."""
 
     def move_to(self, feed: WatchFeed) -> None:
         """Move all watches to ``feed``, with :meth:`WatchFeed.hand_over`."""
@@ -78,7 +78,7 @@ class FeedSubscriptions:
 
 
 class WatchFeed:
-    """Watches that get the same batches of changes at the same pace. It is subscribed only while it has watches.
+    """Watches that get the same batches of changes together. It is subscribed only while it has watches.
 
     Args:
         recent: keeps recent changes; must be empty.
@@ -107,7 +107,7 @@ class WatchFeed:
         self.client = client
         self.pending = recent.pending  # not yet delivered to synced watches; the store appends to it
         self.synced_revision = self.store.revision
-        self.held_by: CatchUpGroup | None = None  # this lane is about to sync its watches, so no further batch is taken
+        self.held_by: CatchUpGroup | None = None  # is about to sync its watches, so no further batch is taken
         self.behind = 0  # number of watches that are behind
         self.subscribers: dict[Subscriber, None] = {}
         self._subscriptions = subscriptions
@@ -115,11 +115,10 @@ class WatchFeed:
         self._budget = delivery.budget
         self._synced = WatchGroups()
         self._from_memory = CatchUpGroup(self, history, from_memory=True)
-        self._with_previous = CatchUpGroup(
-            self, history, from_memory=True
-        )  # apart, because it may wait for the database
+        # A group of its own, because it may wait for the database.
+        self._with_previous = CatchUpGroup(self, history, from_memory=True)
         self._from_database = CatchUpGroup(self, history, from_memory=False)
-        self._lanes = (self._from_memory, self._with_previous, self._from_database)
+        self._catch_up_groups = (self._from_memory, self._with_previous, self._from_database)
         self._working = False
         self._delivered = self.synced_revision  # all synced watches have received this one, also in mid-batch
         self._missed = 0  # the revisions up to this one will not be pending
@@ -144,8 +143,8 @@ class WatchFeed:
         self._subscriptions.discard(self)
         self._missed = 0
         self._release(self.recent.drop_pending() + self.recent.drop_taken(self.store.revision + 1))
-        for lane in self._lanes:
-            lane.stop()
+        for group in self._catch_up_groups:
+            group.stop()
 
     # --- watches come and go -----------------------------------------------------------------------
 
@@ -160,20 +159,20 @@ class WatchFeed:
     def place(self, watch: Watch) -> None:
         """Move ``watch`` to where it gets the revisions from its position on."""
         watch.leave_group()
-        lane = self.lane_for(watch)
-        self._set_behind(watch, lane is not None)
-        if lane is None:
+        group = self.group_for(watch)
+        self._set_behind(watch, group is not None)
+        if group is None:
             self._synced.add(watch)
         elif watch.accepts():
-            lane.add((watch,))
+            group.add((watch,))
         else:
             watch.park()
 
-    def lane_for(self, watch: Watch) -> CatchUpGroup | None:
-        """The lane that serves ``watch`` at its position; None if it can be synced."""
+    def group_for(self, watch: Watch) -> CatchUpGroup | None:
+        """The catch-up group that serves ``watch`` at its position; None if it can be synced."""
         position = watch.position
         if position < self.store.compacted:
-            return self._from_memory  # any lane reports that, but this one never waits
+            return self._from_memory  # any catch-up group reports that, but this one never waits
         if position > self.synced_revision:
             return None
         if position < self.recent.first:
@@ -182,14 +181,14 @@ class WatchFeed:
 
     def unpark(self, watches: Iterable[Watch]) -> None:
         """These parked watches accept events again."""
-        self._from_memory.add(watches)  # which passes them on if they need another lane
+        self._from_memory.add(watches)  # which passes them on if they need another catch-up group
 
     def remove(self, watch: Watch) -> None:
         """Stop delivering to ``watch``."""
         watch.leave_group()
         if watch.behind:
-            for lane in self._lanes:
-                lane.discard(watch)
+            for group in self._catch_up_groups:
+                group.discard(watch)
             self._set_behind(watch, False)
         if not (self._synced or self.behind or self._working):
             self.unsubscribe()
@@ -211,7 +210,7 @@ class WatchFeed:
         """Subscribe with the changes that ``other`` has, so that its watches need not read them from the database."""
         self.synced_revision = self._delivered = other.synced_revision
         self._missed = other._missed
-        self._from_database.crowd_waits = other._from_database.crowd_waits  # or the watches would wait twice
+        self._from_database.waits = other._from_database.waits  # or the watches would wait twice
         self.recent.copy_from(other.recent)
         self._subscriptions.add(self)
 
@@ -244,8 +243,8 @@ class WatchFeed:
         if self.is_subscribed:
             self._skip_pending()
             self.dispatch()
-        for lane in self._lanes:
-            lane.retry_now()  # it may be waiting for exactly this
+        for group in self._catch_up_groups:
+            group.retry_now()  # it may be waiting for exactly this
 
     def between_batches(self, steps: Steps[None]) -> None:
         """Run ``steps`` after the revisions so far were delivered to synced watches, and before any later one is

@@ -28,7 +28,7 @@ _MOD_REVISION = b"\x18"  # field of KeyValue
 
 
 class HistoryDatabase(Protocol):
-    """See :class:`twistedkv.server.persistence.database.MemberDatabase`."""
+    """The part of :class:`twistedkv.server.persistence.database.MemberDatabase` that watches read history from."""
 
     def flush(self) -> Deferred[None]:
         """Fires when everything applied so far is written."""

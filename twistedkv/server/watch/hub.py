@@ -33,7 +33,7 @@ MAX_SEPARATE_FEEDS = 8  # each feed matches every change; further clients with m
 
 SHARED_CLIENT: Client = "clients with few watches"
 _OVERFLOW_LINE: Client = "further clients with many watches"
-_OBSERVATION_WATCHES = 5  # an observation counts as so many watches, because it wakes a request that reads keys
+_OBSERVATION_WATCHES = 5  # an internal watch counts as this many, because it wakes a request that reads keys
 
 
 @dataclass(eq=False, slots=True)

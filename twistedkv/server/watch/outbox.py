@@ -24,7 +24,7 @@ _COLLECT_BYTES = 8 << 10  # of events sent together; more would save little
 
 
 class StreamOutbox:
-    """Sends messages as fast as the client reads them.
+    """Sends the messages of a watch stream as fast as the client reads them.
 
     Args:
         has_room: called when nothing is held any more, and the call is writable again.

@@ -32,7 +32,7 @@ Record = Callable[[Bucket, bytes, bytes | None], None]  # writes a record with t
 
 
 class UserPermissions(NamedTuple):
-    """What a user without the root role may do."""
+    """The key ranges that a user without the root role may read and write."""
 
     read: KeySet
     write: KeySet
@@ -48,7 +48,7 @@ class UserPermissions(NamedTuple):
 
 
 class _AllKeys(KeySet):
-    """Also covers requests with an invalid range, which are refused later."""
+    """The set of all keys. It also covers requests with an invalid range, which are refused later."""
 
     def covers(self, key: bytes, range_end: bytes) -> bool:
         return True

@@ -1,6 +1,6 @@
-"""The register of the certificates that a cluster manages itself: its CAs, the issued keys, and each member's progress.
+"""The certificate registry of a cluster that manages its own: its CAs, the issued keys, and each member's progress.
 
-The register has no private keys, and no rules but two: a change is applied only if nobody has changed its records since
+The registry has no private keys, and no rules but two: a change is applied only if nobody has changed its records since
 they were read, and the keys of a removed member are revoked. :mod:`twistedkv.app.pki.cluster` decides everything else.
 
 As for the feature level, the entry is a range request, which etcd ignores.
@@ -25,13 +25,13 @@ Write = Callable[[Bucket, bytes, bytes | None], None]
 
 
 class RegistryChangedError(KVError):
-    """Another change of the same records came first."""
+    """A concurrent change of the same records in the certificate registry came first."""
 
     code, text = Code.ABORTED, "twistedkv: the certificates were changed at the same time; try again"
 
 
 class CertificateRegistry:
-    """The records. Do not change those that it returns.
+    """The replicated records of CAs, issued keys and members' progress. Do not change the records that it returns.
 
     Args:
         stored: the records of ``Bucket.CLUSTER``.
@@ -56,20 +56,20 @@ class CertificateRegistry:
 
     @property
     def authority(self) -> Authority:
-        """The CAs; none until the register is begun."""
+        """The CAs; none until the registry is initialized."""
         return self._current(Record(authority=Authority())).authority
 
     def issued(self, key: str) -> Issued | None:
-        """What is known about the key with this ID."""
+        """The record of the issued key with this ID."""
         found = self._current(Record(issued=Issued(key=key)))
         return found.issued if found.version else None
 
     def all_issued(self) -> list[Issued]:
-        """What is known about all keys, in an order that differs between members."""
+        """The records of all issued keys, in an order that differs between members."""
         return [record.issued for record in self._records.values() if record.HasField("issued")]
 
     def records(self) -> dict[bytes, Record]:
-        """All records, by their keys. Later changes of the register do not show in them."""
+        """All records, by their keys. Later changes of the registry do not show in them."""
         return dict(self._records)
 
     def progress(self, member_id: int) -> Progress:
@@ -77,7 +77,7 @@ class CertificateRegistry:
         return self._current(Record(progress=Progress(member=member_id))).progress
 
     def has_reported(self, member_id: int) -> bool:
-        """Whether a member has ever reported its progress, and so follows the register."""
+        """Whether a member has ever reported its progress, and so follows the registry."""
         return self.progress(member_id).member != 0
 
     def entry(self, records: Iterable[Record]) -> InternalRaftRequest:

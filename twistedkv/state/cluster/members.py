@@ -19,7 +19,7 @@ from twistedkv.raft.messages import ConfState
 
 @dataclass(frozen=True, slots=True)
 class MemberInfo:
-    """One member. It has no name and no client URLs until it has started for the first time."""
+    """A member of the cluster. It has no name and no client URLs until it has started for the first time."""
 
     id: int
     peer_urls: tuple[str, ...]
@@ -65,12 +65,12 @@ def _urls_in(fields: Mapping[str, object], key: str, member: int) -> tuple[str, 
 
 
 def member_id(peer_urls: Iterable[str], token: str) -> int:
-    """The id of a founding member: the first 8 bytes of the SHA-1 of its sorted peer URLs and the cluster token."""
+    """The id of an initial member: the first 8 bytes of the SHA-1 of its sorted peer URLs and the cluster token."""
     return _hash_id(("".join(sorted(peer_urls)) + token).encode())
 
 
 def cluster_id(member_ids: Iterable[int]) -> int:
-    """The cluster id: the first 8 bytes of the SHA-1 of its founding members' ids, ascending, 8 bytes each."""
+    """The cluster id: the first 8 bytes of the SHA-1 of its initial members' ids, ascending, 8 bytes each."""
     return _hash_id(b"".join(member_id.to_bytes(8, "big") for member_id in sorted(member_ids)))
 
 

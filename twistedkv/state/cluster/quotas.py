@@ -26,7 +26,7 @@ _KEY: Final = b"\0twistedkv/quotas"  # of the range request; its end is this key
 
 
 class QuotaStore:
-    """All quotas. Do not change the messages.
+    """The replicated quotas of prefixes and users. Do not change the messages that it returns.
 
     Args:
         stored: the records of ``Bucket.CLUSTER``.
@@ -59,7 +59,7 @@ class QuotaStore:
         self._changed()
 
     def all(self) -> list[Quota]:
-        """Those of prefixes in the order of their keys, then the default for users, then those of users by name."""
+        """All quotas: of prefixes in the order of their keys, then the default for users, then of users by name."""
         return [self._records[key] for key in sorted(self._records)]
 
     def find(self, subject: Quota) -> Quota | None:

@@ -87,7 +87,7 @@ class V2Permissions:
 
 @dataclass(frozen=True, slots=True)
 class V2Role:
-    """A role. ``grant`` and ``revoke`` are only set in a request that changes one."""
+    """A role of the v2 API. ``grant`` and ``revoke`` are only set in a request that changes one."""
 
     name: str
     permissions: V2Permissions
@@ -139,7 +139,7 @@ GUEST_ROLE: Final = V2Role(GUEST, V2Permissions(("/*",), ("/*",)))  # unless one
 
 @dataclass(frozen=True, slots=True)
 class V2User:
-    """A user. ``grant`` and ``revoke`` are only set in a request that changes one."""
+    """A user of the v2 API. ``grant`` and ``revoke`` are only set in a request that changes one."""
 
     name: str
     password: str = ""  # the hash if it comes from the store; "" if a request does not set it

@@ -35,7 +35,7 @@ _ATTRIBUTES: Final = "attributes"
 
 
 class StoredCluster(NamedTuple):
-    """The content of the nodes."""
+    """The members, removed members and cluster version, as read from the v2 store."""
 
     membership: Membership
     cluster_version: str  # empty until the cluster has decided on one

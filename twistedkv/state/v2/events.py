@@ -39,7 +39,7 @@ class NodeView(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class V2Event:
-    """A change, or the result of a read."""
+    """A change in the v2 store, or the result of a read."""
 
     action: V2Action
     node: NodeView  # afterwards

@@ -71,7 +71,7 @@ def apply_in_slices(request: Request, tree: V2Store, store: Store, size: SliceSi
 
 
 def _divide(keys: list[bytes], directory: str, others: _Removals) -> list[ClearedPrefix]:
-    """Those of the keys that the prefix of a removed directory covers, if there are any. Adds the rest to ``others``.
+    """Return the keys that the prefix of a removed directory covers, if any. Adds the rest to ``others``.
 
     The rest are the hashes of long paths, the directory itself, and nodes that have expired before it.
     """

@@ -68,7 +68,7 @@ def load_or_create(
         index: the record ``directory_index`` of ``Bucket.META``; None if there is none.
 
     Raises:
-        ValueError: the records are damaged; the message has one line.
+        ValueError: the records are corrupt; the message has one line.
     """
     if index is not None:
         return load_store(nodes, events, _decimal(index))
@@ -211,11 +211,11 @@ def _decode_node(key: bytes, record: bytes) -> tuple[str, str | None, int, int, 
     try:
         is_dir, created, modified, expires_ns, size = NODE.unpack_from(record)
     except struct.error as error:
-        raise _damaged(key, "is too short") from error
+        raise _corrupt(key, "is too short") from error
     end = NODE.size + size
     path = (record[NODE.size : end] or key).decode("utf-8", "surrogateescape")
     if is_dir > 1 or len(record) < end or (is_dir and len(record) > end) or (size and node_key(path) != key):
-        raise _damaged(key, "is inconsistent")
+        raise _corrupt(key, "is inconsistent")
     value = None if is_dir else record[end:].decode("utf-8", "surrogateescape")
     return path, value, created, modified, expires_ns
 
@@ -262,10 +262,10 @@ def _stored_events(keys: Iterable[bytes], records: Mapping[bytes, bytes]) -> Ite
     for key in keys:
         wanted = _decimal(key)
         if last and wanted != last + 1:
-            raise _damaged(key, f"does not follow event {last}")
+            raise _corrupt(key, f"does not follow event {last}")
         for event in _decode_events(key, records[key]):
             if event.index != wanted:
-                raise _damaged(key, f"has event {event.index} instead of {wanted}")
+                raise _corrupt(key, f"has event {event.index} instead of {wanted}")
             yield event
             last = wanted
             wanted += 1
@@ -293,14 +293,14 @@ def _decode_events(key: bytes, record: bytes) -> Iterator[V2Event]:
         try:
             code, flags, *numbers = _EVENT.unpack_from(record, position)
         except struct.error as error:
-            raise _damaged(key, "ends in the middle of an event") from error
+            raise _corrupt(key, "ends in the middle of an event") from error
         texts = []
         position += _EVENT.size
         for size in numbers[:3]:
             texts.append(record[position : position + size].decode("utf-8", "surrogateescape"))
             position += size
         if code >= len(_ACTIONS) or position > len(record):
-            raise _damaged(key, "ends in the middle of an event")
+            raise _corrupt(key, "ends in the middle of an event")
         path, value, before = texts
         refresh, is_dir, has_value, has_previous, was_dir, had_value = (bool(flags >> bit & 1) for bit in range(6))
         modified, created, expires_ns = numbers[3:6]
@@ -316,5 +316,5 @@ def _decimal(text: bytes) -> int:
     return int(text)
 
 
-def _damaged(key: bytes, what: str) -> ValueError:
+def _corrupt(key: bytes, what: str) -> ValueError:
     return ValueError(f"the record {key[:_SHOWN]!r} of the v2 store {what}")

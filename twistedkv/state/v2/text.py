@@ -42,7 +42,7 @@ _SHOWN: Final = 200  # characters of bad input shown in an error message
 
 
 class DecodedStore(NamedTuple):
-    """The result of :func:`decode`."""
+    """A v2 store that :func:`decode` has read from JSON."""
 
     cluster: StoredCluster
     store: V2Store

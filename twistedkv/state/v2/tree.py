@@ -57,7 +57,7 @@ def _counted(kind: str) -> Callable[[_Change[_P]], _Change[_P]]:
 
 
 class V2Store:
-    """The tree, and all operations on it. An operation that is refused raises V2Error and changes nothing.
+    """The v2 tree, and all operations on it. An operation that is refused raises V2Error and changes nothing.
 
     Args:
         hub: receives an event for every change, in order.

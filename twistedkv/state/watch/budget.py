@@ -8,7 +8,7 @@ from twistedkv.scheduling.slices import SliceSize, Steps
 
 
 class SliceBudget:
-    """What is left of the current slice. Whoever runs the slices calls :meth:`refill` before each one."""
+    """The work left in the current slice. Whoever runs the slices calls :meth:`refill` before each one."""
 
     __slots__ = ("_bytes", "_items", "size")
 

@@ -59,7 +59,7 @@ class EncodedResponse:
 
     Attributes:
         size: of the parts. If it is below :data:`SHARED_BYTES`, there is only one part.
-        start: the place of the first event in its :class:`EventList`; -1 if the message continues a fragment.
+        start: the position of the first event in its :class:`EventList`; -1 if the message continues a fragment.
         messages: a few that were joined by :meth:`join`, by id field. Most watches have one of the lowest ids.
     """
 

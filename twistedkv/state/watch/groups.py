@@ -42,11 +42,11 @@ class Watch(ABC):
         return True
 
     def park(self) -> None:  # noqa: B027 - a watch that accepts everything has nothing to do here
-        """Called when the watch is behind and accepts nothing. It must call ``Feed.unpark`` when that changes."""
+        """Called when the watch is behind and accepts nothing. It must call ``WatchFeed.unpark`` when that changes."""
 
     @abstractmethod
     def deliver(self, batch: int, events: EventList, start: int, responses: list[EncodedResponse]) -> bool:
-        """Take all events from place ``start`` on, or none. Returns whether it has taken them."""
+        """Take all events from position ``start`` on, or none. Returns whether it has taken them."""
 
     @abstractmethod
     def compacted(self, revision: int) -> None:

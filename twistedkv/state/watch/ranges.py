@@ -112,7 +112,7 @@ class RangeIndex(Generic[T]):
 
 
 def places_in(keys: Sequence[bytes], key: bytes, range_end: bytes) -> range:
-    """Which of these ascending keys are in a range."""
+    """The positions of those ascending keys that are in a range."""
     end = len(keys) if range_end == FROM_KEY else bisect_left(keys, range_end or key + b"\0")
     return range(bisect_left(keys, key), end)
 

@@ -24,7 +24,7 @@ class PagesContract(BackendCase):
 
     @property
     def paged(self) -> PagedBackend:
-        """The backend."""
+        """The backend under test, as a PagedBackend."""
         if not isinstance(self.backend, PagedBackend):
             raise SkipTest("this backend has neither keys_at() nor count_at()")
         return self.backend

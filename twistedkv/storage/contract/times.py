@@ -30,7 +30,7 @@ class TimesContract(BackendCase):
 
     @property
     def timed(self) -> TimedBackend:
-        """The backend."""
+        """The backend under test, as a TimedBackend."""
         if not isinstance(self.backend, TimedBackend):
             raise SkipTest("this backend does not store times")
         return self.backend

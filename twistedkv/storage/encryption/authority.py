@@ -11,15 +11,15 @@ _PLACE: Final = b"certificate authority"
 
 
 def seal_authority(keyring: Keyring | None, key: bytes) -> bytes:
-    """The key of the CA as the database has it."""
+    """Encrypt the key of the CA for the database."""
     return key if keyring is None else keyring.seal(key, _PLACE)
 
 
 def open_authority(keyring: Keyring | None, stored: bytes) -> bytes:
-    """Undo :func:`seal_authority`.
+    """Decrypt the result of :func:`seal_authority`.
 
     Raises:
-        BackendError: the encryption key is missing, or the CA is damaged.
+        BackendError: the encryption key is missing, or the CA is corrupt.
     """
     try:
         return unseal(keyring, stored, _PLACE, "the database") if stored.startswith(MARK) else stored

@@ -20,7 +20,7 @@ class KeysUnavailableError(BackendError):
 
 
 def keyring_of(config: Config) -> Keyring | None:
-    """See :func:`read_keyring`."""
+    """Read the keys that the configuration names; see :func:`read_keyring`."""
     return read_keyring(config.encryption_key_file, config.encryption_key_command)
 
 

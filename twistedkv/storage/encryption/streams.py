@@ -40,7 +40,7 @@ def opened_stream(
 
     Raises:
         MissingKeyError: the keyring lacks its key.
-        ValueError: it is damaged.
+        ValueError: it is corrupt.
     """
     stream = _Stream(parts)
     if not stream.starts_with(MAGIC):
@@ -90,7 +90,7 @@ class _Stream:
         Raises:
             ValueError: there are fewer.
         """
-        is_possible = size <= _PART_BYTES + OVERHEAD_BYTES  # a damaged length must not fill the memory
+        is_possible = size <= _PART_BYTES + OVERHEAD_BYTES  # a corrupt length must not fill the memory
         if not (is_possible and self.has(size)):
             raise ValueError("it ends too early")
         taken = bytes(self._buffer[:size])

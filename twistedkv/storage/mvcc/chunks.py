@@ -120,7 +120,7 @@ def split(chunks: Sequence[IndexChunk], count: int) -> tuple[list[IndexChunk], l
 
 
 def pieces(chunks: Iterable[IndexChunk], size: SliceSize, with_values: bool = False) -> Iterator[IndexChunk]:
-    """Divide chunks into pieces that are one slice of work each. Values count for the size if ``with_values``."""
+    """Divide chunks into parts that are one slice of work each. Values count for the size if ``with_values``."""
     return chain.from_iterable(_pieces(chunk, size, with_values) for chunk in chunks)
 
 

@@ -25,7 +25,7 @@ class ClearedPrefix(NamedTuple):
 
 
 def places_within(records: Mapping[Place, object], cleared: Sequence[ClearedPrefix]) -> list[Place]:
-    """Those of the records that have one of the prefixes."""
+    """The buckets and keys of the records that have one of the prefixes."""
     prefixes = _prefixes(cleared)
     return [(bucket, key) for bucket, key in records if bucket is BUCKET and key.startswith(prefixes)]
 

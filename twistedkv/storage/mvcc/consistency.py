@@ -1,7 +1,7 @@
-"""Checks that the rows and times of a database are from the same moment as its records. The checks block.
+"""Checks that the rows and times of a database are from the same point in time as its records. The checks block.
 
 A member writes all tables in one transaction, but a dump may read and restore them one by one. ``Bucket.META`` has the
-applied index, from which the log is replayed, so it defines the moment, and everything else is compared with it.
+applied index, from which the log is replayed, so it defines the point in time, and everything else is compared with it.
 
 No record here has to exist, and each names the revision that it describes. So it stays true while an earlier release,
 which does not update it, uses the database.
@@ -104,7 +104,7 @@ def check_last_row(backend: Backend, meta: Meta, *, returns_ciphertext: bool = F
 
 
 def times_repair(meta: Meta, last: RevisionTime | None) -> TimesRepair | None:
-    """What to change if the times, which end with ``last``, are from another moment. No key depends on them."""
+    """What to change if the times, which end with ``last``, are from another point in time. No key depends on them."""
     if last is None:  # the operator may delete all times
         return None
     recorded = meta.get(META_REVISION, b"")

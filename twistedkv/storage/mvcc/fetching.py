@@ -56,9 +56,9 @@ class OldRange(NamedTuple):
 
 
 class RowsGoneError(Exception):
-    """Rows that a read needs are missing, and the database does not show that it is damaged.
+    """Rows that a read needs are missing, and the database does not show that it is corrupt.
 
-    A compaction or a snapshot has deleted them after the read began. If the caller can rule out both, it is damage.
+    A compaction or a snapshot has deleted them after the read began. If the caller can rule out both, it is corruption.
     """
 
 

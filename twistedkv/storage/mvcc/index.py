@@ -80,7 +80,7 @@ class KeyIndex:
     # --- reading -----------------------------------------------------------------------------------
 
     def find(self, key: bytes) -> tuple[int, int, IndexChunk | None]:
-        """The place where ``key`` is or belongs, and its chunk if it exists. Valid until the next change."""
+        """The position where ``key`` is or belongs, and its chunk if it exists. Valid until the next change."""
         number = bisect_right(self._firsts, key, 1) - 1
         chunk = self.chunks[number]
         keys = chunk.keys
@@ -207,7 +207,7 @@ class KeyIndex:
         return first, min(last, (number, at))
 
     def _between(self, first: Place, last: Place) -> list[IndexChunk]:
-        """The chunks between two places; those at the ends are copies."""
+        """The chunks between two positions; those at the ends are copies."""
         start, end = self.chunks[first[0]], self.chunks[last[0]]
         if start is end:
             return [start.part(first[1], last[1])] if first < last else []
@@ -217,7 +217,7 @@ class KeyIndex:
     # --- writing -----------------------------------------------------------------------------------
 
     def put(self, number: int, at: int, new_key: bytes | None, pair: bytes, numbers: Sequence[int]) -> None:
-        """Set the pair at a place that :meth:`find` has returned. ``new_key`` is None if the key exists."""
+        """Set the pair at a position that :meth:`find` has returned. ``new_key`` is None if the key exists."""
         chunk = self.chunks[number]
         if chunk.epoch != self._epoch:
             chunk = self._writable(number)
@@ -323,7 +323,7 @@ class KeyIndex:
         return chunk
 
     def _replace(self, first: int, end: int, new: Iterable[IndexChunk]) -> None:
-        """Replace chunks by new ones. Joins a small rest with the next chunk, so that deletions leave no crumbs."""
+        """Replace chunks by new ones. Joins a small rest with the next chunk, so that deletions leave no tiny ones."""
         chunks = list(filter(None, new))
         if len(chunks) == 2 and len(chunks[0]) + len(chunks[1]) <= self.chunk_keys:
             chunks = [chunks[0] + chunks[1]]

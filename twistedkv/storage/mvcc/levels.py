@@ -107,7 +107,7 @@ class _Found(NamedTuple):
 
 
 class _Level(NamedTuple):
-    """The first ``wanted`` entries from ``start`` on."""
+    """Reads the first ``wanted`` entries of a directory from ``start`` on."""
 
     prefix: bytes
     is_recursive: bool

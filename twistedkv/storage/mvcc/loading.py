@@ -37,7 +37,7 @@ def load(backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS) -> St
 
     Raises:
         BackendError: the database cannot be read.
-        DamagedError: rows are missing or damaged.
+        DamagedError: rows are missing or corrupt.
     """
     compacted, recorded = compacted_in(backend), int(backend.records(Bucket.META).get(META_REVISION, b"1"))
     last = last_of(MAX_MAIN)

@@ -46,7 +46,7 @@ class _Run(NamedTuple):
         return self.keys[-1] >= key and (range_end == FROM_KEY or self.keys[0] < range_end)
 
     def within(self, key: bytes, range_end: bytes) -> IndexChunk:
-        """Its keys in a range."""
+        """The keys of this run that are in a range."""
         first = bisect_left(self.keys, key)
         end = len(self.keys) if range_end == FROM_KEY else bisect_left(self.keys, range_end)
         whole = IndexChunk(self.keys, [None] * len(self.keys), self.numbers)

@@ -58,7 +58,7 @@ class ChangeSet(NamedTuple):
 
 
 class Store:
-    """The current state, and the changes that are not in the database yet.
+    """The multi-version key-value store: the current state, and the changes that are not in the database yet.
 
     Reads never change anything. Writes happen between :meth:`begin` and :meth:`end`: they share one main revision and
     are numbered by their sub revision.

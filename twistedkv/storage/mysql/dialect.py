@@ -45,7 +45,7 @@ LOCK_INTERVAL_S = 0.1  # between attempts
 RECONNECT_WAIT_S = 2.0  # a running member has to end soon if another process has taken over
 TABLE_WAIT_S = 5  # for a table or a row that another session has locked
 STATE_SILENCE_S = 10  # after which the server ends the session of a running member, and so frees its lock
-PATIENT_S = 86_400  # the same for all other sessions
+IDLE_TIMEOUT_S = 86_400  # the same for all other sessions
 MEASURE_BYTES = 1 << 20  # the size is measured again after statements of this length, or of 2 % of the size
 FRAGMENT_BYTES = 1 << 20  # Galera sends a snapshot to the other nodes in such parts, because transactions are limited
 
@@ -72,7 +72,7 @@ TEMPORARY_TABLE = "#sql"  # in the names of the server's own tables for a query,
 _SESSION = (
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', sql_safe_updates = 0, sql_big_selects = 1,"
     " sql_select_limit = 18446744073709551615, completion_type = 0, time_zone = '+00:00',"
-    f" max_sort_length = 4096, wait_timeout = {PATIENT_S},"  # by default, only 1,024 bytes of a key are sorted
+    f" max_sort_length = 4096, wait_timeout = {IDLE_TIMEOUT_S},"  # by default, only 1,024 bytes of a key are sorted
     f" lock_wait_timeout = {TABLE_WAIT_S}, innodb_lock_wait_timeout = {TABLE_WAIT_S}"
 )
 _MARIADB = (
@@ -91,7 +91,7 @@ class ReplacedError(MustStopError):
 
 
 class MySQL(DirectDialect):
-    """The server in the URL that accepts writes, through PyMySQL.
+    """The dialect of MySQL and MariaDB. It uses the server in the URL that accepts writes, through PyMySQL.
 
     An index can have 3,072 bytes, so ``key_revisions`` has the head and a hash in place of a long key.
 
@@ -130,7 +130,7 @@ class MySQL(DirectDialect):
         self._size_bytes = 0
         self._measure_at = 0  # of the session's sent_bytes
         self._to_defragment: list[Table] = []
-        self._patience = LockRetry()
+        self._lock_retry = LockRetry()
         self._limits = ServerLimits()
 
     def engine(self) -> Engine:
@@ -387,7 +387,7 @@ class MySQL(DirectDialect):
     @contextmanager
     def replacing(self, connection: Connection) -> Iterator[None]:
         # The new rows come from a file, which may be slow to read.
-        connection.exec_driver_sql(f"SET SESSION wait_timeout = {PATIENT_S}")
+        connection.exec_driver_sql(f"SET SESSION wait_timeout = {IDLE_TIMEOUT_S}")
         self._ends_if_silent, self._measure_at = False, 0
         if self.is_galera:
             connection.exec_driver_sql(
@@ -430,7 +430,7 @@ class MySQL(DirectDialect):
     def defragment(self, connection: Connection) -> bool:
         *rest, table = self._to_defragment or STATE
         self._to_defragment, self._measure_at = [], 0
-        if not try_to_rebuild(connection, table.name, self._patience):
+        if not try_to_rebuild(connection, table.name, self._lock_retry):
             rest.append(table)
         self._to_defragment = rest
         return not rest

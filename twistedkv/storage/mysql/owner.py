@@ -34,7 +34,7 @@ _log = Logger()
 
 
 class OwnerLock:
-    """One process's claim to the row.
+    """One process's lock on a Galera database, held by a heartbeat in the owner row.
 
     Args:
         connect: opens a session for the heartbeat, which must go on during a long transaction of the member.

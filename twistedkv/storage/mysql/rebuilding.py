@@ -21,21 +21,21 @@ _NO_PRIVILEGE: Final = (1044, 1142)
 _LOCK_TIMEOUT: Final = "Lock wait timeout"  # OPTIMIZE reports its errors as rows, without their numbers
 
 
-def try_to_rebuild(connection: Connection, table: str, patience: LockRetry) -> bool:
+def try_to_rebuild(connection: Connection, table: str, retry: LockRetry) -> bool:
     """Take one step. Returns whether the table is rebuilt; if not, it is in use, and the caller should call again.
 
     Raises:
         BackendError: the table has been in use for too long, or the server has failed.
     """
-    if patience.is_pausing():
+    if retry.is_pausing():
         return False
     errors = [_LOCK_TIMEOUT] if _is_in_use(connection, table) else _optimize(connection, table)
     if any(_LOCK_TIMEOUT in error for error in errors):
-        if patience.note_in_use():
+        if retry.note_in_use():
             return False
         reason = " while other sessions use it; end their transactions and try again"
     else:
-        patience.reset()
+        retry.reset()
         if not errors:
             return True
         reason = f": {errors[0]}; check the room on the server's disk, end other sessions' transactions, and try again"

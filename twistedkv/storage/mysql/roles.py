@@ -37,7 +37,7 @@ _UNREACHABLE: Final = (2003, 2013)
 
 
 class OwnerHeartbeat(NamedTuple):
-    """What was last seen in the row of :mod:`twistedkv.storage.mysql.owner`."""
+    """The last heartbeat seen in the owner row; see :mod:`twistedkv.storage.mysql.owner`."""
 
     beat: int
     changed_s: float
@@ -66,7 +66,7 @@ class MySQLHosts:
             session.execute("SET SESSION lock_wait_timeout = 1, sql_select_limit = 100")
             settings = read_settings(session, advice.SETTINGS)
             is_cluster = advice.is_galera(settings)
-            if settings.get("wsrep_provider_options"):  # the other nodes may be sound
+            if settings.get("wsrep_provider_options"):  # the other nodes may be healthy
                 for reason in advice.refusals(settings):
                     raise DatabaseUnavailableError(f"{self._location.shown()}: {reason}")
             server = _cluster_of(session) if is_cluster else session.execute(_SERVER)[0][0]
@@ -100,7 +100,7 @@ class MySQLHosts:
 
 
 def read_settings(session: MySQLSession, names: Sequence[str]) -> dict[str, str]:
-    """Those of these global variables that the server has."""
+    """Read these global variables, omitting any that the server does not have."""
     settings = dict(session.execute("SHOW GLOBAL VARIABLES WHERE variable_name IN %s", names))
     if advice.is_galera(settings):  # SHOW may cut it off
         settings["wsrep_provider_options"] = session.execute("SELECT @@wsrep_provider_options")[0][0] or ""
@@ -153,7 +153,7 @@ def _cluster_of(session: MySQLSession) -> str:
 
 
 def _value(session: MySQLSession, default: object, query: str, *parameters: object) -> Any:
-    """The only value of a query; ``default`` if there is no row or table, and None if it is locked or damaged."""
+    """The only value of a query; ``default`` if there is no row or table, and None if it is locked or corrupt."""
     try:
         rows = session.execute(query, *parameters)
     except Error as error:

@@ -35,7 +35,7 @@ _IGNORED: Final = (  # those of kine's driver that have no effect here
 
 
 class ServerAddress(NamedTuple):
-    """Where to connect."""
+    """The address of one MySQL server."""
 
     host: str  # or the path of a socket
     port: int  # 0 for a socket
@@ -46,7 +46,7 @@ class ServerAddress(NamedTuple):
 
 @dataclass(frozen=True)
 class MySQLURL:
-    """A URL in parts, decoded."""
+    """The decoded parts of a MySQL URL."""
 
     user: str
     password: str = field(repr=False)

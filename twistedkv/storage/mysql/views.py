@@ -26,7 +26,7 @@ _ONLY_CONSTANTS = re.compile(rf"select {_CONSTANT_COLUMN}(?:,{_CONSTANT_COLUMN})
 
 
 class MySQLExpressions(Expressions):
-    """They do not depend on the character set, the time zone or other settings of the reader's session."""
+    """MySQL's expressions for the views, independent of the reader's character set, time zone and other settings."""
 
     def replace_view(self, name: str, query: str) -> Sequence[str]:
         return (f"CREATE OR REPLACE VIEW {name} AS {query}",)

@@ -184,7 +184,7 @@ class PostgreSQL(SeekingDialect):
         self._sessions_lock = Lock()
         self._servers = ServerConnector(self.display_url, self._schema, self._interrupted, self.fresh_password)
         self._to_defragment: list[str] = []
-        self._patience = LockRetry()
+        self._lock_retry = LockRetry()
         self._erased_at = ""  # a transaction after the last deletion, while erase() waits for older ones
 
     def engine_with(
@@ -300,7 +300,7 @@ class PostgreSQL(SeekingDialect):
         return True
 
     def _check_durability(self, connection: Any) -> None:
-        """Refuse tables that a crash of the server would empty, and warn if a power failure may damage them."""
+        """Refuse tables that a crash of the server would empty, and warn if a power failure may corrupt them."""
         (unlogged,) = connection.execute(
             "SELECT string_agg('ALTER TABLE ' || relname || ' SET LOGGED', '; ') FROM pg_class"
             " WHERE relpersistence = 'u' AND relkind = 'r' AND pg_table_is_visible(oid)"
@@ -463,7 +463,7 @@ class PostgreSQL(SeekingDialect):
             self._to_defragment = [table.name for table in metadata.sorted_tables]
         table = self._to_defragment[-1]
         try:
-            if not is_free(connection, table, self._patience):
+            if not is_free(connection, table, self._lock_retry):
                 return False
         except BackendError:
             self._to_defragment.clear()

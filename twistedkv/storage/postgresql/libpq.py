@@ -100,7 +100,7 @@ class DriverConnection(psycopg.Connection[Any]):
             )
 
     def imitation(self) -> str | None:
-        """The name of the server, if it is known to only speak PostgreSQL's protocol.
+        """The name of the server, if it is known not to be PostgreSQL but only to speak its protocol.
 
         This is the first call in a session. It begins no transaction.
         """
@@ -119,7 +119,7 @@ class DriverConnection(psycopg.Connection[Any]):
         self._keeps_process = self._process == self.info.backend_pid
 
     def _value_of(self, expression: str) -> bytes | None:
-        """None if the server cannot evaluate the expression."""
+        """The value of an SQL expression; None if the server cannot evaluate it."""
         with self.watch:
             result = self.pgconn.exec_(f"SELECT {expression}".encode())
             if self.broken:

@@ -21,18 +21,18 @@ _READERS: Final = (  # not the member's own writes to its WAL, and not autovacuu
 )
 
 
-def is_free(connection: Connection, table: str, patience: LockRetry) -> bool:
+def is_free(connection: Connection, table: str, retry: LockRetry) -> bool:
     """Whether the table can be rebuilt now. If not, the caller should ask again.
 
     Raises:
         BackendError: the table has been in use for too long.
     """
-    if patience.is_pausing():
+    if retry.is_pausing():
         return False
     if not _has_lasting_reader(connection, table):
-        patience.reset()
+        retry.reset()
         return True
-    if patience.note_in_use():
+    if retry.note_in_use():
         return False
     raise in_use_error(connection, table)
 

@@ -22,7 +22,7 @@ from twistedkv.storage.postgresql.schemas import FIRST_SCHEMA
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.remote.primaries import ServerRole, ServerStatus
 
-LOOK_S: Final = 10.0  # for all statements of one look
+PROBE_TIMEOUT_S: Final = 10.0  # for all statements of one probe
 SLOT_PAUSES_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)  # between attempts at a full server; less than primaries.ANSWER_S
 
 _FULL: Final = re.compile("too many (connections|clients)|connection slots")  # a failed login has no SQLSTATE
@@ -81,7 +81,7 @@ class PostgreSQLHosts:
     def look(self, address: str) -> ServerStatus:
         parameters = {**self.parameters[address], "target_session_attrs": "any"}
         with closing(self.when_free(lambda: libpq.connect(parameters, None))) as session:
-            limit = Timer(LOOK_S, session.abort)
+            limit = Timer(PROBE_TIMEOUT_S, session.abort)
             limit.daemon = True
             limit.start()
             try:
@@ -134,7 +134,7 @@ class _Probe:
         return cursor
 
     def _value(self, default: object, query: str) -> Any:
-        """The only value of a query; ``default`` if there is no row or table, and None if it is locked or damaged."""
+        """The only value of a query; ``default`` if there is no row or table, and None if it is locked or corrupt."""
         try:
             row = self._execute(query).fetchone()
         except UndefinedTable:

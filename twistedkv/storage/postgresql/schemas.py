@@ -54,7 +54,7 @@ class MemberSchema:
 
     @property
     def name(self) -> str | None:
-        """None until a session has chosen the schema."""
+        """The schema's name; None until a session has chosen it."""
         return self._name
 
     def enter(self, connection: Any, _record: object) -> None:

@@ -26,7 +26,7 @@ _SERVER: Final = re.compile(r"(\[(?P<address>[^]]+)\]|(?P<name>[^:@[\]]*))(:(?P<
 
 
 class PostgreSQLURL(NamedTuple):
-    """A URL in parts. Except for the parameters, they are as they were written."""
+    """The parts of a PostgreSQL URL. Except for the parameters, they are as they were written."""
 
     user: str
     place: str  # servers and database

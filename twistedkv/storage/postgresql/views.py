@@ -26,7 +26,7 @@ _OF_OTHER_ROLES = (
 
 
 class PostgreSQLExpressions(Expressions):
-    """In PostgreSQL, text has no zero bytes, and only characters of the database's encoding."""
+    """PostgreSQL's expressions for the views. Its text has no zero bytes, and only the encoding's characters."""
 
     def replace_view(self, name: str, query: str) -> Sequence[str]:
         return (f"CREATE OR REPLACE VIEW {name} AS {query}",)  # unlike DROP, it keeps the rights of other roles

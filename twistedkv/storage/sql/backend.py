@@ -83,7 +83,7 @@ from twistedkv.storage.wal.base import WALStorage
 INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
 SCRUB_ROWS = 1_000  # per step of the scan; takes about 10 ms
 QUICK_CHECK_ROWS = 20_000  # takes about 40 ms
-_FAILURES = (SQLAlchemyError, UnicodeDecodeError)  # sqlite3 cannot decode a message that quotes a damaged schema
+_FAILURES = (SQLAlchemyError, UnicodeDecodeError)  # sqlite3 cannot decode a message that quotes a corrupt schema
 _LAST = last_of(MAX_MAIN)
 
 

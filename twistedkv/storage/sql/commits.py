@@ -44,7 +44,7 @@ class DatabaseChangedError(MustStopError):
 
 
 class DatabaseEmptiedError(DatabaseChangedError, DamagedError):
-    """There is no mark at all. No member has done that, so the tables were emptied or dropped."""
+    """The database has no commit mark. No member removes it, so the tables were emptied or dropped."""
 
     def __init__(self, database: str) -> None:
         DamagedError.__init__(self, f"{database} was emptied while the member was using it")

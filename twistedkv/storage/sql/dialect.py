@@ -111,7 +111,7 @@ def highest(column: ColumnElement[int]) -> Select[int]:
 
 
 class Dialect(ABC):
-    """A type of database.
+    """The base class for the adapter of one type of SQL database.
 
     Args:
         url: the database's location, with SQLAlchemy's driver name.
@@ -293,7 +293,7 @@ class Dialect(ABC):
         """Read the member's WAL after :meth:`begin_reading`. Returns None if this type of database cannot store one.
 
         Raises:
-            WALDamagedError: rows are missing or damaged. The message begins with ``name``.
+            WALDamagedError: rows are missing or corrupt. The message begins with ``name``.
         """
         return None
 
@@ -371,7 +371,7 @@ class Dialect(ABC):
             connection.execute(delete(table))
 
     def drop_if_damaged(self, connection: Connection, tables: Sequence[Table]) -> None:  # noqa: B027
-        """Drop or empty those of ``tables`` that may be too damaged to be read. The caller creates missing ones."""
+        """Drop or empty those of ``tables`` that may be too corrupt to be read. The caller creates missing ones."""
 
     def replacing(self, connection: Connection) -> AbstractContextManager[None]:
         """Surrounds the transaction that replaces all data, which may be huge and slow."""
@@ -407,7 +407,7 @@ class Dialect(ABC):
         return is_about_connection or isinstance(error, OperationalError | InterfaceError)
 
     def is_damage(self, cause: BaseException | None) -> bool:
-        """Whether this error of the driver says that the stored data is damaged, or that a table is gone."""
+        """Whether this error of the driver says that the stored data is corrupt, or that a table is gone."""
         return False
 
     def is_read_error(self, cause: BaseException | None) -> bool:

@@ -25,7 +25,7 @@ _CHECK_S: Final = 0.1  # a thread that waits for another one's run notices an in
 
 @dataclass(kw_only=True)
 class _Result:
-    """What a run of the command has given."""
+    """The result of one run of the password command."""
 
     password: str = ""
     failure: str = ""  # why there is no password
@@ -35,7 +35,7 @@ class _Result:
 
 
 class PasswordCommand:
-    """A command that often calls a cloud's service, and so must not run for each attempt to connect. Thread-safe.
+    """Runs the password command and caches its output, because it often calls a cloud's service. Thread-safe.
 
     Args:
         now_s: a monotonic clock.

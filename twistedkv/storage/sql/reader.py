@@ -45,7 +45,7 @@ class IndexGaps(NamedTuple):
 
 
 class SQLReader:
-    """All tables in one transaction, which sees them as they were when this object was created.
+    """Reads all tables in one transaction, which sees them as they were when this object was created.
 
     Tables of an earlier schema are read as they are. :meth:`records`, :meth:`scan` and :meth:`scan_times` are those of
     a :class:`~twistedkv.storage.backend.TimedBackend`.
@@ -77,7 +77,7 @@ class SQLReader:
         """The member's WAL, if it is in this database.
 
         Raises:
-            WALDamagedError: rows are missing or damaged.
+            WALDamagedError: rows are missing or corrupt.
         """
         if WAL_TABLE not in self._tables:
             return None
@@ -93,7 +93,7 @@ class SQLReader:
         return inspect(self._connection).has_table(raft_log_owner.name) and self._has_rows(raft_log_owner)
 
     def damage(self) -> list[str]:
-        """See :meth:`Dialect.damage`. After such damage, the methods below may fail."""
+        """See :meth:`Dialect.damage`. After such corruption, the methods below may fail."""
         return self._dialect.damage(self._connection, sorted(self._tables - {WAL_TABLE}))
 
     def stored_bytes(self) -> int:

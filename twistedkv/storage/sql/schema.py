@@ -418,7 +418,7 @@ def has_columns(connection: Connection, name: str, columns: Iterable[str]) -> bo
 
 
 def _name_in_use(connection: Connection, name: str) -> BackendError:
-    # In a member's own file, a damaged name of one of these tables or their columns looks the same.
+    # In a member's own file, a corrupt name of one of these tables or their columns looks the same.
     may_be_damage = name in (revisions.name, schema_version.name) and not dialect_of(connection).is_remote
     if name in metadata.tables and has_columns(connection, name, columns_of(metadata.tables[name])):
         may_be_damage |= name != schema_version.name  # the table is a member's, and the others were dropped

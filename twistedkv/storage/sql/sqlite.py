@@ -93,7 +93,7 @@ _log = Logger()
 
 
 class SQLite(SeekingDialect):
-    """A file that other programs may read at any time, but only this member writes.
+    """The dialect of SQLite: a file that other programs may read at any time, but only this member writes.
 
     A lock file keeps other members out. To keep other programs from writing, this member holds a write transaction open
     whenever it is idle. Otherwise their changes would be missing on the other members, a forgotten transaction could
@@ -279,7 +279,7 @@ class SQLite(SeekingDialect):
     def damage(self, connection: Connection, tables: Sequence[str]) -> list[str]:
         try:
             found = connection.exec_driver_sql(f"PRAGMA integrity_check({DAMAGE_SHOWN})").scalars().all()
-        except DatabaseError as error:  # with some damage, it fails instead of describing it
+        except DatabaseError as error:  # with some corruption, it fails instead of describing it
             if getattr(error.orig, "sqlite_errorcode", 0) & 0xFF != sqlite3.SQLITE_CORRUPT:
                 raise
             found = [str(error.orig)]

@@ -66,7 +66,7 @@ def add_segment(segments: list[_SegmentT], segment: _SegmentT, last_index: int) 
 
 
 class WALStorage(ABC):
-    """A place that can store a WAL. ``str()`` names it for messages. All calls block.
+    """A location that can store a WAL. ``str()`` names it for messages. All calls block.
 
     A backend offers one without knowing the member's keys. To read or write the WAL, call :meth:`with_keyring`.
     """
@@ -81,10 +81,10 @@ class WALStorage(ABC):
 
     @abstractmethod
     def with_keyring(self, keyring: Keyring | None) -> WALLocation:
-        """This place for a member that encrypts with ``keyring``, or that does not encrypt.
+        """This location for a member that encrypts with ``keyring``, or that does not encrypt.
 
         Raises:
-            BackendError: there is a keyring, but this place cannot encrypt.
+            BackendError: there is a keyring, but this location cannot encrypt.
         """
 
 
@@ -112,7 +112,7 @@ class WALLocation(WALStorage):
 
         Raises:
             FileNotFoundError: there is no WAL.
-            WALDamagedError: the WAL is damaged.
+            WALDamagedError: the WAL is corrupt.
             BackendError, WALError: it cannot be read, or another process uses it.
         """
 

@@ -8,7 +8,7 @@ blocks that already have data. Then ``fdatasync`` need not write the file system
 Three rules make it safe:
 
 * Every sync covers exactly one record, and the next record is not written before it. So a crash can only tear the last
-  record, which recovery skips with a warning. Any other damage is an error, and the WAL refuses to open.
+  record, which recovery skips with a warning. Any other corruption is an error, and the WAL refuses to open.
 * A new segment is written as a ``.tmp`` file and renamed when it is complete and durable.
 * After a failed ``fdatasync`` the state on disk is unknown, and a second call could succeed although the kernel has
   dropped the pages. So the WAL refuses further use, and the member must stop. A full disk is different: it is detected
@@ -68,7 +68,7 @@ _log = Logger()
 
 
 class DamagedEndError(WALError):
-    """The last record was written completely, and has been damaged since. All records before it can be read."""
+    """The last record was written completely, and has been corrupted since. All records before it can be read."""
 
     def __init__(self, path: Path, offset: int) -> None:
         super().__init__(
@@ -168,12 +168,12 @@ class WAL(DurableWAL):
         sync.
 
         Args:
-            skip_damaged_end: treat a damaged last record like a torn one.
+            skip_damaged_end: treat a corrupt last record like a torn one.
 
         Raises:
             FileNotFoundError: there is no WAL.
-            DamagedEndError: the last record is damaged, other than by a torn write.
-            WALDamagedError: another part of the WAL is damaged.
+            DamagedEndError: the last record is corrupt, other than by a torn write.
+            WALDamagedError: another part of the WAL is corrupt.
             WALError: another process has the WAL open.
         """
         if not cls.exists(directory):
@@ -264,7 +264,7 @@ class WAL(DurableWAL):
             return self._fail("writing", error)
         try:
             self._disk.write_all(self._fd, bytes(size), self._offset)  # already allocated, so this needs no space
-            self._disk.sync_data(self._fd)  # or the remains could make the next record look damaged when it is torn
+            self._disk.sync_data(self._fd)  # or the remains could make the next record look corrupt when it is torn
         except OSError as second:
             return self._fail("undoing a write on a full disk", second)
         return DiskFullError(f"{self._directory}: {error.strerror}")

@@ -26,7 +26,7 @@ Because of the seed, only this WAL can have written a valid record header; a cli
 happens to be on disk. So a valid header proves that its record was started.
 
 A record is written over zeros, and a disk writes each sector completely or not at all. So a record that a crash has
-torn has a sector with only zeros. An invalid record without one was complete, and has been damaged since.
+torn has a sector with only zeros. An invalid record without one was complete, and has been corrupted since.
 
 Payloads::
 
@@ -92,7 +92,7 @@ class WALError(Exception):
 
 
 class WALDamagedError(WALError):
-    """The WAL is damaged, other than by a torn write at its end."""
+    """The WAL is corrupt, other than by a torn write at its end."""
 
     def __init__(self, name: str, offset: int, reason: str) -> None:
         super().__init__(f"{name}: offset {offset}: {reason}")
@@ -332,8 +332,8 @@ class WALRecovery:
     """Reads the segments of a WAL, oldest first, and reconstructs its contents.
 
     Only the last segment may have a torn end. Because every record is durable before the next one is written, a valid
-    record after a damaged one means that the damaged one was once complete: that is an error. The caller decides
-    whether a damaged last record is an error: see :attr:`SegmentEnd.is_damaged`.
+    record after a corrupt one means that the corrupt one was once complete: that is an error. The caller decides
+    whether a corrupt last record is an error: see :attr:`SegmentEnd.is_damaged`.
     """
 
     def __init__(self, keyring: Keyring | None) -> None:
@@ -348,7 +348,7 @@ class WALRecovery:
                 anything but zeros follows the valid records in ``data``.
 
         Raises:
-            WALDamagedError: this segment or the end of the previous one is damaged.
+            WALDamagedError: this segment or the end of the previous one is corrupt.
         """
         seed = self._read_header(name, data)
         offset, chain, highest = SEGMENT_HEADER.size, seed, 0
@@ -374,8 +374,8 @@ class WALRecovery:
             offset = start + length + -length % ALIGNMENT
         if offset == SEGMENT_HEADER.size:
             raise WALDamagedError(str(name), offset, "the segment's first record is damaged")
-        torn_bytes = _examine_end(name, data, offset, seed) if is_last else 0
-        is_damaged = torn_bytes > 0 and _is_damaged(data, offset, seed)
+        torn_bytes = _check_end(name, data, offset, seed) if is_last else 0
+        is_damaged = torn_bytes > 0 and _is_corrupt(data, offset, seed)
         self.ends.append(SegmentEnd(name, seed, offset, chain, highest, torn_bytes, is_damaged))
 
     def finish(self) -> RecoveredLog:
@@ -417,7 +417,7 @@ class WALRecovery:
         return crc32(nonce)
 
 
-def _examine_end(name: SegmentName, data: bytes, end: int, seed: int) -> int:
+def _check_end(name: SegmentName, data: bytes, end: int, seed: int) -> int:
     """Size of a torn write after the last valid record, which ends at ``end``."""
     torn_bytes = max(length_without_zeros(data) - end, 0)  # a truncated file may end within that record's padding
     for offset in range(end + ALIGNMENT, end + torn_bytes, ALIGNMENT):
@@ -426,7 +426,7 @@ def _examine_end(name: SegmentName, data: bytes, end: int, seed: int) -> int:
     return torn_bytes
 
 
-def _is_damaged(data: bytes, offset: int, seed: int) -> bool:
+def _is_corrupt(data: bytes, offset: int, seed: int) -> bool:
     """Whether the invalid last record at ``offset`` is not just torn. In case of doubt, it counts as torn.
 
     Source: etcd ``server/storage/wal/decoder.go``, isTornEntry, which only looks for a sector of zeros.

@@ -1,4 +1,4 @@
-"""The locks of the WAL and of the CA exclude other sessions."""
+"""The part of the log's contract about locks: those of the WAL and of the CA exclude other sessions."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _HELD_S: Final = 0.3  # long enough for another session to go wrong if it does n
 
 
 class LockContract(LogCase):
-    """Only one session has a lock, and the next one waits for it."""
+    """Tests that only one session has a lock, and that the next one waits for it."""
 
     def test_second_process_is_refused(self) -> None:
         """``lock_wal`` returns False while another session has the lock, also after that one's commits."""

@@ -1,4 +1,4 @@
-"""What the log has acknowledged is committed, and is read again as it was."""
+"""The part of the log's contract about durability: what was acknowledged is committed, and is read back unchanged."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from twistedkv.storage.wal.format import RecoveredLog, WALDamagedError
 
 
 class StoredLogContract(LogCase):
-    """Creating, writing and reading a log."""
+    """Tests creating, writing and reading a log."""
 
     def test_created_once(self) -> None:
         """A log is created with its first contents, and never overwritten."""

@@ -1,4 +1,4 @@
-"""A process that has lost its session continues in a new one, unless another process has taken over."""
+"""The part of the log's contract about lost sessions: a process reconnects, unless another one has taken over."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from twistedkv.storage.wal.base import WALUnavailableError
 
 
 class SessionContract(LogCase):
-    """What happens when the session of the log ends."""
+    """Tests what happens when the session of the log ends."""
 
     def test_continues_in_a_new_session(self) -> None:
         """The append that fails can be repeated, and the log has everything once."""
@@ -99,7 +99,7 @@ class SessionContract(LogCase):
 
 
 class OwnerContract(LogCase):
-    """Until when a process may act as the owner of the log, on a clock that the test sets."""
+    """Tests until when a process may act as the owner of the log, on a clock that the test sets."""
 
     now_s = 100.0
 

@@ -1,4 +1,4 @@
-"""What a standby sees of the process that serves, and how it takes that one's place."""
+"""The part of the log's contract about standbys: how one observes the active process, and takes over from it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 
 
 class StandbyContract(LogCase):
-    """Watching and taking over."""
+    """Tests that a standby can observe the active process and take over."""
 
     def test_locks_are_seen(self) -> None:
         """``held_locks`` has each lock from when a session takes it until that session ends."""

@@ -1,1 +1,1 @@
-"""Finds damage in the tables: records that were changed or lost, missing rows, and what nobody reads."""
+"""Finds corruption in the tables: records that were changed or lost, missing rows, and what nobody reads."""

@@ -1,4 +1,4 @@
-"""Finds tables that are from another moment than ``bucket_meta``, or incomplete, without reading their rows.
+"""Finds tables that are incomplete, or from another point in time than ``bucket_meta``, without reading their rows.
 
 See :mod:`twistedkv.storage.mvcc.consistency` for the checks that all backends share. The other tables of records need
 none, because ``bucket_meta`` has the sums of their checksums.
@@ -48,7 +48,7 @@ _COUNTS: Final = select(
 def check_ends(connection: Connection) -> None:
     """Raise :class:`MixedStateError` unless rows and times end where the records say. Takes a few index lookups."""
     ends = connection.execute(_ENDS).one()
-    if ends.recorded is None or not ends.recorded.isdigit():  # reading the records reports a damaged one
+    if ends.recorded is None or not ends.recorded.isdigit():  # reading the records reports a corrupt one
         return
     recorded = int(ends.recorded)
     compacted = int(ends.compacted) if ends.compacted and ends.compacted.isdigit() else 0

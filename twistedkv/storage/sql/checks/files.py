@@ -1,4 +1,4 @@
-"""The files of an SQLite database, as healing needs them: tests whether they can be read, and renames them.
+"""The files of an SQLite database, for automatic repair: tests whether they can be read, and renames them.
 
 A database is its main file and its -wal file, which cannot be renamed together. So the -wal file first gets a name of
 its own, and :meth:`SQLiteFiles.finish_move` gives it to the main file, wherever a crash has left that.
@@ -26,7 +26,7 @@ _MOVING: Final = "-wal-moving"  # after the name of the kept file
 
 
 class SQLiteFiles:
-    """See :class:`~twistedkv.storage.backend.DatabaseFiles`.
+    """The :class:`~twistedkv.storage.backend.DatabaseFiles` of an SQLite database.
 
     Args:
         path: of the main file.
@@ -137,7 +137,7 @@ class SQLiteFiles:
 
 
 def _check_readable(path: Path) -> None:
-    """Raise OSError if the disk fails to read the file, except for bad sectors: those are damage that will not pass."""
+    """Raise OSError if the disk fails to read the file, except for bad sectors, which are lasting corruption."""
     first = _failing_blocks(path)
     if not first:
         return

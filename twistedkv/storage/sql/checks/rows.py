@@ -97,7 +97,7 @@ def check_previous(
 
 
 def unchecked(connection: Connection, rows: Sequence[RevisionRow]) -> list[RevisionRow]:
-    """Those of these consecutive rows that have no checksum."""
+    """The rows without a checksum among these consecutive ones."""
     query = select(_row.revision).where(_row.revision.between(rows[0].revision, rows[-1].revision))
     found = set(connection.execute(query.where(_row.checksum.is_(None))).scalars())
     return [row for row in rows if row.revision in found]

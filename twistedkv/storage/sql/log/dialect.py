@@ -166,7 +166,7 @@ class LogDialect(Dialect):
         return contents.recovered
 
     def existing(self, connection: Connection, wanted: Sequence[int]) -> Sequence[int]:
-        """Those of some thousand packed revisions that have a row."""
+        """The packed revisions, of some thousand given ones, that have a row."""
         return connection.execute(select(revisions.c.revision).where(revisions.c.revision.in_(wanted))).scalars().all()
 
     def unix_time(self, moment: ColumnElement[Any]) -> ColumnElement[Any]:

@@ -43,7 +43,7 @@ _log = Logger()
 
 
 class ReplicaError(Exception):
-    """The copy is lost, and has to be made again. The message gives the reason."""
+    """A standby's copy of the keys is lost, and has to be made again. The message gives the reason."""
 
 
 class _Content(NamedTuple):

@@ -23,7 +23,7 @@ def replay(rows: Generator[WALRow, None, None], name: str, contents: WALContents
     """Add all rows to ``contents``, which is empty. Yields each row with the highest index in it, 0 for a prologue.
 
     Raises:
-        WALDamagedError: rows are missing or damaged. The message begins with ``name``.
+        WALDamagedError: rows are missing or corrupt. The message begins with ``name``.
     """
     last = 0
     with closing(rows):  # after an error, an unfinished read would keep the connection busy

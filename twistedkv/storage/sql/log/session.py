@@ -61,7 +61,7 @@ class _LockedError(Exception):
 
 
 class WALSession:
-    """The session of one process. A lost session is replaced, unless another process has taken the lock meanwhile.
+    """The session in which a process writes the WAL. A lost one is replaced, unless another process has the lock.
 
     All calls block, except :attr:`is_owned`. Only one thread may use it at a time. No call leaves a transaction open.
     """

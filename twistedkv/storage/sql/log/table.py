@@ -70,7 +70,7 @@ class _Segment(WALSegment):
 
 
 class WALDatabase(WALLocation):
-    """A WAL in a database."""
+    """The location of a WAL that is stored in a database table."""
 
     def __init__(self, database: LogDialect, keyring: Keyring | None) -> None:
         self.database = database

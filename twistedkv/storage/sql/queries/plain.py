@@ -60,7 +60,7 @@ _first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first",
 _no_limit = literal(NO_LIMIT, BigInteger)  # some drivers would cast a plain number to 32 bits
 _wanted: ColumnElement[Any] = bindparam("wanted", expanding=True)
 _size = ByteLength(_row.key) + ByteLength(_row.value)
-_is_tombstone = and_(_row.tombstone, _row.version == constant(0))  # so that one damaged field does not drop a row
+_is_tombstone = and_(_row.tombstone, _row.version == constant(0))  # so that one corrupt field does not drop a row
 _revision_of, _key_of = itemgetter(0), itemgetter(1)  # all rows of the driver begin with these columns
 
 
@@ -323,7 +323,7 @@ def _delete_entries(connection: Connection, spans: Sequence[tuple[object, ...]])
 
 
 class PlainCompaction:
-    """Looks up each key of a step once, and deletes by primary key."""
+    """The portable compaction queries: they look up each key of a step once, and delete by primary key."""
 
     def __init__(self, dialect: Dialect) -> None:
         self._dialect = dialect
@@ -357,7 +357,7 @@ class PlainCompaction:
 
 
 class PlainPreviousRows:
-    """Finds the keys of the rows, then their previous entries, and then the lengths of those."""
+    """The portable queries for previous rows: first the keys, then their previous entries, then their lengths."""
 
     def __init__(self, dialect: Dialect) -> None:
         self._keys = _keys_of(dialect)
@@ -371,7 +371,7 @@ class PlainPreviousRows:
 
 
 class PlainRevisionTimes(RevisionTimes):
-    """Replaces the queries that have a subquery for each row."""
+    """The portable queries for ``revision_times``, without a subquery for each row."""
 
     def seconds(self, connection: Connection, revisions: Sequence[int]) -> list[int]:
         rows = _next_row.run(connection, [(pack(min(main, MAX_MAIN)),) for main in revisions])

@@ -19,7 +19,7 @@ _KEY, _VALUE = map(revisions.c.keys().index, ("key", "value"))
 
 
 class RowPages:
-    """The queries, built once, for the functions of :mod:`twistedkv.storage.paging`. They work with every schema."""
+    """The row queries for the functions of :mod:`twistedkv.storage.paging`, built once. They work with every schema."""
 
     def __init__(self, dialect: SeekingDialect, version: int = VERSION) -> None:
         self._dialect = dialect
@@ -89,7 +89,7 @@ def visited_columns(
         room_rows -= 1
         try:
             room_bytes -= len(row[_KEY]) + len(row[_VALUE])
-        except TypeError:  # the driver would hide the reason; verify_columns() reports the damage
+        except TypeError:  # the driver would hide the reason; verify_columns() reports the corruption
             return True
         return room_bytes <= 0 or room_rows <= 0
 

@@ -30,7 +30,7 @@ _ONE = literal_column(str(pack(1)), BigInteger)  # the distance between two pack
 
 
 class RevisionTimes:
-    """The queries, built once."""
+    """The queries of the table ``revision_times``, built once."""
 
     def __init__(self) -> None:
         self._last = select(revision_times).order_by(_first.desc()).limit(1)

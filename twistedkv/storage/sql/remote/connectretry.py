@@ -1,4 +1,4 @@
-"""What follows from failed attempts to connect to a server: a pause, and a new password."""
+"""Handles failed attempts to connect to a database server: pauses, and gets a new password."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _REJECTION: Final = re.compile("password|authenticat|access denied", re.IGNORECA
 
 
 class ConnectRetry:
-    """The attempts of one engine. Without a pause, each request of a client could cause one during an outage.
+    """Pauses an engine's attempts to connect. Otherwise each request of a client could cause one during an outage.
 
     During the pause, an attempt fails at once with the error of the last one.
 

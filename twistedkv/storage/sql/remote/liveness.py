@@ -27,7 +27,7 @@ from twistedkv.storage.backend import BackendError
 TICK_S = 1.0  # how often a session is looked at
 ASK_EVERY_S = 5.0  # while a call waits without traffic
 ANSWER_S = 5  # for each step on the second connection
-LOST_S: Final = 15.0  # this and the next three: see PATIENCE_S
+LOST_S: Final = 15.0  # this and the next three: see TIMEOUT_S
 HIDDEN_S: Final = 45.0
 REFUSED_S: Final = 600.0
 WORKING_S: Final = 3600.0  # a process that froze within a statement, or whose disk hangs, seems to work for ever
@@ -39,7 +39,7 @@ _log = Logger()
 
 
 class SessionStatus(Enum):
-    """What a second connection shows about a session. The values are for messages."""
+    """The state of a database session, as a second connection sees it. The values are for messages."""
 
     WORKING = "the server shows the statement as running; check its disk, its replicas, and the session's process"
     IDLE = "the server is not working on the statement, so the session's process or a proxy hangs"
@@ -69,7 +69,7 @@ class MonitoredConnection(Protocol):
         """See :func:`traffic_of`."""
 
     def ask_server(self, password: str | None) -> SessionStatus:
-        """Look at this session from a new one to the same address, by default with the same password.
+        """Probe this session from a new one to the same address, by default with the same password.
 
         Blocks, but for at most :data:`ANSWER_S` in each step.
         """
@@ -84,7 +84,7 @@ class StalledCall:
 
     total_s: float = 0.0
     unasked_s: float = 0.0  # since the server was last asked
-    doubtful_s: float = 0.0  # since the server was last seen working
+    unconfirmed_s: float = 0.0  # since the server was last seen working
     last: SessionStatus | None = None
 
     def add(self, elapsed_s: float) -> None:
@@ -92,17 +92,17 @@ class StalledCall:
         elapsed_s = min(elapsed_s, _MAX_STEP_S)
         self.total_s += elapsed_s
         self.unasked_s += elapsed_s
-        self.doubtful_s += elapsed_s
+        self.unconfirmed_s += elapsed_s
 
-    def is_ended_by(self, finding: SessionStatus) -> bool:
-        """Take a new finding, and return whether the call has to be given up."""
-        previous, self.last = self.last, finding
+    def is_ended_by(self, status: SessionStatus) -> bool:
+        """Take the session's new status, and return whether the call has to be given up."""
+        previous, self.last = self.last, status
         self.unasked_s = 0.0
-        if finding is SessionStatus.WORKING:
-            self.doubtful_s = 0.0
-            return self.total_s >= TIMEOUT_S[finding]
-        # One finding is not enough: the answer may be on its way, or this process was suspended while it asked.
-        return previous is not None and self.doubtful_s >= max(TIMEOUT_S[previous], TIMEOUT_S[finding])
+        if status is SessionStatus.WORKING:
+            self.unconfirmed_s = 0.0
+            return self.total_s >= TIMEOUT_S[status]
+        # One probe is not enough: the answer may be on its way, or this process was suspended while it asked.
+        return previous is not None and self.unconfirmed_s >= max(TIMEOUT_S[previous], TIMEOUT_S[status])
 
 
 class LivenessMonitor:
@@ -159,28 +159,28 @@ class LivenessMonitor:
         """Return when the current call has ended, has made progress, or was given up."""
         before = (self._calls, session.traffic())
         wait = StalledCall()
-        finding = None
+        status = None
         counted_s = monotonic()
         while not self._stopped.wait(TICK_S):
             if wait.unasked_s >= ASK_EVERY_S and self._is_unchanged(session, before):
-                finding = self._ask(session)
+                status = self._ask(session)
             now_s = monotonic()
             wait.add(now_s - counted_s)
             counted_s = now_s
             if not self._is_unchanged(session, before):
                 return
-            if finding is None:
+            if status is None:
                 continue
-            is_new = finding is not wait.last
-            if wait.is_ended_by(finding):
-                self._give_up(session, f"no answer from {server} for {wait.total_s:.0f} s: {finding.value}")
+            is_new = status is not wait.last
+            if wait.is_ended_by(status):
+                self._give_up(session, f"no answer from {server} for {wait.total_s:.0f} s: {status.value}")
                 return
-            if is_new and finding is SessionStatus.WORKING:
+            if is_new and status is SessionStatus.WORKING:
                 _log.info("{server} is still working on a statement of this process", server=server)
-            if finding is SessionStatus.REFUSED:  # the password may have expired; the command's next output may differ
+            if status is SessionStatus.REFUSED:  # the password may have expired; the command's next output may differ
                 with suppress(BackendError):
                     self._password = fresh_password()
-            finding = None
+            status = None
 
     def _is_unchanged(self, session: MonitoredConnection, before: tuple[int, bytes]) -> bool:
         return self._is_waiting and (self._calls, session.traffic()) == before

@@ -15,7 +15,7 @@ STEP_S: Final = 0.02  # a step without an attempt takes this long, because its c
 
 
 class LockRetry:
-    """When to try again, and when to give up. The member does its other work between the steps."""
+    """Decides when to try a locked table again, and when to give up. The member does other work between the steps."""
 
     def __init__(self) -> None:
         self._first_s: float | None = None  # when the first and the last attempt have found the table in use

@@ -44,7 +44,7 @@ _log = Logger()
 
 
 class ServerRole(Enum):
-    """What a server does with writes."""
+    """Whether a database server accepts writes, and whether it replicates another."""
 
     PRIMARY = auto()
     WRITABLE_REPLICA = auto()  # it accepts writes, and also applies those of another server
@@ -53,7 +53,7 @@ class ServerRole(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerStatus:
-    """The member's database, as one address of the URL shows it."""
+    """The state of the member's database on the server at one address of the URL."""
 
     address: str
     # Equal for all names of one server until it restarts. Within one survey, also equal for all nodes of one cluster.
@@ -82,7 +82,7 @@ class ServerList(Protocol):
 
     @property
     def addresses(self) -> Sequence[str]:
-        """Their names for messages, in the order of the URL."""
+        """The servers' names for messages, in the order of the URL."""
 
     def look(self, address: str) -> ServerStatus:
         """Ask one server in a session of its own, within a time limit. Raises the driver's errors."""
@@ -92,24 +92,24 @@ class ServerList(Protocol):
 
 
 class AbortableSession(Protocol):
-    """A connection of a driver."""
+    """A driver's connection that can be aborted."""
 
     @property
     def closed(self) -> bool:
-        """Whether it has ended."""
+        """Whether the session has ended."""
 
     def abort(self) -> None:
         """Make the current call and all later ones fail."""
 
 
-class _Place(NamedTuple):
-    """Where a session is."""
+class _SessionLocation(NamedTuple):
+    """The address and the server of a session."""
 
     address: str
-    server: str | None  # see Copy; None if no survey has chosen the address
+    server: str | None  # see ServerStatus; None if no survey has chosen the address
 
-    def is_at(self, copy: ServerStatus | None) -> bool:
-        return copy is not None and (self.address == copy.address or self.server == copy.server)
+    def is_at(self, status: ServerStatus | None) -> bool:
+        return status is not None and (self.address == status.address or self.server == status.server)
 
 
 class PrimarySelection(NamedTuple):
@@ -123,7 +123,7 @@ class PrimarySelector:
     """The rules by which one process chooses a server, and what it remembers for them. Does no I/O.
 
     Attributes:
-        last: the copy that this process has chosen last.
+        last: the server that this process has chosen last.
         is_serving: this process has locked the database. It notices what a server lacks of its own writes, and writes
             that again or stops; see :mod:`twistedkv.storage.sql.commits` and :mod:`twistedkv.storage.sql.log.table`.
     """
@@ -131,32 +131,30 @@ class PrimarySelector:
     def __init__(self) -> None:
         self.last: ServerStatus | None = None
         self.is_serving = False
-        self._furthest: ServerStatus | None = (
-            None  # the copy with the longest WAL when there were last several primaries
-        )
+        self._furthest: ServerStatus | None = None  # had the longest WAL when there were last several primaries
 
-    def judge(self, copies: Sequence[ServerStatus]) -> PrimarySelection:
+    def judge(self, statuses: Sequence[ServerStatus]) -> PrimarySelection:
         """Choose among the servers that have answered, of which at least one accepts writes."""
-        writable = self._writable_servers(copies)
+        writable = self._writable_servers(statuses)
         if len(writable) > 1:
             return self._among_several(writable)
         (only,) = writable
-        problem = self._why_outdated(only, [copy for copy in copies if copy.server != only.server])
+        problem = self._why_outdated(only, [status for status in statuses if status.server != only.server])
         return PrimarySelection(None, problem) if problem else PrimarySelection(only)
 
-    def why_not_read(self, copies: Sequence[ServerStatus]) -> str:
+    def why_not_read(self, statuses: Sequence[ServerStatus]) -> str:
         """Why a session that only reads must not take the first of these servers; empty if it may."""
-        writable = self._writable_servers(copies)
-        if self.is_serving or len(writable) < 2 or not any(copy.role is ServerRole.PRIMARY for copy in writable):
+        writable = self._writable_servers(statuses)
+        if self.is_serving or len(writable) < 2 or not any(status.role is ServerRole.PRIMARY for status in writable):
             return ""
         return f"{_several(writable)}; one of them may be outdated, so name only the server that you want to read"
 
-    def remember(self, copies: Sequence[ServerStatus], verdict: PrimarySelection) -> None:
-        """Note a verdict on which the process acts."""
-        writable = self._writable_servers(copies)
+    def remember(self, statuses: Sequence[ServerStatus], selection: PrimarySelection) -> None:
+        """Note a selection on which the process acts."""
+        writable = self._writable_servers(statuses)
         if len(writable) > 1:
-            self._furthest = max(writable, key=lambda copy: copy.wal_rows or 0)
-        chosen = verdict.chosen
+            self._furthest = max(writable, key=lambda status: status.wal_rows or 0)
+        chosen = selection.chosen
         if chosen is None:
             return
         if len(writable) == 1 and self._furthest is not None and not chosen.is_behind(self._furthest):
@@ -165,35 +163,35 @@ class PrimarySelector:
             chosen = replace(chosen, writer=self.last.writer)
         self.last = chosen
 
-    def is_used_by_another(self, copy: ServerStatus) -> bool:
-        """Whether a process has locked this copy that is not the last writer of the chosen one."""
+    def is_used_by_another(self, status: ServerStatus) -> bool:
+        """Whether a process has locked this server's database that is not the last writer on the chosen server."""
         last = self.last
-        if last is None or copy.server == last.server or copy.role is ServerRole.READ_ONLY:
+        if last is None or status.server == last.server or status.role is ServerRole.READ_ONLY:
             return False
-        return copy.is_in_use and copy.writer not in (None, last.writer)
+        return status.is_in_use and status.writer not in (None, last.writer)
 
-    def _writable_servers(self, copies: Sequence[ServerStatus]) -> list[ServerStatus]:
-        """One copy for each server or cluster that accepts writes, if possible at the address that was used last."""
+    def _writable_servers(self, statuses: Sequence[ServerStatus]) -> list[ServerStatus]:
+        """One status for each server or cluster that accepts writes, if possible at the address that was used last."""
         servers: dict[str, ServerStatus] = {}
-        for copy in sorted(copies, key=lambda copy: not self._is_last(copy)):
-            if copy.role is not ServerRole.READ_ONLY:
-                servers.setdefault(copy.server, copy)
+        for status in sorted(statuses, key=lambda status: not self._is_last(status)):
+            if status.role is not ServerRole.READ_ONLY:
+                servers.setdefault(status.server, status)
         return list(servers.values())
 
-    def _is_last(self, copy: ServerStatus) -> bool:
-        return self.last is not None and copy.address == self.last.address
+    def _is_last(self, status: ServerStatus) -> bool:
+        return self.last is not None and status.address == self.last.address
 
     def _among_several(self, writable: Sequence[ServerStatus]) -> PrimarySelection:
         several = _several(writable)
         own = self._own_among(writable)
         if own is None:
             return PrimarySelection(None, f"{several}; a second process could serve this member, so {_ONE_PRIMARY}")
-        others = [copy for copy in writable if copy is not own]
+        others = [status for status in writable if status is not own]
         for other in others:
             if self._has_rival(other, own):
                 rival = f"another process has used {other.address}, so this one does not write"
                 return PrimarySelection(None, f"{several}; {rival}; {_ONE_PRIMARY}")
-        primaries = [copy for copy in writable if copy.role is ServerRole.PRIMARY]
+        primaries = [status for status in writable if status.role is ServerRole.PRIMARY]
         chosen = primaries[0] if len(primaries) == 1 else own  # after a switchover that has left out read_only
         return PrimarySelection(
             chosen,
@@ -202,13 +200,13 @@ class PrimarySelector:
         )
 
     def _own_among(self, writable: Sequence[ServerStatus]) -> ServerStatus | None:
-        """The copy that has all writes of this process; None if it does not serve the member, or there is none."""
+        """The server that has all writes of this process; None if it does not serve the member, or there is none."""
         if not self.is_serving or self.last is None:
             return None
         if self._is_last(writable[0]):
             return writable[0]
         # Its node is gone. Other nodes of that cluster have its writes, and a separate cluster has those of another.
-        nodes = [copy for copy in writable if copy.is_cluster and copy.writer == self.last.writer]
+        nodes = [status for status in writable if status.is_cluster and status.writer == self.last.writer]
         return nodes[0] if len(nodes) == 1 else None
 
     def _has_rival(self, other: ServerStatus, own: ServerStatus) -> bool:
@@ -256,8 +254,8 @@ class PrimaryMonitor:
         self._database = database
         self._interrupted = interrupted
         self._lock = Lock()
-        self._choice = PrimarySelector()
-        self._sessions: WeakKeyDictionary[AbortableSession, _Place] = WeakKeyDictionary()
+        self._selector = PrimarySelector()
+        self._sessions: WeakKeyDictionary[AbortableSession, _SessionLocation] = WeakKeyDictionary()
         self._watcher: Thread | None = None
         self._watch_at_s = -inf
         self._hosts: ServerList | None = None  # of the watcher
@@ -271,12 +269,12 @@ class PrimaryMonitor:
             Exception: that of ``hosts``, if no server accepts writes.
         """
         answers = self._survey_twice(hosts)
-        verdict = self._act_on(_copies(answers))
-        if verdict is None:
+        selection = self._act_on(_copies(answers))
+        if selection is None:
             raise hosts.failure(answers)
-        if verdict.chosen is None:
-            raise DatabaseUnavailableError(f"{self._database}: {verdict.problem}")
-        return verdict.chosen.address
+        if selection.chosen is None:
+            raise DatabaseUnavailableError(f"{self._database}: {selection.problem}")
+        return selection.chosen.address
 
     def allow_reading(self, hosts: ServerList) -> None:
         """Check the servers before a connection that only reads. Blocks.
@@ -284,28 +282,28 @@ class PrimaryMonitor:
         Raises:
             DatabaseUnavailableError: it could get an outdated primary.
         """
-        copies = _copies(self._survey_twice(hosts))
+        statuses = _copies(self._survey_twice(hosts))
         with self._lock:
-            problem = self._choice.why_not_read(copies)
+            problem = self._selector.why_not_read(statuses)
         if problem:
             raise DatabaseUnavailableError(f"{self._database}: {problem}")
 
     def add(self, session: AbortableSession, address: str) -> None:
         """Note a new session that may write."""
         with self._lock:
-            last = self._choice.last
+            last = self._selector.last
             server = last.server if last is not None and last.address == address else None
-            self._sessions[session] = _Place(address, server)
+            self._sessions[session] = _SessionLocation(address, server)
 
     def begin_serving(self) -> None:
         """Note that this process has locked the database on the server that it has chosen last."""
-        self._choice.is_serving = True
+        self._selector.is_serving = True
         self._watch_at_s = -inf  # the last survey may be as old as the wait for the lock
 
     def leave(self, reason: str, except_at: ServerStatus | None = None) -> None:
         """End the sessions that may write, so that the state and the WAL both choose a server again."""
         with self._lock:
-            sessions = [session for session, place in self._sessions.items() if not place.is_at(except_at)]
+            sessions = [session for session, location in self._sessions.items() if not location.is_at(except_at)]
             for session in sessions:
                 del self._sessions[session]
         sessions = [session for session in sessions if not session.closed]
@@ -323,7 +321,7 @@ class PrimaryMonitor:
         self._watcher.start()
 
     def _watch(self, find_hosts: Callable[[], ServerList]) -> None:
-        last = self._choice.last
+        last = self._selector.last
         try:
             if self._hosts is None or monotonic() >= self._hosts_until_s:
                 self._hosts = find_hosts()
@@ -331,45 +329,47 @@ class PrimaryMonitor:
             answers = self._survey_twice(self._hosts)
         except BackendError:
             return  # the member is stopping, or the password command has failed, which the next connection reports
-        if last is None or last is not self._choice.last:
+        if last is None or last is not self._selector.last:
             return  # a new connection has made a later survey
-        copies = _copies(answers)
+        statuses = _copies(answers)
         if not isinstance(answers.get(last.address), ServerStatus):
             # It may only refuse new sessions. If it is gone, the sessions notice that themselves.
-            if self._choice.is_serving and any(self._choice.is_used_by_another(copy) for copy in copies):
+            if self._selector.is_serving and any(self._selector.is_used_by_another(status) for status in statuses):
                 self.leave(f"{last.address} does not answer, and another process uses another server")
             return
-        if self._act_on(copies) is None:
+        if self._act_on(statuses) is None:
             self.leave(f"{last.address} has become read-only")
 
-    def _act_on(self, copies: Sequence[ServerStatus]) -> PrimarySelection | None:
+    def _act_on(self, statuses: Sequence[ServerStatus]) -> PrimarySelection | None:
         """Judge, warn, and end the sessions that are on a wrong server. Returns None if no server accepts writes."""
-        if not _has_writable(copies):
+        if not _has_writable(statuses):
             return None
         with self._lock:
-            verdict = self._choice.judge(copies)
-            self._choice.remember(copies, verdict)
-            self.are_several = len({copy.server for copy in copies if copy.role is not ServerRole.READ_ONLY}) > 1
+            selection = self._selector.judge(statuses)
+            self._selector.remember(statuses, selection)
+            self.are_several = (
+                len({status.server for status in statuses if status.role is not ServerRole.READ_ONLY}) > 1
+            )
             had_warning = self._has_warned
-            if verdict.chosen is not None:
-                self._has_warned = bool(verdict.problem)
-        if verdict.chosen is None:
-            self.leave(verdict.problem)
-            return verdict
-        if verdict.problem and not had_warning:
-            _log.warn("{database}: {problem}", database=self._database, problem=verdict.problem)
-        elif had_warning and not verdict.problem:
+            if selection.chosen is not None:
+                self._has_warned = bool(selection.problem)
+        if selection.chosen is None:
+            self.leave(selection.problem)
+            return selection
+        if selection.problem and not had_warning:
+            _log.warn("{database}: {problem}", database=self._database, problem=selection.problem)
+        elif had_warning and not selection.problem:
             _log.info("{database}: only one writable server answers now", database=self._database)
-        if not verdict.chosen.is_cluster:
-            self.leave(f"{verdict.chosen.address} is the primary now", except_at=verdict.chosen)
-        return verdict
+        if not selection.chosen.is_cluster:
+            self.leave(f"{selection.chosen.address} is the primary now", except_at=selection.chosen)
+        return selection
 
     def _survey_twice(self, hosts: ServerList) -> dict[str, ServerStatus | Exception]:
         """Ask again if there is a problem, because answers from before and after a switchover may only suggest one."""
         answers = self._survey(hosts)
-        copies = _copies(answers)
+        statuses = _copies(answers)
         with self._lock:
-            has_problem = _has_writable(copies) and bool(self._choice.judge(copies).problem)
+            has_problem = _has_writable(statuses) and bool(self._selector.judge(statuses).problem)
         return self._survey(hosts) if has_problem else answers
 
     def _survey(self, hosts: ServerList) -> dict[str, ServerStatus | Exception]:
@@ -378,15 +378,15 @@ class PrimaryMonitor:
 
         def ask(address: str) -> None:
             try:
-                copy = hosts.look(address)
+                status = hosts.look(address)
             except Exception as error:
                 arrivals.put((address, error))
             else:
                 _silent.discard(address)
-                arrivals.put((address, copy))
+                arrivals.put((address, status))
 
         pending = set(hosts.addresses)
-        last = self._choice.last
+        last = self._selector.last
         # The server in use always gets the full time, or one slow answer would move the member away from it.
         hurried = (pending & _silent) - {last.address if last else ""}
         for address in pending:
@@ -414,5 +414,5 @@ def _copies(answers: Mapping[str, ServerStatus | Exception]) -> list[ServerStatu
     return [answer for answer in answers.values() if isinstance(answer, ServerStatus)]
 
 
-def _has_writable(copies: Sequence[ServerStatus]) -> bool:
-    return any(copy.role is not ServerRole.READ_ONLY for copy in copies)
+def _has_writable(statuses: Sequence[ServerStatus]) -> bool:
+    return any(status.role is not ServerRole.READ_ONLY for status in statuses)

@@ -45,7 +45,7 @@ class Expressions:
         return self.ascii(data)
 
     def member_text(self, data: Value) -> Value:
-        """The same for the name or the URLs of a member."""
+        """Like :meth:`text`, for the name or the URLs of a member."""
         return self.text(data)
 
     def ascii(self, data: Value) -> Value:
@@ -87,5 +87,5 @@ class Expressions:
         return found.correlate_except(_times).scalar_subquery()
 
     def time_of_row(self, revision: Value) -> Value:
-        """The same for the packed revision of a row. It is asked for each row, so it must use an index."""
+        """Like :meth:`time_of`, for a row's packed revision. It is asked for each row, so it must use an index."""
         return self.time_of(revision.bitwise_rshift(SUB_BITS))

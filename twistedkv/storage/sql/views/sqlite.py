@@ -12,7 +12,7 @@ _ASCII = f"CAST(x'{bytes([*range(0x61, 0x80), *range(0x20, 0x61), *range(0x01, 0
 
 
 class SQLiteExpressions(Expressions):
-    """In SQLite, casting bytes to text does not check them."""
+    """SQLite's expressions for the views. Casting bytes to text does not check them there."""
 
     def text(self, data: Value) -> Value:
         raw = data.compile(dialect=dialect(), compile_kwargs={"literal_binds": True})
