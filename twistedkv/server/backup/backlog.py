@@ -154,7 +154,6 @@ class ShippingBacklog:
         self._batches[start] = replace(self._batches[start], since_s=since_s)
 
     def _remove(self, start: int, end: int) -> None:
-        """Remove the batches at these positions."""
         self.size_bytes -= sum(batch.size_bytes for batch in self._batches[start:end])
         del self._batches[start:end]
 
@@ -172,5 +171,4 @@ class ShippingBacklog:
 
 
 def _size_of(entries: Sequence[Entry]) -> int:
-    """The memory of a batch with these entries."""
     return BATCH_BYTES + ENTRY_BYTES * len(entries) + payload_bytes(entries)

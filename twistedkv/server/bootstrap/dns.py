@@ -43,8 +43,6 @@ _log = Logger()
 
 
 class _Target(NamedTuple):
-    """The target of an SRV record."""
-
     url: MemberURL
     service: str
 
@@ -170,6 +168,5 @@ async def _addresses(resolver: IResolver, host: str) -> list[str]:
 
 
 async def _records(lookup: Callable[..., Any], name: str) -> list[Any]:
-    """The records in the answer to a DNS query."""
     answers, _, _ = await lookup(name, TIMEOUTS_S)
     return [answer.payload for answer in answers]

@@ -150,7 +150,6 @@ class MemberEvents:
             self.life.later(_PEERS_CHECK_S, self._shorten_first_election, until_s)
 
     def _campaign_if_sole_voter(self) -> None:
-        """Start an election at once if this member is the only voter."""
         if self.node.role is Role.FOLLOWER and not self.node.leader and self._is_sole_voter:
             self.node.campaign()
 

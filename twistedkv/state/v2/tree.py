@@ -397,7 +397,6 @@ class V2Store:
         return event
 
     def _unlink(self, action: V2Action, node: V2Node) -> V2Event:
-        """Take a node out of its directory."""
         self.index += 1
         slash = node.path.rfind("/")
         parent = self._nodes[node.path[:slash] or "/"]

@@ -45,8 +45,6 @@ class TimesRepair(NamedTuple):
 
 
 class _Mark(NamedTuple):
-    """The value of one of the records."""
-
     revision: int
     number: int
 

@@ -45,8 +45,6 @@ _REVISION_COLUMNS: Final = tuple(revisions.c.keys())
 
 
 class _Group(NamedTuple):
-    """The rows of one statement."""
-
     rows: Sequence[RevisionRow]
     size_bytes: int  # of their keys and values
 

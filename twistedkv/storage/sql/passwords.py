@@ -25,8 +25,6 @@ _CHECK_S: Final = 0.1  # a thread that waits for another one's run notices an in
 
 @dataclass(kw_only=True)
 class _Result:
-    """The result of one run of the password command."""
-
     password: str = ""
     failure: str = ""  # why there is no password
     ended_s: float = -inf

@@ -296,7 +296,6 @@ def _add_checksums(connection: Connection) -> None:
 
 
 def _add_columns(connection: Connection, table: Table) -> None:
-    """Add the columns that ``table`` does not have yet."""
     existing = dialect_of(connection).column_names(connection, table.name)
     for column in _adapted(connection, table).c:
         if column.name not in existing:

@@ -96,7 +96,6 @@ class BatchWriter:
         self._upsert(connection, buckets[Bucket.META], [sums_record(sums)])
 
     def _upsert(self, connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
-        """Insert records, or replace those with the same keys."""
         if not self._dialect.or_replace(["value"]):
             self._delete(connection, table, list(map(_key_of, rows)))
         self._insert(connection, table, sorted(rows, key=_key_of), _RECORD_BLOBS)  # sorting halves the cost in SQLite
@@ -165,7 +164,6 @@ class BatchWriter:
 
 @cache
 def _names(count: int) -> tuple[str, ...]:
-    """The names of a statement's parameters."""
     return tuple(f"p{number}" for number in range(count))
 
 

@@ -333,7 +333,6 @@ def _batches(entries: Iterable[Entry], limit_bytes: int) -> Iterator[list[Entry]
 
 
 def _first_rows(contents: RecoveredLog, keyring: Keyring | None) -> Iterator[WALRow]:
-    """The rows of a new WAL."""
     snapshot, state = contents.snapshot, contents.hard_state
     last = snapshot.index
     yield WALRow(1, int(RecordType.PROLOGUE), last, encode_prologue(contents.metadata, snapshot, state))
