@@ -50,7 +50,7 @@ OPEN, OPTIONAL, IDENTITY, KEYS, ADMIN = RequiredAccess
 
 @dataclass(frozen=True, eq=False)
 class Method(Generic[Q, R]):
-    """A method of the API.
+    """A method of the gRPC API.
 
     Attributes:
         path: such as "/etcdserverpb.KV/Put".
@@ -216,4 +216,4 @@ REVOKE = _once("Certificates/Revoke", pki.RevokeRequest, pki.RegisterResponse, A
 ROTATE = _once("Certificates/Rotate", pki.RotateRequest, pki.RegisterResponse, ADMIN)
 ADOPT = _retried("Certificates/Adopt", pki.AdoptRequest, pki.RegisterResponse, ADMIN)
 
-ENDLESS_PATHS = frozenset(each.path for each in (WATCH, LEASE_KEEP_ALIVE, OBSERVE))  # only their client ends them
+ENDLESS_PATHS = frozenset(method.path for method in (WATCH, LEASE_KEEP_ALIVE, OBSERVE))  # only their client ends them

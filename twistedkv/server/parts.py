@@ -44,9 +44,7 @@ class HostEnvironment:
     metrics: Metrics
     worker: StorageWorker  # the thread that owns the database
     wal_worker: StorageWorker  # the thread that writes the WAL
-    connect: Callable[
-        [PeerReceiver], PeerTransport
-    ]  # returns the transport to the other members, which calls the receiver
+    connect: Callable[[PeerReceiver], PeerTransport]  # returns the transport to the others, which calls the receiver
     on_failure: Callable[[BaseException], None]  # called once, after the member has stopped because of an error
     monotonic_s: Callable[[], float]  # the clock for leases
     wall_s: Callable[[], float]  # the time of day in seconds since 1970
@@ -80,14 +78,14 @@ class ClusterParts:
     def other_ids(self) -> list[int]:
         """The ids of the other members whose versions and hashes count, ascending.
 
-        Replicas are left out, so that one that is down or damaged neither holds up a decision nor causes an alarm.
+        Replicas are left out, so that one that is down or corrupt neither holds up a decision nor causes an alarm.
         """
-        return [each.id for each in self.membership.listed() if each.id != self.member_id and not each.is_replica]
+        return [peer.id for peer in self.membership.listed() if peer.id != self.member_id and not peer.is_replica]
 
     def others_may_compare_hashes(self) -> bool:
         """Whether another member may ask for the hash of a compaction, because it has not said that it will not."""
         known = self.release.others.known()
-        return not all(each in known and known[each].ignores_hashes for each in self.other_ids())
+        return not all(member_id in known and known[member_id].ignores_hashes for member_id in self.other_ids())
 
 
 @dataclass(frozen=True, slots=True)

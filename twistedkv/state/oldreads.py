@@ -54,6 +54,6 @@ def are_checked_by_all(cluster_version: str) -> bool:
 def without_ranges(txn: Transaction) -> Transaction:
     """A copy of the transaction without its top-level ranges."""
     success, failure = (
-        [each for each in operations if not isinstance(each, RangeRequest)] for operations in (txn.success, txn.failure)
+        [op for op in operations if not isinstance(op, RangeRequest)] for operations in (txn.success, txn.failure)
     )
     return txn._replace(success=success, failure=failure)

@@ -1,4 +1,4 @@
-"""Writes, lists, reads and deletes the backups in a place, with compression and encryption.
+"""Writes, lists, reads and deletes the backups in a backup store, with compression and encryption.
 
 :mod:`twistedkv.server.backup.names` describes the objects.
 """
@@ -37,7 +37,7 @@ _WORTHWHILE: Final = 0.8  # a part is compressed if a sample of it shrinks below
 
 
 class SeriesListing(NamedTuple):
-    """The content of the folder of a series. Both lists ascend."""
+    """The base snapshots and log segments in the folder of a series, both ascending."""
 
     bases: list[BaseSnapshot]
     pieces: list[LogSegment]
@@ -51,12 +51,12 @@ class FetchedSnapshot(NamedTuple):
 
 
 def open_store(where: str) -> BackupStore:
-    """The bucket at an ``s3://`` URL, or the directory at a path."""
+    """Return the backup store for an ``s3://`` URL or a directory's path."""
     return S3Store(where) if where.startswith(SCHEME) else DirectoryStore(Path(where))
 
 
 class BackupArchive:
-    """The backups in a place. Other objects there are ignored.
+    """The backups in a backup store. Other objects there are ignored.
 
     All methods block, and raise :class:`BackupError`.
 
@@ -89,7 +89,7 @@ class BackupArchive:
         self.place.write(name, parts, reread)
 
     def read(self, name: str, authority: dict[str, str] | None = None) -> Iterator[bytes]:
-        """The content that :meth:`write` was given. Damage may show only after the last part.
+        """Return the content of an object, decrypted and decompressed. Corruption may show only after the last part.
 
         Args:
             authority: gets the files of the CA, if the object has them.
@@ -130,7 +130,7 @@ class BackupArchive:
     # --- snapshots and changes ---------------------------------------------------------------------------
 
     def add(self, taken: PendingSnapshot, parts: Iterable[bytes]) -> Backup:
-        """Store a snapshot and its base.
+        """Store a snapshot and the marker of its position in the log, the :class:`BaseSnapshot`.
 
         Args:
             parts: the database and its SHA-256.
@@ -145,45 +145,47 @@ class BackupArchive:
     def backups(self) -> list[Backup]:
         """The complete snapshots of all clusters, by the times in their names, which may be wrong.
 
-        Both endings count, because the place may be a copy of another kind of place.
+        Both endings count, because the backup store may be a copy of one of another kind.
         """
-        found = [each for each in map(Backup.named, self.place.names()) if each is not None and each.is_complete]
-        found.sort(key=lambda each: each.is_compressed == self.place.wants_compression)  # the original wins
-        return sorted({each.plain_name: each for each in found}.values())
+        found = [
+            backup for backup in map(Backup.named, self.place.names()) if backup is not None and backup.is_complete
+        ]
+        found.sort(key=lambda backup: backup.is_compressed == self.place.wants_compression)  # the original wins
+        return sorted({backup.plain_name: backup for backup in found}.values())
 
     def changes(self, series: str) -> SeriesListing:
-        """All bases and pieces of a series."""
+        """All bases and segments of a series."""
         return self._changes(series, after="")
 
     def pieces(self, series: str, reaching: int) -> list[LogSegment]:
-        """The pieces of a series that end at the index ``reaching`` or later, ascending."""
+        """The segments of a series that end at the index ``reaching`` or later, ascending."""
         return self._changes(series, after=before_pieces(reaching)).pieces
 
     def bases(self, series: str) -> list[BaseSnapshot]:
-        """The bases of a series, ascending. This does not list the pieces, of which there may be thousands."""
+        """The bases of a series, ascending. This does not list the segments, of which there may be thousands."""
         return self._changes(series, after=BEFORE_BASES).bases
 
     def _snapshots(self) -> list[Backup]:
         """The snapshots that may be deleted, also the incomplete ones."""
-        found = [each for each in map(Backup.named, self.place.names()) if each is not None]
+        found = [backup for backup in map(Backup.named, self.place.names()) if backup is not None]
         # A snapshot with the other ending is a copy that somebody has packed or unpacked.
-        return sorted(each for each in found if each.is_compressed == self.place.wants_compression)
+        return sorted(backup for backup in found if backup.is_compressed == self.place.wants_compression)
 
     def _changes(self, series: str, after: str) -> SeriesListing:
         listed = self.place.names(folder_of(series), after) if series else []
         names = [name for name in listed if not name.endswith(INCOMPLETE)]
-        bases = [each for each in map(BaseSnapshot.named, names) if each is not None]
-        pieces = [each for each in map(LogSegment.named, names) if each is not None]
+        bases = [base for base in map(BaseSnapshot.named, names) if base is not None]
+        pieces = [segment for segment in map(LogSegment.named, names) if segment is not None]
         return SeriesListing(sorted(bases), pieces)
 
     # --- deleting ----------------------------------------------------------------------------------------
 
     def delete_incomplete(self, member_id: int, series: str) -> None:
         """Delete the incomplete snapshots of a member. Call this before the member writes its first one."""
-        for each in self._snapshots():
-            is_own = each.member == f"{member_id:x}" and each.series == series
-            if is_own and not each.is_complete:
-                self.place.delete(each.name)
+        for backup in self._snapshots():
+            is_own = backup.member == f"{member_id:x}" and backup.series == series
+            if is_own and not backup.is_complete:
+                self.place.delete(backup.name)
 
     def prune(self, newest: Backup, keep: RetentionPolicy) -> None:
         """Delete what the series of ``newest`` no longer needs. Raises the first error after all else is done."""
@@ -198,7 +200,7 @@ class BackupArchive:
                 self.place.delete(name)
             except BackupError as error:
                 errors.append(error)
-            if len(errors) > len(snapshots):  # the place is down, and thousands of attempts would take hours
+            if len(errors) > len(snapshots):  # the backup store is down, and thousands of attempts would take hours
                 break
         if errors:
             raise errors[0]
@@ -210,7 +212,7 @@ def authority_files(directory: Path) -> dict[str, str]:
     Raises:
         OSError: one cannot be read. The directory need not exist.
     """
-    further = [each.name for each in directory.glob("*.crt") if not each.with_suffix(".key").exists()]
+    further = [path.name for path in directory.glob("*.crt") if not path.with_suffix(".key").exists()]
     files = {}
     for name in (*sorted(further), AUTHORITY_CERTIFICATES, AUTHORITY_KEY):  # a new CA's key is saved first
         with suppress(FileNotFoundError):
@@ -225,7 +227,7 @@ def path_of(file: IO[bytes]) -> Path:
 
 
 def no_progress(done: int, total: int) -> None:
-    """For callers that show no progress."""
+    """Ignore a progress report, for callers that show none."""
 
 
 def _compressed(parts: Iterable[bytes]) -> Iterator[bytes]:

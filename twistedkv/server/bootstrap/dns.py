@@ -43,8 +43,6 @@ _log = Logger()
 
 
 class _Target(NamedTuple):
-    """The target of an SRV record."""
-
     url: MemberURL
     service: str
 
@@ -58,7 +56,7 @@ def system_resolver(reactor: Reactor, file: str = RESOLVER_FILE) -> IResolver:
         lines = []
     words = [line.split() for line in lines]
     listed = [word[1] for word in words if len(word) > 1 and word[0] == "nameserver"]
-    servers = [(each, dns.PORT) for each in listed] or [(LOCAL_NAME_SERVER, dns.PORT)]
+    servers = [(address, dns.PORT) for address in listed] or [(LOCAL_NAME_SERVER, dns.PORT)]
     resolver: IResolver = ResolverChain([hosts.Resolver(), Resolver(servers=servers, reactor=reactor)])
     return resolver
 
@@ -170,6 +168,5 @@ async def _addresses(resolver: IResolver, host: str) -> list[str]:
 
 
 async def _records(lookup: Callable[..., Any], name: str) -> list[Any]:
-    """The records in the answer to a DNS query."""
     answers, _, _ = await lookup(name, TIMEOUTS_S)
     return [answer.payload for answer in answers]

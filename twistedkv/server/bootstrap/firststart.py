@@ -95,22 +95,22 @@ async def found_or_join(
     others = partial(_survey, PeerDialer(reactor, client_tls), other_urls(cluster, config.name))
     if config.initial_cluster_state is ClusterState.EXISTING:
         answers = await others(everything=True)
-        founding = joined(cluster, config.name, answers)
+        plan = joined(cluster, config.name, answers)
         if config.replica:
-            same = [each for each in answers if each.cluster_id == founding.cluster_id]
-            check_replica(founding.member_id, same, config.max_learners)
-        known = [each for answer in answers for each in answer.members]
-        if any(each.id == founding.member_id and each.client_urls for each in known):
+            same = [answer for answer in answers if answer.cluster_id == plan.cluster_id]
+            check_replica(plan.member_id, same, config.max_learners)
+        known = [member for answer in answers for member in answer.members]
+        if any(member.id == plan.member_id and member.client_urls for member in known):
             _log.warn(
                 "member {member:x} was started before and has lost its log; the cluster may lose acknowledged writes",
-                member=founding.member_id,
+                member=plan.member_id,
             )
-        return founding
+        return plan
     if not config.discovery_srv:  # discovery has already matched our URLs
         check_advertised(cluster, config.name, config.initial_advertise_peer_urls)
-    founding = new_cluster(cluster, config.name, token)
-    check_not_started(founding.member_id, await others(everything=False))
-    return founding
+    plan = new_cluster(cluster, config.name, token)
+    check_not_started(plan.member_id, await others(everything=False))
+    return plan
 
 
 async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord) -> BootstrapPlan:
@@ -122,8 +122,8 @@ async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord)
             f"no member answers at {', '.join(record.peer_urls)}; start this member again when one does"
         )
     for answer in answers:
-        if any(set(each.peer_urls) == set(map(str, own)) for each in answer.members):
-            others = {f"{each.id:x}": tuple(map(parse_url, each.peer_urls)) for each in answer.members}
+        if any(set(member.peer_urls) == set(map(str, own)) for member in answer.members):
+            others = {f"{member.id:x}": tuple(map(parse_url, member.peer_urls)) for member in answer.members}
             cluster = InitialCluster({name: urls for name, urls in others.items() if set(urls) != set(own)})
             return joined(InitialCluster(cluster | {config.name: own}), config.name, answers)
     raise BootstrapError(
@@ -132,7 +132,7 @@ async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord)
     )
 
 
-def create_wal(location: WALLocation, founding: BootstrapPlan, begin: SnapshotMeta | None = None) -> None:
+def create_wal(location: WALLocation, plan: BootstrapPlan, begin: SnapshotMeta | None = None) -> None:
     """Create the initial WAL atomically: after a crash it is either complete or missing. Blocks.
 
     Args:
@@ -142,9 +142,9 @@ def create_wal(location: WALLocation, founding: BootstrapPlan, begin: SnapshotMe
         FileExistsError: there is a WAL already.
         BackendError, OSError, WALError: it cannot be written.
     """
-    metadata = Metadata(NodeID=founding.member_id, ClusterID=founding.cluster_id, History=founding.history or None)
+    metadata = Metadata(NodeID=plan.member_id, ClusterID=plan.cluster_id, History=plan.history or None)
     identity = metadata.SerializeToString()
-    location.create(RecoveredLog(identity, begin or SnapshotMeta(), founding.hard_state, list(founding.entries)))
+    location.create(RecoveredLog(identity, begin or SnapshotMeta(), plan.hard_state, list(plan.entries)))
 
 
 def continue_from_database(wal: DurableWAL, recovered: RecoveredLog, applied: SnapshotMeta) -> RecoveredLog:
@@ -200,7 +200,7 @@ async def _survey(dialler: PeerDialer, urls: Sequence[MemberURL], everything: bo
         everything: whether to ask for more than the members; needed to join their cluster.
     """
     answers = await all_of([Deferred.fromCoroutine(_ask_all(dialler, url, everything)) for url in urls])
-    return [each for each in answers if each is not None]
+    return [answer for answer in answers if answer is not None]
 
 
 async def _ask_all(dialler: PeerDialer, url: MemberURL, everything: bool) -> RunningCluster | None:

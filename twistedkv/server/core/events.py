@@ -1,4 +1,4 @@
-"""The member's reactions to events: clock ticks, changes of the leader or the members, and applied entries."""
+"""Handles a member's events: clock ticks, changes of the leader or the members, and applied entries."""
 
 from __future__ import annotations
 
@@ -142,7 +142,7 @@ class MemberEvents:
         adjustTicks.
         """
         node, peers = self.node, self.peers
-        active = sum(peers.active_since(each) is not None for each in self.applier.membership.members)
+        active = sum(peers.active_since(member_id) is not None for member_id in self.applier.membership.members)
         if active > 1 and not node.leader:
             for _ in range(node.config.election_ticks - 2):
                 node.tick()
@@ -150,7 +150,6 @@ class MemberEvents:
             self.life.later(_PEERS_CHECK_S, self._shorten_first_election, until_s)
 
     def _campaign_if_sole_voter(self) -> None:
-        """Start an election at once if this member is the only voter."""
         if self.node.role is Role.FOLLOWER and not self.node.leader and self._is_sole_voter:
             self.node.campaign()
 

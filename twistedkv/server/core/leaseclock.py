@@ -174,8 +174,8 @@ class LeaseClock:
         """Whether to ask a quorum again now, so that later renewals need not wait."""
         return self._confirmed_s is None or self._age_s(self._confirmed_s) >= self.extension_s / 2
 
-    def _age_s(self, moment_s: float) -> float:
-        return self.now_s() - moment_s
+    def _age_s(self, since_s: float) -> float:
+        return self.now_s() - since_s
 
     # --- called by the Lessor ----------------------------------------------------------------------------
 
@@ -275,8 +275,8 @@ class LeaseClock:
             self._restart(leases)  # or the checkpoint would shorten a deadline that is computed later
             remaining = ((lease.id, self.remaining_s(lease.id)) for lease in leases if lease.id in self.lessor)
             due = [
-                LeaseCheckpoint(ID=each, remaining_TTL=int(left_s))
-                for each, left_s in remaining
+                LeaseCheckpoint(ID=lease_id, remaining_TTL=int(left_s))
+                for lease_id, left_s in remaining
                 if left_s > CHECKPOINT_S
             ]
             yield self._propose_checkpoints(due) if due else None

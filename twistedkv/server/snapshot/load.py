@@ -48,7 +48,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
 
     Raises:
         BackendError: the database cannot be read.
-        DamagedError: it is damaged.
+        DamagedError: it is corrupt.
         NewerClusterError: a later release of twistedkv has written it.
     """
     meta = backend.records(Bucket.META)
@@ -82,7 +82,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         Downgrade.from_json(cluster.get(DOWNGRADE, b"{}")),
         directory,
         AuthStore(
-            store.record, *(backend.records(each) for each in (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES))
+            store.record, *(backend.records(bucket) for bucket in (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES))
         ),
         check_known(int(cluster.get(FEATURE_LEVEL, b"%d" % FIRST_LEVEL))),
         register,
@@ -99,7 +99,7 @@ def examine_snapshot(snapshot: Snapshot, path: Path, crc32c: int | None) -> Step
         crc32c: the file's checksum; ``None`` if the sender, such as etcd, did not give one.
 
     Raises:
-        SnapshotDamagedError: it is damaged.
+        SnapshotDamagedError: it is corrupt.
         OSError: the file cannot be read.
     """
     with open_content(path) as file:

@@ -26,7 +26,7 @@ _KEY: Final = b"\0twistedkv/quotas"  # of the range request; its end is this key
 
 
 class QuotaStore:
-    """All quotas. Do not change the messages.
+    """The replicated quotas of prefixes and users. Do not change the messages that it returns.
 
     Args:
         stored: the records of ``Bucket.CLUSTER``.
@@ -51,7 +51,7 @@ class QuotaStore:
 
     def keep(self, other: QuotaStore, has_user: Callable[[str], bool], write: Write) -> None:
         """Keep these quotas instead of those of a snapshot, ``other``, and write them to the new database."""
-        self._records = {key: each for key, each in self._records.items() if _has_subject(each, has_user)}
+        self._records = {key: record for key, record in self._records.items() if _has_subject(record, has_user)}
         for key in sorted(other._records.keys() - self._records.keys()):
             write(Bucket.CLUSTER, key, None)
         for key, quota in self._records.items():
@@ -59,7 +59,7 @@ class QuotaStore:
         self._changed()
 
     def all(self) -> list[Quota]:
-        """Those of prefixes in the order of their keys, then the default for users, then those of users by name."""
+        """All quotas: of prefixes in the order of their keys, then the default for users, then of users by name."""
         return [self._records[key] for key in sorted(self._records)]
 
     def find(self, subject: Quota) -> Quota | None:

@@ -87,7 +87,7 @@ class V2Permissions:
 
 @dataclass(frozen=True, slots=True)
 class V2Role:
-    """A role. ``grant`` and ``revoke`` are only set in a request that changes one."""
+    """A role of the v2 API. ``grant`` and ``revoke`` are only set in a request that changes one."""
 
     name: str
     permissions: V2Permissions
@@ -97,7 +97,7 @@ class V2Role:
     @property
     def is_change(self) -> bool:
         """Whether a request with this role changes an existing one instead of creating one."""
-        return any(each is not None and not each.is_empty for each in (self.grant, self.revoke))
+        return any(change is not None and not change.is_empty for change in (self.grant, self.revoke))
 
     @classmethod
     def decoded(cls, data: bytes) -> V2Role:
@@ -139,7 +139,7 @@ GUEST_ROLE: Final = V2Role(GUEST, V2Permissions(("/*",), ("/*",)))  # unless one
 
 @dataclass(frozen=True, slots=True)
 class V2User:
-    """A user. ``grant`` and ``revoke`` are only set in a request that changes one."""
+    """A user of the v2 API. ``grant`` and ``revoke`` are only set in a request that changes one."""
 
     name: str
     password: str = ""  # the hash if it comes from the store; "" if a request does not set it

@@ -57,7 +57,7 @@ def _counted(kind: str) -> Callable[[_Change[_P]], _Change[_P]]:
 
 
 class V2Store:
-    """The tree, and all operations on it. An operation that is refused raises V2Error and changes nothing.
+    """The v2 tree, and all operations on it. An operation that is refused raises V2Error and changes nothing.
 
     Args:
         hub: receives an event for every change, in order.
@@ -153,7 +153,7 @@ class V2Store:
         view = node.view()
         if node.children:
             slices = V2Listing(node, set()).slices(recursive, sort, hidden, SLICE)
-            view = nested(each for found in slices for each in found or ())
+            view = nested(child for found in slices for child in found or ())
         return V2Event(V2Action.GET, view, None, self.index)
 
     def find(self, path: str, recursive: bool) -> V2Node:
@@ -397,7 +397,6 @@ class V2Store:
         return event
 
     def _unlink(self, action: V2Action, node: V2Node) -> V2Event:
-        """Take a node out of its directory."""
         self.index += 1
         slash = node.path.rfind("/")
         parent = self._nodes[node.path[:slash] or "/"]

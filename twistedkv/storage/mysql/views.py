@@ -26,7 +26,7 @@ _ONLY_CONSTANTS = re.compile(rf"select {_CONSTANT_COLUMN}(?:,{_CONSTANT_COLUMN})
 
 
 class MySQLExpressions(Expressions):
-    """They do not depend on the character set, the time zone or other settings of the reader's session."""
+    """MySQL's expressions for the views, independent of the reader's character set, time zone and other settings."""
 
     def replace_view(self, name: str, query: str) -> Sequence[str]:
         return (f"CREATE OR REPLACE VIEW {name} AS {query}",)
@@ -81,7 +81,7 @@ class MySQLExpressions(Expressions):
             .where(row.c.revision == revision)
         )
         tries = *(latest.where(first > main - window) for window in _WINDOWS), latest
-        return self.time(func.coalesce(*(each.scalar_subquery() for each in tries)))
+        return self.time(func.coalesce(*(attempt.scalar_subquery() for attempt in tries)))
 
 
 def _is_placeholder(connection: Connection, definition: str | None, query: str) -> bool:

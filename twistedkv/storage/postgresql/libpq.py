@@ -100,7 +100,7 @@ class DriverConnection(psycopg.Connection[Any]):
             )
 
     def imitation(self) -> str | None:
-        """The name of the server, if it is known to only speak PostgreSQL's protocol.
+        """The name of the server, if it is known not to be PostgreSQL but only to speak its protocol.
 
         This is the first call in a session. It begins no transaction.
         """
@@ -119,7 +119,7 @@ class DriverConnection(psycopg.Connection[Any]):
         self._keeps_process = self._process == self.info.backend_pid
 
     def _value_of(self, expression: str) -> bytes | None:
-        """None if the server cannot evaluate the expression."""
+        """The value of an SQL expression; None if the server cannot evaluate it."""
         with self.watch:
             result = self.pgconn.exec_(f"SELECT {expression}".encode())
             if self.broken:
@@ -236,7 +236,7 @@ def connect(
     except UnicodeError as error:
         raise psycopg.OperationalError("a host is not a valid name; check it in --storage") from error
     reasons = []
-    for attempt in sorted(attempts, key=lambda each: _address(each) in _failed):
+    for attempt in sorted(attempts, key=lambda attempt: _address(attempt) in _failed):
         try:
             session = DriverConnection.connect(make_conninfo("", **attempt), context=context)
         except psycopg.errors.ConnectionTimeout:

@@ -25,8 +25,6 @@ _CHECK_S: Final = 0.1  # a thread that waits for another one's run notices an in
 
 @dataclass(kw_only=True)
 class _Result:
-    """What a run of the command has given."""
-
     password: str = ""
     failure: str = ""  # why there is no password
     ended_s: float = -inf
@@ -35,7 +33,7 @@ class _Result:
 
 
 class PasswordCommand:
-    """A command that often calls a cloud's service, and so must not run for each attempt to connect. Thread-safe.
+    """Runs the password command and caches its output, because it often calls a cloud's service. Thread-safe.
 
     Args:
         now_s: a monotonic clock.

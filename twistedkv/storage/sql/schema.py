@@ -108,7 +108,7 @@ key_revisions = Table(
 
 # Of the tables that have more columns now.
 _FIRST_COLUMNS = {key_revisions.name: ("key", "revision"), revisions.name: RevisionRow._fields} | {
-    f"bucket_{each.value}": ("key", "value") for each in Bucket
+    f"bucket_{bucket.value}": ("key", "value") for bucket in Bucket
 }
 
 # The entry of key_revisions for each row. The column tombstone is stored after the value, so reading it may
@@ -296,7 +296,6 @@ def _add_checksums(connection: Connection) -> None:
 
 
 def _add_columns(connection: Connection, table: Table) -> None:
-    """Add the columns that ``table`` does not have yet."""
     existing = dialect_of(connection).column_names(connection, table.name)
     for column in _adapted(connection, table).c:
         if column.name not in existing:
@@ -418,7 +417,7 @@ def has_columns(connection: Connection, name: str, columns: Iterable[str]) -> bo
 
 
 def _name_in_use(connection: Connection, name: str) -> BackendError:
-    # In a member's own file, a damaged name of one of these tables or their columns looks the same.
+    # In a member's own file, a corrupt name of one of these tables or their columns looks the same.
     may_be_damage = name in (revisions.name, schema_version.name) and not dialect_of(connection).is_remote
     if name in metadata.tables and has_columns(connection, name, columns_of(metadata.tables[name])):
         may_be_damage |= name != schema_version.name  # the table is a member's, and the others were dropped

@@ -96,7 +96,6 @@ class BatchWriter:
         self._upsert(connection, buckets[Bucket.META], [sums_record(sums)])
 
     def _upsert(self, connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
-        """Insert records, or replace those with the same keys."""
         if not self._dialect.or_replace(["value"]):
             self._delete(connection, table, list(map(_key_of, rows)))
         self._insert(connection, table, sorted(rows, key=_key_of), _RECORD_BLOBS)  # sorting halves the cost in SQLite
@@ -142,7 +141,9 @@ class BatchWriter:
         preparer = connection.dialect.identifier_preparer
         columns = ", ".join(map(preparer.format_column, table.c))
         inserting = text(f"INSERT INTO {preparer.format_table(table)} ({columns}) VALUES {rows}{self._ending(table)}")
-        return inserting.bindparams(*(bindparam(name, type_=each.type) for name, each in zip(names, cycle(table.c))))
+        return inserting.bindparams(
+            *(bindparam(name, type_=column.type) for name, column in zip(names, cycle(table.c)))
+        )
 
     def _compile(self, connection: Connection, statement: _Statement) -> str:
         table = statement.table
@@ -163,7 +164,6 @@ class BatchWriter:
 
 @cache
 def _names(count: int) -> tuple[str, ...]:
-    """The names of a statement's parameters."""
     return tuple(f"p{number}" for number in range(count))
 
 
