@@ -75,7 +75,7 @@ class PoolerTests(SynchronousTestCase):
         url = self.pooled("transaction\ndefault_pool_size = 1")
         parameters = {"host": "127.0.0.1", "port": str(url.port), "user": "twistedkv", "dbname": "postgres"}
         hosts = PostgreSQLHosts(parameters, "it's 100%", pauses_s=())
-        hosts.look(hosts.addresses[0])
+        hosts.probe(hosts.addresses[0])
         with connect(url) as other:
             changed = "SELECT name FROM pg_settings WHERE name ~ '^(lock_timeout|search_path)' AND setting <> reset_val"
             self.assertEqual(other.execute(changed).fetchall(), [])

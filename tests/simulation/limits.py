@@ -57,7 +57,7 @@ def lowered_limits() -> MonkeyPatcher:
         (reader, "CLIENT_QUERIES", 1),
         # Background work.
         (shipping_backlog, "MAX_BYTES", 60_000),
-        (shipper, "PIECE_BYTES", 10_000),
+        (shipper, "SEGMENT_BYTES", 10_000),
         (shipper, "EVERY_S", 1.5),
         (shipper, "STEP_IN_S", 1.0),
         (scrub, "PAUSE_S", 3.0),

@@ -147,9 +147,9 @@ ANSWERS_BEFORE_SYNC = Parts(log=ForgetfulLog)
 FORGETS_ITS_VOTE = Parts(log=VotelessLog)
 DROPS_A_DAMAGED_RECORD = Parts(log=CarelessLog)
 RETRIES_A_FAILED_SYNC = Parts(sync_error=BackendError)
-READS_WITHOUT_ASKING = Parts(reactions=HastyReader)
-HIDES_WHAT_A_SNAPSHOT_BROUGHT = Parts(reactions=SilentMember)
-RENEWS_WITHOUT_ASKING = Parts(reactions=CertainMember)
+READS_WITHOUT_ASKING = Parts(events=HastyReader)
+HIDES_WHAT_A_SNAPSHOT_BROUGHT = Parts(events=SilentMember)
+RENEWS_WITHOUT_ASKING = Parts(events=CertainMember)
 
 
 # --- members that lack one safeguard; any plan may show that ---------------------------------------------------------
@@ -171,7 +171,7 @@ def _enforce_until_a_browser(watch: RevocationWatch, rules: Any) -> Any:
 
 
 async def _believe_the_first_error(healer: DatabaseRepairer) -> None:
-    healer._finding = IntegrityResult(IntegrityStatus.DAMAGED, error=DamagedError(healer.healing.reason))
+    healer._finding = IntegrityResult(IntegrityStatus.CORRUPT, error=DamagedError(healer.repair.reason))
 
 
 async def _renew_unconfirmed(leases: KeyLeases, exchange: Any, key: bytes, lease_id: int, ttl_s: int) -> bool:

@@ -188,7 +188,7 @@ class PlayedCase(SynchronousTestCase):
         """Let the request timeout pass, which fails the proposals and reads that silent peers have left waiting."""
         self.turn()
         self.clock.advance(self.member.requests.timeout_s)
-        self.member.reactions.tick()
+        self.member.events.tick()
 
     # --- the log -------------------------------------------------------------------------------------
 

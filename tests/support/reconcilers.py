@@ -187,8 +187,8 @@ class KeeperCase(WiredCase):
         managed.confirmations.serve(self.sites[me])
         self.deleters[me] = managed.delete_user
         self.methods[me] = {each.path.rpartition("/")[2]: each for each in managed.methods}
-        keeper = self.keepers[me] = managed.keeper
-        member.requests.reads.when_readable(keeper.startService, lambda _: keeper.startService())
+        reconciler = self.keepers[me] = managed.reconciler
+        member.requests.reads.when_readable(reconciler.startService, lambda _: reconciler.startService())
         return member
 
     def stop(self, station: Station) -> None:
@@ -205,9 +205,9 @@ class KeeperCase(WiredCase):
     # --- what members have -------------------------------------------------------------------------------
 
     @property
-    def register(self) -> CertificateRegistry:
+    def registry(self) -> CertificateRegistry:
         """The leader's register."""
-        return self.leader().member.state.applier.register
+        return self.leader().member.state.applier.registry
 
     def writer(self, member_id: int) -> RegistryWriter:
         """Changes the register through a member, behind its keeper's back."""
@@ -218,9 +218,9 @@ class KeeperCase(WiredCase):
 
     def until_stage(self, stage: pb.Stage) -> None:
         """Run until the replacement of the CA is in this stage, and all members that run have carried it out."""
-        register = self.register
-        self.until(lambda: register.authority.stage == stage)
-        self.until(lambda: all(register.progress(each).stage == stage for each in self.wires.ends))
+        registry = self.registry
+        self.until(lambda: registry.authority.stage == stage)
+        self.until(lambda: all(registry.progress(each).stage == stage for each in self.wires.ends))
 
     def home(self, member_id: int) -> Path:
         """The directory of a member's certificates."""

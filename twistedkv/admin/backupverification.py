@@ -15,7 +15,7 @@ from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, KVError, UserEmptyError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseRequest, RehearseResponse
 
-PATIENCE_S: Final = 30.0  # for those who do not want to wait for a large store
+VERIFY_WAIT_S: Final = 30.0  # for those who do not want to wait for a large store
 
 _REPLY_S: Final = 10.0  # beyond the time that the member waits for its result
 _LONGEST_S: Final = 3900.0  # a member gives up after an hour
@@ -29,7 +29,7 @@ class _NewestBackup(NamedTuple):
     size_bytes: float
 
 
-async def rehearse_restores(channel: Channel, members: Sequence[MemberFacts], patience_s: float) -> list[Finding]:
+async def verify_backups(channel: Channel, members: Sequence[MemberFacts], patience_s: float) -> list[Finding]:
     """Have one member for each backup store verify it. There are no findings if no member makes backups.
 
     Args:
@@ -43,7 +43,9 @@ async def rehearse_restores(channel: Channel, members: Sequence[MemberFacts], pa
     request = RehearseRequest(patience_seconds=patience_s)
     timeout_s = patience_s + _REPLY_S if patience_s else _LONGEST_S
     answers, errors = await ask_all(channel, chosen, lambda server: server.unary(methods.REHEARSE, request, timeout_s))
-    findings = [finding for endpoint, response in answers for finding in examine_rehearsal(chosen[endpoint], response)]
+    findings = [
+        finding for endpoint, response in answers for finding in verification_findings(chosen[endpoint], response)
+    ]
     return findings + [_refused(chosen[endpoint], error) for endpoint, error in errors]
 
 
@@ -65,7 +67,7 @@ def _unsuitability(member: MemberFacts) -> tuple[bool, ...]:
     return member.inspection is None, member.is_plain_learner, member.is_stuck, is_leader
 
 
-def examine_rehearsal(member: MemberFacts, response: RehearseResponse) -> Iterator[Finding]:
+def verification_findings(member: MemberFacts, response: RehearseResponse) -> Iterator[Finding]:
     """The findings about the verification of one backup store."""
     backup = f"the newest backup in {response.place}"
     if response.HasField("last"):

@@ -41,7 +41,7 @@ _MAX_QUOTA_WARNINGS: Final = 10
 _MAX_CLIENT_WARNINGS: Final = 10
 
 
-def examine(facts: ClusterFacts) -> list[Finding]:
+def run_checks(facts: ClusterFacts) -> list[Finding]:
     """Run all checks, and return their findings."""
     return [finding for check in _CHECKS for finding in check(facts)]
 

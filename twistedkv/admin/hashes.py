@@ -61,7 +61,7 @@ async def compare_data(channel: Channel, members: Sequence[MemberFacts]) -> list
         found = await _ask_round(channel, asked, is_first=attempt == 0)
         if found.is_comparable and not found.errors:
             break
-    return list(examine_hashes(found, {member.member_id: member.name for member in members}))
+    return list(check_hashes(found, {member.member_id: member.name for member in members}))
 
 
 def _has_hash(member: MemberFacts) -> bool:
@@ -92,7 +92,7 @@ async def _ask_members(
     return {ids[endpoint]: answer for endpoint, answer in answers}, {ids[endpoint]: error for endpoint, error in errors}
 
 
-def examine_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Finding]:
+def check_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Finding]:
     """Report which members have different data than the majority. ``names`` has all members by ID."""
     for member_id, error in found.errors.items():
         advice = "Run this again. If authentication is enabled, use a user with the role root"

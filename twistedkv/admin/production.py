@@ -14,7 +14,7 @@ from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 _COMPACTED_LATELY_S: Final = 86_400  # Kubernetes compacts every five minutes
 
 
-def examine_production(facts: ClusterFacts, *, has_users: bool | None) -> list[Finding]:
+def check_production(facts: ClusterFacts, *, has_users: bool | None) -> list[Finding]:
     """One finding each for backups, compaction, users, encryption, redundancy and certificates.
 
     Args:

@@ -118,7 +118,7 @@ class AccessControl:
 
     def is_revoked(self, peer: CallPeer) -> bool:
         """Whether a client's key is revoked. Until its connection is closed, it must not pass for a later user."""
-        revoked = self.applier.register.revoked
+        revoked = self.applier.registry.revoked
         return bool(revoked) and key_id_in(peer.certificate) in revoked
 
     def _admit_and_handle(self, handler: Handler, call: Call) -> None:

@@ -55,7 +55,7 @@ class Interceptor:
     def start(self) -> None:
         """Start checking. Must be called before the first call arrives."""
         self.table.set_leader_check(self._with_leader)
-        self._stop_observing = self.member.reactions.observe_leader(self.update)
+        self._stop_observing = self.member.events.observe_leader(self.update)
         self.access.changes.append(self._auth_changed)
         self.access.applier.auth.on_password_changed.append(self._open_calls.end_logins)
         self.access.applier.quotas.on_changed.append(self._set_checks)

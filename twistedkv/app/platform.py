@@ -107,7 +107,7 @@ class Platform:
         disk = UnsafeDisk() if config.unsafe_no_fsync and not config.log_in_storage else Disk()
         return WALDirectory(config.wal_directory, disk, keyring, skip_damaged_end=config.force_new_cluster)
 
-    def backup_place(self, config: Config) -> BackupStore:
+    def backup_store(self, config: Config) -> BackupStore:
         """The directory or bucket of ``--backup-dir``."""
         from twistedkv.server.backup.archive import open_store
 
@@ -143,11 +143,11 @@ class Platform:
         """See :func:`twistedkv.app.freeports.check_ports`."""
         check_ports(config)
 
-    async def found_or_join(self, config: Config, client_tls: ClientContext | None) -> BootstrapPlan:
-        """Ask the other members who this one is; see :func:`twistedkv.server.bootstrap.firststart.found_or_join`."""
-        from twistedkv.server.bootstrap.firststart import found_or_join
+    async def bootstrap_or_join(self, config: Config, client_tls: ClientContext | None) -> BootstrapPlan:
+        """Ask the other members who this one is; see ``server/bootstrap/firststart.py``."""
+        from twistedkv.server.bootstrap.firststart import bootstrap_or_join
 
-        return await found_or_join(config, self.reactor, client_tls)
+        return await bootstrap_or_join(config, self.reactor, client_tls)
 
     def peers(
         self,

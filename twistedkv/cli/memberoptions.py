@@ -76,10 +76,10 @@ def show_taken_settings() -> None:
 
 def with_member_login(url: str, password_command: str) -> tuple[str, str]:
     """A database's URL and password command. If it is the member's, the member's settings add what they lack."""
-    from twistedkv.app.data.urls import shown_storage, storage_place  # slow to import
+    from twistedkv.app.data.urls import canonical_storage, shown_storage  # slow to import
 
     settings = member_settings()
-    if "storage" not in settings or storage_place(settings["storage"].text) != storage_place(url):
+    if "storage" not in settings or canonical_storage(settings["storage"].text) != canonical_storage(url):
         return url, password_command
     if not password_command and "storage-password-command" in settings:
         password_command = settings["storage-password-command"].text

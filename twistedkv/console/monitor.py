@@ -30,7 +30,7 @@ from twistedkv.scheduling.deferreds import DeferredGroup
 INTERVAL_S: Final = 2.0  # while a page shows the plots
 IDLE_INTERVAL_S: Final = 30.0
 FRESH_S: Final = 4.0  # for so long, all pages get the same answer about the health
-MAX_ROUNDS: Final = 360  # that are kept; then the old ones are merged
+MAX_SAMPLES: Final = 360  # that are kept; then the old ones are merged
 TIMEOUT_S: Final = 3.0  # for a member that hangs, while the page needs the state of the others
 
 _RECENT_SAMPLES: Final = 150  # are never merged
@@ -100,7 +100,7 @@ class ClusterSample(NamedTuple):
     members: Mapping[str, MemberSample]
 
 
-def thin_out(history: Sequence[ClusterSample]) -> list[ClusterSample]:
+def downsample(history: Sequence[ClusterSample]) -> list[ClusterSample]:
     """Replace all but the latest samples by their means over periods of equal length."""
     old, recent = history[:-_RECENT_SAMPLES], history[-_RECENT_SAMPLES:]
     # With powers of two, a period consists of whole periods of the last time.
@@ -222,8 +222,8 @@ class ClusterMonitor:
         samples = await self._ask()
         span_s = min(max(self._age_s(), 0.1), 2 * IDLE_INTERVAL_S)  # a longer time is a gap
         self._history.append(ClusterSample(self._channel.reactor.seconds(), round(span_s, 1), samples))
-        if len(self._history) > MAX_ROUNDS:
-            self._history = thin_out(self._history)
+        if len(self._history) > MAX_SAMPLES:
+            self._history = downsample(self._history)
         self._waiting.fire(None)
 
     async def _ask(self) -> Mapping[str, MemberSample]:

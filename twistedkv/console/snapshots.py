@@ -15,7 +15,7 @@ from twisted.internet.task import deferLater
 
 from twistedkv.admin.servers import get_status, newest_of
 from twistedkv.client import methods
-from twistedkv.client.kv.snapshots import checked_pieces
+from twistedkv.client.kv.snapshots import checked_chunks
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, KVError, RPCError
@@ -85,7 +85,7 @@ class SnapshotDownload:
         async with self._channel.only(newest_of(answers)) as server:
             stream = await server.stream(methods.SNAPSHOT)
             try:
-                async for response in checked_pieces(stream):
+                async for response in checked_chunks(stream):
                     yield response
             finally:
                 stream.cancel()

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Final
 
 from twistedkv.gocompat.sizes import size_text
-from twistedkv.keyspace.seqdiff import DiffHunk, common_length, gaps, narrowed
+from twistedkv.keyspace.seqdiff import DiffHunk, common_length, diff_hunks, narrowed
 
 MAX_PREVIEW_LINES: Final = 40  # that differ, of one value
 _MAX_PARTS: Final = 5  # that are marked in a line
@@ -148,7 +148,7 @@ def _changed_lines(old: list[str], new: list[str], limits: DiffLimits) -> Iterat
     room = limits.changed_lines
     passed = 0  # lines of the old value
     head = 0  # lines of context that the previous hunk still needs
-    for hunk in gaps(old, new):
+    for hunk in diff_hunks(old, new):
         if room < 2:
             yield _note(f"more lines differ, from line {hunk.new_start + 1:,} on")
             return
@@ -235,7 +235,7 @@ def _differing_parts(old: str, new: str) -> Iterator[DiffHunk]:
     separator = "," if "," in old else " "
     old_fields, new_fields = (text.replace(separator, f"{separator}\n").split("\n") for text in (old, new))
     passed = old_at = new_at = 0
-    for hunk in gaps(old_fields, new_fields):
+    for hunk in diff_hunks(old_fields, new_fields):
         same = len("".join(old_fields[passed : hunk.old_start]))
         removed, added = "".join(hunk.old_of(old_fields)), "".join(hunk.new_of(new_fields))
         if removed != added:

@@ -58,7 +58,7 @@ def narrowed(old: Sequence[object], new: Sequence[object]) -> DiffHunk:
     return DiffHunk(head, len(old) - tail, head, len(new) - tail)
 
 
-def gaps(old: list[str], new: list[str]) -> Iterator[DiffHunk]:
+def diff_hunks(old: list[str], new: list[str]) -> Iterator[DiffHunk]:
     """Yield the hunks that differ, in order. Between two of them, at least one item is equal."""
     whole = narrowed(old, new)
     old, new = whole.old_of(old), whole.new_of(new)

@@ -69,17 +69,17 @@ class PodRestore:
         values: str,
         pod: str,
         config: Config,
-        ledger: RestoreRecords,
+        records: RestoreRecords,
         authority: FirstAuthority,
-        neighbours: PeerPods,
+        peers: PeerPods,
     ) -> None:
         self._request = request
         self._values = values
         self._pod = pod
         self._config = config
-        self._records = ledger
+        self._records = records
         self._authority = authority
-        self._peers = neighbours
+        self._peers = peers
         self._marker = config.data_dir / _MARKER_NAME
         release, _, _ = pod.rpartition("-")
         self._first = f"{release}-0"

@@ -54,13 +54,13 @@ class PodStartup:
         config: Config,
         invitation: Path | None,
         authority: FirstAuthority,
-        neighbours: PeerPods,
+        peers: PeerPods,
         restore: PodRestore | None,
     ) -> None:
         self._config = config
         self._invitation = invitation
         self._authority = authority
-        self._peers = neighbours
+        self._peers = peers
         self._restore = restore
 
     def cluster_options(self) -> list[str]:
@@ -156,7 +156,7 @@ def _start_of(given: argparse.Namespace) -> PodStartup:
     authority = FirstAuthority(config, given.ca)
     requested = [given.restore_id, given.restore_from, given.restore_at, given.restore_index, given.restore_series]
     values = repr([given.release, str(config.initial_cluster), *requested, given.restore_bump_revision])
-    neighbours = PeerPods(config, values)
+    peers = PeerPods(config, values)
     restore = None
     if given.restore_id:
         from twistedkv.pod.restore import PodRestore, RestoreValues
@@ -173,16 +173,14 @@ def _start_of(given: argparse.Namespace) -> PodStartup:
             accepts_new_ca=given.restore_new_ca == "true",
         )
         # The backups of another cluster may be read-only.
-        ledger = RestoreRecords(open_store(config.backup_dir or request.place), given.release, request.id)
+        records = RestoreRecords(open_store(config.backup_dir or request.place), given.release, request.id)
         restore = PodRestore(
             request=request,
             values=values,
             pod=given.pod,
             config=config,
-            ledger=ledger,
+            records=records,
             authority=authority,
-            neighbours=neighbours,
+            peers=peers,
         )
-    return PodStartup(
-        config=config, invitation=given.invitation, authority=authority, neighbours=neighbours, restore=restore
-    )
+    return PodStartup(config=config, invitation=given.invitation, authority=authority, peers=peers, restore=restore)

@@ -47,7 +47,7 @@ from twistedkv.server.persistence.timerecorder import TimeRecorder
 from twistedkv.server.persistence.walcompaction import WALCompactor
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.snapshot.catchup import CatchUps
-from twistedkv.server.snapshot.load import examine_snapshot
+from twistedkv.server.snapshot.load import check_snapshot_file
 from twistedkv.server.snapshot.receiver import IncomingSnapshots
 from twistedkv.server.snapshot.sender import OutgoingSnapshots
 from twistedkv.server.versions.reported import META_LATER_MEMBERS, OtherVersions, ReportedRelease
@@ -115,7 +115,7 @@ def build_member(
     # What clients wait for: proposals, reads, watches and leases.
     requests = _build_requests(host, storage, life, state, wal, cluster)
     # What happens when time passes, the leader changes or entries are applied.
-    reactions = events_type(
+    events = events_type(
         node=wal.node,
         applier=state.applier,
         wal_writer=wal.writer,
@@ -146,7 +146,7 @@ def build_member(
         database=state.database,
         sweeper=state.sweeper,
         compactor=wal.compactor,
-        reactions=reactions,
+        events=events,
         halt=life.halt,
     )
     # Replaces the whole state if the leader no longer has the entries that this member lacks.
@@ -186,7 +186,7 @@ def build_member(
         reads=requests.reads,
         apply_queue=apply_queue,
         installer=installer,
-        reactions=reactions,
+        events=events,
         watchdog=watchdog,
         clients=clients,
         write_batch=host.write_batch,
@@ -195,7 +195,7 @@ def build_member(
     )
     life.at_end += [
         requests.proposer.write_queues.stop,
-        reactions.stop,
+        events.stop,
         raft_driver.stop,
         apply_queue.stop,
         cluster.replication.stop,
@@ -209,7 +209,7 @@ def build_member(
         requests.read_memory.stop,
     ]
     life.at_halt.append(state.database.abandon)
-    return Member(host, life, state, wal, cluster, requests, reactions, raft_driver, installer)
+    return Member(host, life, state, wal, cluster, requests, events, raft_driver, installer)
 
 
 def _build_state(
@@ -285,7 +285,7 @@ def _build_cluster(
 ) -> ClusterParts:
     node, applier, data_dir = wal.node, state.applier, host.config.data_dir
     incoming = IncomingSnapshots(
-        data_dir, host.worker, examine_snapshot, host.metrics, state.database.keyring is not None
+        data_dir, host.worker, check_snapshot_file, host.metrics, state.database.keyring is not None
     )
     replication = Replicator(storage.member_id, node, applier, incoming, life, wal.writer.ownership)
     peers = host.connect(replication)

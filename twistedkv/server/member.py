@@ -31,7 +31,7 @@ class Member:
     wal: MemberWAL
     cluster: ClusterParts
     requests: RequestParts
-    reactions: MemberEvents
+    events: MemberEvents
     raft_driver: RaftDriver
     installer: SnapshotInstaller
 
@@ -39,7 +39,7 @@ class Member:
         self.config = self.host.config
         self.reactor = self.host.reactor
         self.metrics = self.host.metrics
-        self.leader_changes = self.reactions.leader_changes
+        self.leader_changes = self.events.leader_changes
         self.watchdog = self.raft_driver.watchdog
 
     # --- life cycle --------------------------------------------------------------------------------
@@ -50,7 +50,7 @@ class Member:
         self.cluster.replication.start()
         self.wal.writer.start()
         self.raft_driver.start(self.config.heartbeat_interval_ms / 1000)
-        self.reactions.start()
+        self.events.start()
         self.wal.compactor.trim(self.state.applier.applied_index)
         self.requests.quota.start()
         self.life.wake()
@@ -116,7 +116,7 @@ class Member:
                 stop_observing()
                 found.callback(self.leader)
 
-        stop_observing = self.reactions.observe_leader(check)
+        stop_observing = self.events.observe_leader(check)
         found: Deferred[int] = Deferred(lambda _: stop_observing())
         check()
         return found

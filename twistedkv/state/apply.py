@@ -110,7 +110,7 @@ class LoadedState(NamedTuple):
     v2: V2Store
     auth: AuthStore
     feature_level: int
-    register: CertificateRegistry
+    registry: CertificateRegistry
     quotas: QuotaStore
     meta: dict[bytes, bytes]  # all records of Bucket.META
     last_second: int  # Unix time of the last change of the store; 0 if unknown
@@ -145,7 +145,7 @@ class Applier:
         v2: the tree of the v2 API; a new, empty one by default.
         auth: users and roles; none by default.
         feature_level: see :mod:`twistedkv.state.cluster.levels`.
-        register: of the certificates; an empty one by default.
+        registry: of the certificates; an empty one by default.
         quotas: of prefixes and users; none by default.
     """
 
@@ -160,7 +160,7 @@ class Applier:
         v2: V2Store | None = None,
         auth: AuthStore | None = None,
         feature_level: int = FIRST_LEVEL,
-        register: CertificateRegistry | None = None,
+        registry: CertificateRegistry | None = None,
         quotas: QuotaStore | None = None,
     ) -> None:
         self.store = store
@@ -172,7 +172,7 @@ class Applier:
         self.v2 = v2 or V2Store(V2Hub())
         self.auth = auth or AuthStore(store.record)
         self.feature_level = feature_level
-        self.register = register or CertificateRegistry()
+        self.registry = registry or CertificateRegistry()
         self.quotas = quotas or QuotaStore()
         self.series = ""  # until an entry sets it
         self.checks = PermissionChecker(self.auth, lessor)
@@ -274,7 +274,7 @@ class Applier:
             self._raise_level(level_in(request.range))
             self._set_series(series_in(request.range))
             if self.feature_level >= CERTIFICATE_REGISTRY:
-                self.register.apply(request.range, self.store.record)
+                self.registry.apply(request.range, self.store.record)
             if self.feature_level >= QUOTAS:
                 self.quotas.apply(request.range, self.auth.has_user, self.store.record)
         else:  # skipping it could make this member differ from the others permanently
@@ -304,7 +304,7 @@ class Applier:
             self.store.record(Bucket.MEMBERS, key, None)
             self.store.record(Bucket.MEMBERS_REMOVED, key, b"removed")
             remove_member(self.v2, change.node_id)
-            self.register.remove_member(change.node_id, self.membership.members, self.store.record)
+            self.registry.remove_member(change.node_id, self.membership.members, self.store.record)
             return
         self.store.record(Bucket.MEMBERS, key, member.to_json())
         if is_new:
@@ -327,7 +327,7 @@ class Applier:
         self.v2.restore(state.v2)
         self.v2.hub.restored(state.v2.hub.history)
         self.auth.restore(state.auth)
-        self.register.restore(state.register)
+        self.registry.restore(state.registry)
         if self.feature_level >= QUOTAS and (state.feature_level < QUOTAS or not state.series):
             # A snapshot from a member of etcd has no quotas, or those of a snapshot that it received long ago.
             self.quotas.keep(state.quotas, self.auth.has_user, self.store.record)

@@ -15,7 +15,7 @@ from tests.support.servers.processes import EtcdProcess, TLSFiles, free_ports
 from twistedkv.config.load import load_config
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext
-from twistedkv.server.bootstrap.firststart import found_or_join
+from twistedkv.server.bootstrap.firststart import bootstrap_or_join
 from twistedkv.server.bootstrap.plan import BootstrapError, BootstrapPlan
 
 
@@ -50,7 +50,7 @@ class BesideEtcdTests(ServerCase, TestCase):
         config = load_config({**flags, "initial-cluster-state": state}, {})
         files = TLSConfig(str(self.tls.server_cert), str(self.tls.server_key), str(self.tls.ca))
         tls = ClientContext(files, trial_reactor, ("http/1.1",))  # type: ignore[arg-type]
-        return Deferred.fromCoroutine(found_or_join(config, trial_reactor, tls))
+        return Deferred.fromCoroutine(bootstrap_or_join(config, trial_reactor, tls))
 
     @inlineCallbacks
     def test_started_before(self) -> Any:

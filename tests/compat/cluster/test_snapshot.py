@@ -41,7 +41,7 @@ from twistedkv.raft.messages import HardState, MessageType, Role, Snapshot
 from twistedkv.raft.node import RaftNode
 from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles.writer import StateCopy
-from twistedkv.server.snapshot.load import examine_snapshot, load_state, read_snapshot
+from twistedkv.server.snapshot.load import check_snapshot_file, load_state, read_snapshot
 from twistedkv.state.apply import LoadedState
 from twistedkv.state.cluster.members import MemberInfo, bootstrap_changes, promotion
 from twistedkv.state.v2.clusternodes import add_member, remove_member, set_attributes, set_version, update_member
@@ -227,7 +227,7 @@ class FromEtcdTests(SnapshotCase):
         """A snapshot from etcd's leader gives the same state in memory and in SQL. An etcd that starts from our copy of
         it has that state, too."""
         client, snapshot, path = yield self.received()
-        at_once(examine_snapshot(snapshot, path, None))
+        at_once(check_snapshot_file(snapshot, path, None))
         sql = sqlite_at(self.directory / "our.db")
         copies = []
         for backend in (MemoryBackend(), sql):

@@ -200,8 +200,8 @@ class Guest(Actor):
         """Whether the process has had enough time to close the guest's connections."""
         if process.member is None or self._tls is None:
             return False
-        now_s, register = self.world.clock.seconds(), process.member.state.applier.register
-        if not any(each.name == self._name and each.is_revoked for each in register.all_issued()):
+        now_s, registry = self.world.clock.seconds(), process.member.state.applier.registry
+        if not any(each.name == self._name and each.is_revoked for each in registry.all_issued()):
             return False
         known_s = self._known_since_s.setdefault(process, now_s)
         return not process.time.paused and now_s - max(known_s, process.time.resumed_s) > CLOSED_WITHIN_S

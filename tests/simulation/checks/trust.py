@@ -39,7 +39,7 @@ class KeptRecords:
         for machine in world.machines.values():
             if not machine.serves:
                 continue
-            records = machine.member.state.applier.register.all_issued()
+            records = machine.member.state.applier.registry.all_issued()
             names = {each.key: each.name for each in records if not _was_never_valid(each)}
             lost = sorted(name for key, name in self._known.get(machine.process, {}).items() if key not in names)
             if lost:
@@ -78,7 +78,7 @@ def _check_peers(one: Machine, other: Machine) -> None:
 
 
 def _check_authorities(machine: Machine) -> None:
-    authority = machine.member.state.applier.register.authority
+    authority = machine.member.state.applier.registry.authority
     if not all(is_valid_at(each, machine.wall_s()) for each in authority.certificates):
         raise Violation(f"{machine.name} has a CA with wrong dates")
     if authority.is_forced:
@@ -89,7 +89,7 @@ async def _check_resident(resident: Resident, machine: Machine) -> None:
     if resident.tls is None:
         return
     certificate = x509.load_pem_x509_certificate(Path(resident.tls.cert_file).read_bytes())
-    if machine.member.state.applier.register.issued(id_of(certificate)) is None:
+    if machine.member.state.applier.registry.issued(id_of(certificate)) is None:
         raise Violation(f"{machine.name} has lost the record of the client {resident.name}")
     try:
         connection = await Connection.to_port(machine, resident.tls)

@@ -146,5 +146,5 @@ class Parts:
 
     log: type[ObservedLog] = ObservedLog
     applier: type[ObservedApplier] = ObservedApplier
-    reactions: type[ObservedReactions] = ObservedReactions
+    events: type[ObservedReactions] = ObservedReactions
     sync_error: type[BackendError] = SyncFailedError  # of the database

@@ -108,12 +108,12 @@ class SimulatedPlatform(Platform):
         recovered.written_s = self._process.machine.log_written_s  # the file has the time of the real machine
         return log, recovered
 
-    def backup_place(self, config: Config) -> SimulatedBucket:
+    def backup_store(self, config: Config) -> SimulatedBucket:
         return SimulatedBucket(self._world.bucket, self.random, lambda: self._machine.condition.bucket)
 
     def run_verify_worker(self, job: VerifyJob, interrupted: object) -> Any:
         keyring = read_keyring(job.key_file, job.key_command)
-        return verify_newest(self.backup_place(self._machine.config), keyring, job.series)
+        return verify_newest(self.backup_store(self._machine.config), keyring, job.series)
 
     # --- network -------------------------------------------------------------------------------------
 
@@ -131,7 +131,7 @@ class SimulatedPlatform(Platform):
     def check_ports(self, config: Config) -> None:
         """Each machine has ports of its own."""
 
-    async def found_or_join(self, config: Config, client_tls: object) -> BootstrapPlan:
+    async def bootstrap_or_join(self, config: Config, client_tls: object) -> BootstrapPlan:
         return self._world.cluster.founding_of(self._machine)
 
     def peers(
@@ -166,7 +166,7 @@ class SimulatedPlatform(Platform):
         parts = self._world.parts
         raft = self.raft_config(host.config, storage.member_id)
         self._process.has_loaded(storage.loaded)
-        member = build_member(host, storage, raft, tokens, parts.applier, parts.reactions)
+        member = build_member(host, storage, raft, tokens, parts.applier, parts.events)
         self._process.observe(member)
         return member
 

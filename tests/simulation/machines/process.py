@@ -142,8 +142,8 @@ class Process:
         self.first_log_end = member.wal.node.log.last_index
         self._watched = Watched(self.machine.name, member.cluster.member_id)
         member.state.applier.outcome = self._outcome
-        member.reactions.applied_one = self._applied_one
-        member.reactions.has_loaded = self.has_loaded
+        member.events.applied_one = self._applied_one
+        member.events.has_loaded = self.has_loaded
 
     def has_loaded(self, loaded: LoadedState) -> None:
         """Check a state that was loaded from the database or from a snapshot."""

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member, probe_of
 from twistedkv.admin import stuck
-from twistedkv.admin.checks import Severity, examine
+from twistedkv.admin.checks import Severity, run_checks
 from twistedkv.admin.facts import ClusterFacts, MemberFacts
 from twistedkv.admin.probe import STANDBY_WAITS, MetricsResponse, ScrapedMetrics, skew_s
 from twistedkv.client.transport.endpoints import Endpoint
@@ -25,7 +25,7 @@ _SYNC = "etcd_disk_wal_fsync_duration_seconds"
 class CheckTests(SynchronousTestCase):
     def found(self, *members: MemberFacts, **facts: Any) -> list[str]:
         """The texts of all findings that are not OK."""
-        findings = examine(ClusterFacts(_NOW, members, **facts))
+        findings = run_checks(ClusterFacts(_NOW, members, **facts))
         self.assertEqual([each for each in findings if each.level is Severity.PROBLEM and not each.advice], [])
         return [f"{each.level.value}: {each.text}" for each in findings if each.level is not Severity.OK]
 
@@ -42,12 +42,12 @@ class CheckTests(SynchronousTestCase):
         """A client's certificate that expires soon is a warning, and no line says that all are valid."""
         healthy, ends = [member(1), member(2), member(3)], {"ca.crt": _NOW + timedelta(days=900)}
         clients = {"shop": _NOW + timedelta(days=5), "mail": _NOW + timedelta(days=100)}
-        findings = examine(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
+        findings = run_checks(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
         (finding,) = [each for each in findings if "certificate" in each.text]
         self.assertEqual(finding.level, Severity.WARNING)
         self.assertRegex(finding.text, "shop .* 5 days")
         del clients["shop"]
-        findings = examine(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
+        findings = run_checks(ClusterFacts(_NOW, healthy, certificates=ends, clients=clients))
         self.assertTrue(any(f"{clients['mail']:%Y-%m-%d}" in each.text for each in findings))
 
     def test_several_primaries(self) -> None:
@@ -74,7 +74,7 @@ class CheckTests(SynchronousTestCase):
         urls = [Endpoint.parse("https://10.0.0.4:2379")]
         replica = replace(member(4), name="r@replica", is_learner=True, endpoints=urls)
         learner = replace(member(5), is_learner=True)
-        texts = [each.text for each in examine(ClusterFacts(_NOW, [*voters, replica, learner]))]
+        texts = [each.text for each in run_checks(ClusterFacts(_NOW, [*voters, replica, learner]))]
         self.assertRegex("\n".join(texts), "r is a replica.*\nm5 is a learner")
         self.assertEqual(self.found(*voters, replica, learner), [])
         self.assertRegex(self.found_one(*voters, replace(replica, status=None)), "^warning: .* r does not respond")
@@ -91,7 +91,7 @@ class CheckTests(SynchronousTestCase):
         self.assertIn("only one member", alone)
         self.assertIn("the database cannot be reached", standby)
         hidden = MemberFacts("m3", 3, endpoints=[other], error="there is no address available")
-        findings = examine(ClusterFacts(_NOW, [member(1), member(2), hidden], standbys={other: STANDBY_WAITS}))
+        findings = run_checks(ClusterFacts(_NOW, [member(1), member(2), hidden], standbys={other: STANDBY_WAITS}))
         self.assertIn("standby of m3", findings[0].text)
         self.assertNotIn("member replace", " ".join(each.advice for each in findings))
 
@@ -102,7 +102,7 @@ class CheckTests(SynchronousTestCase):
             (4, "one failure", "2 failures"),
             (6, "2 failures", "3 failures"),
         ):
-            findings = examine(ClusterFacts(_NOW, [member(number) for number in range(1, count + 1)]))
+            findings = run_checks(ClusterFacts(_NOW, [member(number) for number in range(1, count + 1)]))
             (finding,) = (each for each in findings if each.level is Severity.WARNING)
             self.assertIn(f"{count} voting members survive {survived}", finding.text)
             self.assertIn(f"survive {with_one_more}", finding.advice)
@@ -112,20 +112,20 @@ class CheckTests(SynchronousTestCase):
         down = [MemberFacts(f"m{number}", number, error="refused") for number in (2, 3)]
         for lost, possible in ((down[:1], True), (down, False)):
             up = [member(each) for each in range(1, 4 - len(lost))]
-            advice = " ".join(each.advice for each in examine(ClusterFacts(_NOW, [*up, *lost])))
+            advice = " ".join(each.advice for each in run_checks(ClusterFacts(_NOW, [*up, *lost])))
             self.assertEqual("member replace" in advice, possible)
             self.assertEqual("--force-new-cluster" in advice, not possible)
 
     def test_command_that_replaces_a_member(self) -> None:
         """The command for a lost member is complete."""
         lost = MemberFacts("m3", 3, peer_urls=["https://10.0.0.3:2380"], error="refused")
-        advice = examine(ClusterFacts(_NOW, [member(1), member(2), lost]))[0].advice
+        advice = run_checks(ClusterFacts(_NOW, [member(1), member(2), lost]))[0].advice
         self.assertIn("`tkv member replace m3 m3 --peer-urls=https://10.0.0.3:2380`", advice)
 
     def test_member_that_has_never_started(self) -> None:
         """A new member has no data to lose; it needs the settings that were printed when it was added."""
         new = MemberFacts("a1", 0xA1, peer_urls=["https://10.0.0.4:2380"], has_started=False, error="never started")
-        advice = examine(ClusterFacts(_NOW, [member(1), member(2), member(3), new]))[0].advice
+        advice = run_checks(ClusterFacts(_NOW, [member(1), member(2), member(3), new]))[0].advice
         self.assertRegex(advice, "`tkv member settings NAME --peer-urls=https://10.0.0.4:2380`.*`tkv member remove a1`")
         self.assertNotIn("member replace", advice)
 
@@ -137,7 +137,9 @@ class CheckTests(SynchronousTestCase):
 
     def test_keys_of_the_v2_api(self) -> None:
         """v2 keys are mentioned before a member without the v2 API is added, and are a problem while one waits."""
-        (finding,) = (each for each in examine(ClusterFacts(_NOW, [member(1)], has_v2_keys=True)) if "v2" in each.text)
+        (finding,) = (
+            each for each in run_checks(ClusterFacts(_NOW, [member(1)], has_v2_keys=True)) if "v2" in each.text
+        )
         self.assertEqual(finding.level, Severity.OK)
         self.assertIn("v2 export", finding.advice)
         waiting = f"{MEMBER_WAITS}: 9 runs etcd 3.6"
@@ -184,7 +186,9 @@ class CheckTests(SynchronousTestCase):
         """If the database has the log, its failure is reported once, and no writes are promised meanwhile."""
         down = member(1, errors=[f"{DATABASE_FAILS}: connection refused", f"{LOG_FAILS}: connection refused"])
         (finding,) = (
-            each for each in examine(ClusterFacts(_NOW, [down, member(2), member(3)])) if each.level is Severity.PROBLEM
+            each
+            for each in run_checks(ClusterFacts(_NOW, [down, member(2), member(3)]))
+            if each.level is Severity.PROBLEM
         )
         self.assertIn("the database of m1 rejects writes", finding.text)
         self.assertTrue(finding.advice.endswith("Until then, the member accepts no writes"), finding.advice)
@@ -215,9 +219,9 @@ class CheckTests(SynchronousTestCase):
         text = self.found_one(member(1, ours), member(2, first), member(3, etcds))
         self.assertIn("releases: m1 twistedkv 0.2.0, m2 twistedkv 0.1.0, m3 etcd 3.5.33", text)
         for third, advice in ((etcds, "help from-etcd"), (first, "help upgrading")):
-            findings = examine(ClusterFacts(_NOW, [member(1, ours), member(2, first), member(3, third)]))
+            findings = run_checks(ClusterFacts(_NOW, [member(1, ours), member(2, first), member(3, third)]))
             self.assertIn(advice, next(each.advice for each in findings if "releases" in each.text))
-        texts = [each.text for each in examine(ClusterFacts(_NOW, [member(number, ours) for number in (1, 2, 3)]))]
+        texts = [each.text for each in run_checks(ClusterFacts(_NOW, [member(number, ours) for number in (1, 2, 3)]))]
         self.assertIn("all members run twistedkv 0.2.0", texts)
 
     def test_downgrade_has_not_taken_effect(self) -> None:
@@ -225,7 +229,7 @@ class CheckTests(SynchronousTestCase):
         downgrade = DowngradeInfo(enabled=True, targetVersion="3.6.0")
         for storage, advice in (("3.7.0", "Do not install it yet"), ("3.6.0", "Install that version")):
             members = [member(each, downgradeInfo=downgrade, storageVersion=storage) for each in (1, 2)]
-            (finding,) = [each for each in examine(ClusterFacts(_NOW, members, ())) if "downgraded" in each.text]
+            (finding,) = [each for each in run_checks(ClusterFacts(_NOW, members, ())) if "downgraded" in each.text]
             self.assertIn(advice, finding.advice)
 
     def test_alarms(self) -> None:
@@ -234,12 +238,12 @@ class CheckTests(SynchronousTestCase):
         space, corrupt = self.found(member(1), member(2), member(3), alarms=alarms)
         self.assertIn("problem: m2 has exceeded its quota", space)
         full = member(2, header=ResponseHeader(revision=70))
-        findings = examine(ClusterFacts(_NOW, [member(1), full, member(3)], alarms))
+        findings = run_checks(ClusterFacts(_NOW, [member(1), full, member(3)], alarms))
         (advice,) = (each.advice for each in findings if "quota, so" in each.text)
         self.assertIn("`tkv compaction 70`, `tkv defrag --cluster` and `tkv alarm disarm`", advice)
         self.assertIn("problem: the data of m3 differs", corrupt)
         for known, expected in (((), True), (None, False)):
-            findings = examine(ClusterFacts(_NOW, [member(1)], known))
+            findings = run_checks(ClusterFacts(_NOW, [member(1)], known))
             self.assertEqual("no alarms" in [each.text for each in findings], expected)
 
     def test_versions_and_space(self) -> None:

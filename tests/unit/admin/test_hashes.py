@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.admin.facts import Finding, MemberFacts, Severity
-from twistedkv.admin.hashes import HashRound, compare_data, examine_hashes
+from twistedkv.admin.hashes import HashRound, check_hashes, compare_data
 from twistedkv.errors import DATABASE_FAILS, PermissionDeniedError
 from twistedkv.pb.rpc_pb2 import HashKVResponse, ResponseHeader, StatusResponse
 
@@ -46,7 +46,7 @@ class HashTests(SynchronousTestCase):
         errors = {denied: PermissionDeniedError()} if denied else {}
         states = dict(zip(NAMES, after, strict=True))
         return list(
-            examine_hashes(
+            check_hashes(
                 HashRound(dict.fromkeys(NAMES, status(7)), dict(zip(NAMES, hashes, strict=False)), states, errors),
                 NAMES,
             )

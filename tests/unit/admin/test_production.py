@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.facts import member, probe_of
 from twistedkv.admin.facts import ClusterFacts, Severity
 from twistedkv.admin.probe import STANDBY_WAITS
-from twistedkv.admin.production import examine_production
+from twistedkv.admin.production import check_production
 from twistedkv.client.transport.endpoints import Endpoint
 
 _NOW = datetime(2026, 1, 2, tzinfo=UTC)
@@ -30,7 +30,7 @@ def ready(number, **changes):
 class ProductionTests(SynchronousTestCase):
     def lacking(self, *members, has_users=True, **facts):
         """The levels of the findings that are not OK, by topic."""
-        findings = examine_production(ClusterFacts(_NOW, members, **facts), has_users=has_users)
+        findings = check_production(ClusterFacts(_NOW, members, **facts), has_users=has_users)
         found = {topic: each for topic, each in zip(_TOPICS, findings, strict=True) if each.level is not Severity.OK}
         self.assertTrue(all(each.advice for each in found.values()))
         return {topic: each.level.value for topic, each in found.items()}
@@ -83,10 +83,10 @@ class ProductionTests(SynchronousTestCase):
     def test_one_member_without_metrics(self):
         """A member that was not checked is named."""
         facts = ClusterFacts(_NOW, [ready(1), ready(2), replace(ready(3), probe=None)])
-        self.assertIn("not checked on m3", examine_production(facts, has_users=True)[-1].text)
+        self.assertIn("not checked on m3", check_production(facts, has_users=True)[-1].text)
 
     def test_no_metrics(self):
         """Without metrics, nothing is called good that they would show."""
         members = [replace(ready(number), probe=None) for number in (1, 2, 3)]
-        findings = examine_production(ClusterFacts(_NOW, members), has_users=True)
+        findings = check_production(ClusterFacts(_NOW, members), has_users=True)
         self.assertEqual([each.level for each in findings], [Severity.WARNING, Severity.OK, Severity.OK])

@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member, probe_of
-from twistedkv.admin.backupverification import choose_members, examine_rehearsal
-from twistedkv.admin.checks import examine
+from twistedkv.admin.backupverification import choose_members, verification_findings
+from twistedkv.admin.checks import run_checks
 from twistedkv.admin.encryption import check_keys
 from twistedkv.admin.facts import NO_DIAGNOSIS, ClusterFacts, MemberFacts, Severity
 from twistedkv.admin.links import check_links
@@ -73,7 +73,7 @@ class LinkTests(SynchronousTestCase):
         """Its own finding says what its peers have found, because a member without links never serves clients."""
         for broken, expected in (([3], "m1 cannot reach it at http://m3 either: refused"), ([], "responds to m1, m2")):
             members = [inspected(1, broken), inspected(2, broken), MemberFacts("m3", 3)]
-            self.assertIn(expected, examine(ClusterFacts(_NOW, members))[0].advice)
+            self.assertIn(expected, run_checks(ClusterFacts(_NOW, members))[0].advice)
 
     def test_member_that_cannot_test(self):
         """Its metrics are the next best thing."""
@@ -118,7 +118,7 @@ class RestoreTests(SynchronousTestCase):
         probe = probe_of({"twistedkv_backup_changes_waiting_seconds": waiting_s})
         last = None if outcome is None else Rehearsal(outcome=outcome, revision=revision)
         tester = member(1, probe, header=ResponseHeader(revision=7))
-        return [each.level.value for each in examine_rehearsal(tester, RehearseResponse(last=last, **fields))]
+        return [each.level.value for each in verification_findings(tester, RehearseResponse(last=last, **fields))]
 
     def test_outcomes(self):
         """Only a restore that has succeeded is OK, and an old result does not hide a test that has not ended."""
@@ -144,7 +144,7 @@ class RestoreTests(SynchronousTestCase):
 
 class GoodNewsTests(SynchronousTestCase):
     def good(self, *members, **facts):
-        return [each.text for each in examine(ClusterFacts(_NOW, members, **facts)) if each.level is Severity.OK]
+        return [each.text for each in run_checks(ClusterFacts(_NOW, members, **facts)) if each.level is Severity.OK]
 
     def test_member_that_is_down(self):
         """With one of five members down, no line speaks for all of them."""

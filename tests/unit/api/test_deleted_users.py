@@ -25,10 +25,10 @@ class DeletedUserTests(SynchronousTestCase):
         self.addCleanup(member.stop)
         home = ensure_certificates(self.mktemp(), ()).ca.key.parent
         self.ann = read_certificate(issue_user_certificate(home, "ann"))
-        self.register = member.applier.register
+        self.registry = member.applier.registry
         issued = (described(self.ann), Issued(key="r", name="root"), Issued(key="n", name="nobody"))
         member.propose(range=level_entry(CERTIFICATE_REGISTRY).range)
-        member.propose(range=self.register.entry(Record(issued=each) for each in issued).range)
+        member.propose(range=self.registry.entry(Record(issued=each) for each in issued).range)
         member.add_user("ann", READ)
         member.enable_auth()
 
@@ -58,4 +58,4 @@ class DeletedUserTests(SynchronousTestCase):
         self.assertIsInstance(self.delete("root"), InvalidAuthManagementError)
         self.assertIsInstance(self.delete("nobody"), UserNotFoundError)
         self.assertIsInstance(self.delete("ann", by="ann"), PermissionDeniedError)
-        self.assertEqual(self.register.revoked, set())
+        self.assertEqual(self.registry.revoked, set())

@@ -53,7 +53,7 @@ class Member:
         self.is_plain_learner = False
         self.leader_changes: list[Callable[[], None]] = []
         self.applier = Applier(Store(KeyIndex(0)), Lessor(2), Alarms(), Membership())
-        self.reactions = self
+        self.events = self
 
     def observe_leader(self, observer: Callable[[], None]) -> Callable[[], None]:
         self.leader_changes.append(observer)

@@ -173,7 +173,7 @@ class V2MemoryTests(V2Case):
         self.assertEqual(self.pool.waiting_bytes, 0)
 
     def test_a_client_that_does_not_read_loses_its_listing(self) -> None:
-        self.member.clock.pump([readmemory.POLL_S * 1.001] * readmemory.PACE_POLLS)
+        self.member.clock.pump([readmemory.POLL_S * 1.001] * readmemory.READ_RATE_POLLS)
         self.assertTrue(self.unread.aborted)
         self.assertEqual(len(self.body(self.waiting)["node"]["nodes"]), 20)
 

@@ -35,7 +35,7 @@ class FakeAssembly(list[SlowService]):
         tree: OrderedMultiService,
         config: Config,
         platform: Platform,
-        healing: RepairTracker,
+        repair: RepairTracker,
         on_waiting: Callable[[], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:

@@ -12,7 +12,7 @@ from twistedkv.client.kv import replay
 from twistedkv.console.actions import latest, services
 from twistedkv.console.encoding import base64_of
 from twistedkv.console.history import deletions
-from twistedkv.console.history.search import GLANCE, SEARCH, within
+from twistedkv.console.history.search import QUICK_SEARCH, SEARCH, within
 from twistedkv.console.sessions import ConsoleSession
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
@@ -266,7 +266,7 @@ class LookbackTests(PastCase):
 
     def test_services_behind_other_changes(self) -> None:
         """A first glance does not claim that no instance has come. Keys that are no instances use up no place."""
-        self.patch(latest, "GLANCE", GLANCE._replace(revisions=100))
+        self.patch(latest, "QUICK_SEARCH", QUICK_SEARCH._replace(revisions=100))
         self.put("services/web/a", value=b"a.example:80")
         for _ in range(150):
             self.put("services/web/b", value=b"not an address")

@@ -20,13 +20,13 @@ from twistedkv.console.health import health_of
 from twistedkv.console.monitor import (
     IDLE_INTERVAL_S,
     INTERVAL_S,
-    MAX_ROUNDS,
+    MAX_SAMPLES,
     ClusterMonitor,
     ClusterSample,
     MemberCounters,
     MemberSample,
+    downsample,
     number_members,
-    thin_out,
 )
 from twistedkv.errors import AuthFailedError, NoLeaderError, NotServingError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
@@ -80,9 +80,9 @@ class ThinningTests(SynchronousTestCase):
         week_s = 7 * 86400
         for time_s in range(60, week_s + 1, 60):
             rounds.append(ClusterSample(time_s, 60, {"1": MemberSample(requests_per_s=200 if time_s % 120 else 0)}))
-            if len(rounds) > MAX_ROUNDS:
-                rounds = thin_out(rounds)
-                self.assertLess(len(rounds), 0.8 * MAX_ROUNDS)
+            if len(rounds) > MAX_SAMPLES:
+                rounds = downsample(rounds)
+                self.assertLess(len(rounds), 0.8 * MAX_SAMPLES)
         self.assertEqual([each.time - each.span for each in rounds], [0, *(each.time for each in rounds[:-1])])
         self.assertLess(max(each.span for each in rounds), week_s / 50)
         self.assertApproximates(rounds[1].members["1"].requests_per_s or 0, 100, 2)
@@ -215,12 +215,12 @@ class MonitorTests(SynchronousTestCase):
         channel = UnreachableChannel()
         states = ClusterMonitor(cast(Channel, channel)).follow()
         kept: list[Any] = []
-        for _ in range(2 * MAX_ROUNDS):
+        for _ in range(2 * MAX_SAMPLES):
             waiting = Deferred.fromCoroutine(anext(states))
             channel.reactor.advance(0 if waiting.called else INTERVAL_S)
             state = cast(Any, self.successResultOf(waiting))
             kept = state["samples"] if state["isComplete"] else kept + state["samples"]
-        self.assertLessEqual(len(kept), MAX_ROUNDS)
+        self.assertLessEqual(len(kept), MAX_SAMPLES)
         self.assertLessEqual(kept[0]["time"] - kept[0]["span"], 0)
         self.successResultOf(Deferred.fromCoroutine(states.aclose()))
 

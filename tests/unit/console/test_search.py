@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from twistedkv.console.actions.search import PAGE_BYTES, search_keys
-from twistedkv.console.actions.textmatch import matches, piece_of, words_of
+from twistedkv.console.actions.textmatch import excerpt_of, matches, words_of
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 
@@ -30,11 +30,11 @@ class WordTests(SynchronousTestCase):
     def test_piece(self) -> None:
         """The words are marked where they are, also after letters that are longer in upper case, and among bytes."""
         value = ("ß" * 3000 + " Maß\n  host: DB-7 " + "x" * 200).encode()
-        before, *marked, after = piece_of(words_of(b"db-7 mass absent"), value)
+        before, *marked, after = excerpt_of(words_of(b"db-7 mass absent"), value)
         self.assertEqual((before, marked), ("…" + "ß" * 23 + " ", ["Maß", " host: ", "DB-7"]))
         self.assertRegex(after, "^ x{1,80}…$")
-        self.assertEqual(piece_of(["b"], b"\xff\0b"), ["··", "b", ""])
-        self.assertEqual(piece_of(["b"], b"a"), [])
+        self.assertEqual(excerpt_of(["b"], b"\xff\0b"), ["··", "b", ""])
+        self.assertEqual(excerpt_of(["b"], b"a"), [])
 
 
 class SearchTests(SynchronousTestCase):

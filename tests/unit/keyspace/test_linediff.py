@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.worstcases import repetitive_values
 from twistedkv.keyspace.linediff import PREVIEW, DiffMark, line_diff
-from twistedkv.keyspace.seqdiff import gaps
+from twistedkv.keyspace.seqdiff import diff_hunks
 
 SIGNS = {DiffMark.SAME: " ", DiffMark.REMOVED: "-", DiffMark.ADDED: "+", DiffMark.NOTE: "#"}
 TRICKY = ["a", ",", " ", "\t", "\\t", "\\x20", "\n", "\r\n", "\r", "\ufeff", "\x1b", "\x85", "é", "e\u0301", "…"]
@@ -106,7 +106,7 @@ class LineDiffTests(SynchronousTestCase):
     def test_gaps(self, old: list[str], new: list[str]) -> None:
         """The gaps turn the old sequence into the new one."""
         patched = list(old)
-        for gap in reversed(list(gaps(old, new))):
+        for gap in reversed(list(diff_hunks(old, new))):
             patched[gap.old_start : gap.old_end] = gap.new_of(new)
         self.assertEqual(patched, new)
 

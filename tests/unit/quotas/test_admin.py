@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.facts import member
-from twistedkv.admin.checks import examine
+from twistedkv.admin.checks import run_checks
 from twistedkv.admin.facts import ClusterFacts, Severity
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, QuotaUse, Use, UserUse
 from twistedkv.quotas.admin import QuotaReport, merge
@@ -50,8 +50,8 @@ class DoctorTests(SynchronousTestCase):
     def found(self, report, error=""):
         """The findings that quotas add to those of two healthy members."""
         facts = ClusterFacts(datetime(2026, 1, 2, tzinfo=UTC), [member(1), member(2)])
-        before = examine(facts)
-        return [each for each in examine(replace(facts, quotas=report, quotas_error=error)) if each not in before]
+        before = run_checks(facts)
+        return [each for each in run_checks(replace(facts, quotas=report, quotas_error=error)) if each not in before]
 
     def levels(self, answer):
         return [each.level for each in self.found(merge({"m1": answer, "m2": answer}))]

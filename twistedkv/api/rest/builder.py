@@ -77,7 +77,7 @@ class RestAPI:
 
     def start(self) -> None:
         """Begin to follow the leader, and the users and roles."""
-        self._stop_observing = self._member.reactions.observe_leader(self.polls.leader_changed)
+        self._stop_observing = self._member.events.observe_leader(self.polls.leader_changed)
         self._access.changes.append(self.polls.auth_changed)
 
     def end_polls(self) -> None:

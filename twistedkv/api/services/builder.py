@@ -106,7 +106,7 @@ def all_methods(
     certificates: Iterable[ServerMethod],
     delete_user: DeleteUser,
     find_authors: FindAuthors | None = None,
-    rehearsals: BackupVerifier | None = None,
+    verifier: BackupVerifier | None = None,
 ) -> MethodTable:
     """All methods that a member serves. Those for ``certificates`` work on its files, so the caller creates them."""
     applier, database, requests = member.state.applier, member.state.database, member.requests
@@ -146,7 +146,7 @@ def all_methods(
         links=LinkTester(member.cluster),
         peer_urls=[str(url) for url in member.config.initial_advertise_peer_urls],
         keyring=database.keyring,
-        rehearsals=rehearsals,
+        verifier=verifier,
     )
     methods = [
         *key_methods(member, access.identify, max_txn_ops, quotas, on_denied),
@@ -159,7 +159,7 @@ def all_methods(
         *diagnosis.methods(),
         *quotas.service.methods(),
         *certificates,
-        *health_methods(is_serving=lambda: not member.watchdog.is_stuck, observe=member.reactions.observe_leader),
+        *health_methods(is_serving=lambda: not member.watchdog.is_stuck, observe=member.events.observe_leader),
     ]
     reflection = ReflectionService(method.path.split("/")[1] for method in methods)
     return MethodTable([*methods, *reflection.methods()])

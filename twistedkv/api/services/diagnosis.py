@@ -29,7 +29,7 @@ class DiagnosisService:
     links: LinkTester
     peer_urls: Sequence[str]
     keyring: Keyring | None
-    rehearsals: BackupVerifier | None
+    verifier: BackupVerifier | None
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -47,7 +47,7 @@ class DiagnosisService:
         patience_s = RehearseRequest.FromString(call.message).patience_seconds
         if not 0 <= patience_s <= LIMIT_S:
             raise RPCError(Code.INVALID_ARGUMENT, f"twistedkv: patience_seconds must be between 0 and {LIMIT_S:g}")
-        if self.rehearsals is None:
+        if self.verifier is None:
             raise RPCError(Code.FAILED_PRECONDITION, "twistedkv: this member has no --backup-dir")
-        response = await self.rehearsals.result(patience_s)
+        response = await self.verifier.result(patience_s)
         return self.headers.now() + response.SerializeToString()

@@ -113,7 +113,7 @@ class LeaseService:
     def has_many_to_check(self, caller: Caller, lease_id: int) -> bool:
         """Whether the permission to change a lease needs :meth:`check_many`, because it has more keys than a slice."""
         try:
-            return len(self.applier.checks.doubtful_keys(caller, lease_id, write=True)) > self.slicer.size.items
+            return len(self.applier.checks.keys_to_check(caller, lease_id, write=True)) > self.slicer.size.items
         except KVError:  # the ordinary check refuses this caller at once
             return False
 
@@ -192,7 +192,7 @@ class LeaseService:
     def _check_leases(self, caller: Caller, lease_ids: list[int]) -> Steps[None]:
         checked = 0
         for lease_id in lease_ids:
-            count = len(self.applier.checks.doubtful_keys(caller, lease_id, write=False))
+            count = len(self.applier.checks.keys_to_check(caller, lease_id, write=False))
             if count > self.slicer.size.items:
                 keys = yield Deferred.fromCoroutine(self.keys.copy(lease_id))
                 yield from self._check_each(drained(keys), partial(self.applier.auth.check_read, caller))

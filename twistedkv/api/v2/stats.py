@@ -51,7 +51,7 @@ class V2Stats:
         """Start recording leader changes. Call this before the member starts, so that none is missed."""
         self._started_at = self._led_at = go_time(self._wall_s())
         self._led_s = self._clock.seconds()
-        self._member.reactions.observe_leader(self._note_leader)
+        self._member.events.observe_leader(self._note_leader)
         self._note_leader()
 
     async def answer(self, request: V2Request) -> CompleteResponse:

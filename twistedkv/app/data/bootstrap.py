@@ -18,7 +18,7 @@ from twistedkv.storage.wal.format import RecoveredLog
 _log = Logger()
 
 
-def founding_from_database(config: Config, loaded: LoadedState, location: WALLocation) -> BootstrapPlan | None:
+def plan_from_database(config: Config, loaded: LoadedState, location: WALLocation) -> BootstrapPlan | None:
     """The plan for a new WAL of a member that has lost its WAL; None if the member is new.
 
     Raises:

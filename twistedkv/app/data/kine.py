@@ -19,7 +19,7 @@ from urllib.parse import quote, urlencode
 from sqlalchemy import Connection, Row, column, func, inspect, select, table
 from sqlalchemy.exc import SQLAlchemyError
 
-from twistedkv.app.data.urls import open_backend, storage_place, without_password
+from twistedkv.app.data.urls import canonical_storage, open_backend, without_password
 from twistedkv.server.etcdfiles.database import BATCH_BYTES, BATCH_ROWS, ClusterPart, cluster_records, meta_records
 from twistedkv.server.snapshot.memberdata import ROW_BYTES
 from twistedkv.state.lease import StoredLease, encode_record, record_key
@@ -118,7 +118,7 @@ def check_other_file(url: str, storage: str) -> None:
     Raises:
         BackendError: ``url``, from :func:`storage_url`, is a file, and ``storage`` is the same one.
     """
-    if url.startswith("sqlite:") and storage_place(url) == storage_place(storage):
+    if url.startswith("sqlite:") and canonical_storage(url) == canonical_storage(storage):
         raise BackendError(f"{url} is the file of kine; choose another --storage")
 
 

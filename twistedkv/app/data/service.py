@@ -12,7 +12,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger
 
 from twistedkv.app.data import checks
-from twistedkv.app.data.bootstrap import check_can_be_alone, founding_from_database
+from twistedkv.app.data.bootstrap import check_can_be_alone, plan_from_database
 from twistedkv.app.data.urls import former_storage, recorded_storage
 from twistedkv.app.data.wal import choose_location, delete_moved_wal, find_wal
 from twistedkv.app.platform import Platform
@@ -70,7 +70,7 @@ class StorageService(Service):
         self,
         config: Config,
         platform: Platform,
-        healing: RepairTracker,
+        repair: RepairTracker,
         server_tls: ServerContext | None,
         client_tls: ClientContext | None,
         preloader: KeyPreloader | None,
@@ -80,7 +80,7 @@ class StorageService(Service):
         self.remotes = {}
         self._config = config
         self._platform = platform
-        self._repair = healing
+        self._repair = repair
         self._reactor = platform.reactor
         self._server_tls, self._client_tls = server_tls, client_tls
         self._preloader = preloader
@@ -173,10 +173,10 @@ class StorageService(Service):
 
     async def _bootstrap(self, loaded: LoadedState, location: WALLocation) -> _OpenWAL:
         """Create the WAL of a member that has none."""
-        plan = founding_from_database(self._config, loaded, location)
+        plan = plan_from_database(self._config, loaded, location)
         self._check_ports()  # before the bootstrap, because the next start would ignore new options for the cluster
         if plan is None:
-            plan = await self._platform.found_or_join(self._config, self._client_tls)
+            plan = await self._platform.bootstrap_or_join(self._config, self._client_tls)
             plan = plan._replace(history=new_history())
         self.remotes = plan.remotes
         await self.wal_worker.run(create_wal, location, plan, loaded.applied_meta)
@@ -207,14 +207,14 @@ class StorageService(Service):
                 is_encrypted=keyring is not None,
             )
 
-        examiner = IntegrityChecker(
+        checker = IntegrityChecker(
             config=self._config, worker=self.worker, wal_location=log.place, while_loading=self._while_loading
         )
         return DatabaseRepairer(
             config=self._config,
             platform=self._platform,
-            healing=self._repair,
-            examiner=examiner,
+            repair=self._repair,
+            checker=checker,
             worker=self.worker,
             wal_worker=self.wal_worker,
             keyring=keyring,

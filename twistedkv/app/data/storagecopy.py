@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from twistedkv.app.data.directory import DataDirectoryError, is_ours
 from twistedkv.app.data.stopped import kept_if_complete, locked, locked_wal, read_wal, unless_running
-from twistedkv.app.data.urls import keeps_data, open_backend, record_storage, storage_place, without_password
+from twistedkv.app.data.urls import canonical_storage, keeps_data, open_backend, record_storage, without_password
 from twistedkv.app.data.wal import location_in
 from twistedkv.server.integrity.check import log_mismatch
 from twistedkv.state.apply import META_APPLIED_INDEX
@@ -106,7 +106,7 @@ def copy_storage(
 
 def _check_urls(source: str, target: str) -> None:
     name = without_password(target)
-    if storage_place(source) == storage_place(target):
+    if canonical_storage(source) == canonical_storage(target):
         raise BackendError(f"{name} is both the source and the target; choose an empty database as the target")
     if not keeps_data(target):
         raise BackendError(f"{name} loses the data at the end of this command; choose another target")

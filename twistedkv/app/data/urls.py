@@ -134,7 +134,7 @@ def without_password(url: str) -> str:
         return f"{scheme}:…"  # any other part of it may be the password
 
 
-def storage_place(url: str) -> str:
+def canonical_storage(url: str) -> str:
     """Like :func:`without_password`, but for comparisons: one database always gives the same text."""
     return _normalized(without_password(url))
 
@@ -180,7 +180,7 @@ def former_storage(data_dir: Path, url: str) -> str | None:
     if recorded is None:
         return None
     without_parameters = _normalized(without_login(url))  # as earlier releases recorded it
-    return None if _normalized(recorded) in (storage_place(url), without_parameters) else recorded
+    return None if _normalized(recorded) in (canonical_storage(url), without_parameters) else recorded
 
 
 def record_storage(data_dir: Path, url: str) -> None:
@@ -188,7 +188,7 @@ def record_storage(data_dir: Path, url: str) -> None:
 
     It only serves to detect a forgotten ``--storage``, so errors are just logged.
     """
-    place = storage_place(url)
+    place = canonical_storage(url)
     if not keeps_data(url) or place == recorded_storage(data_dir):
         return
     movable = place.replace(f":///{os.path.abspath(data_dir)}/", f":///{_DATA_DIR}/", 1)

@@ -27,7 +27,7 @@ from twistedkv.app.pki.files.options import tls_for_other_members
 from twistedkv.app.platform import Platform
 from twistedkv.protocols.rpc import CallObserver, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
-from twistedkv.server.auth.passwords import PasswordHasher, patient_threads
+from twistedkv.server.auth.passwords import PasswordHasher, low_priority_threads
 from twistedkv.server.auth.tokens import TokenProvider
 from twistedkv.server.diagnosis.backupverifier import BackupVerifier
 from twistedkv.server.member import Member
@@ -59,7 +59,7 @@ class ClientPortsService(Service):
         audit: AuditRecorder | None,
         find_authors: FindAuthors | None,
         certificates: list[ServerMethod],
-        rehearsals: BackupVerifier | None,
+        verifier: BackupVerifier | None,
         delete_user: DeleteUser,
     ) -> None:
         config, reactor = member.config, platform.reactor
@@ -71,7 +71,7 @@ class ClientPortsService(Service):
         self._audit = audit
         self._end_sessions: Callable[[], None] = lambda: None  # of the console, which sample the members
         self._stop_jobs: Callable[[], None] = lambda: None  # of the console
-        self._threads = patient_threads()
+        self._threads = low_priority_threads()
         self._passwords = PasswordHasher(partial(platform.in_thread, pool=self._threads), config.bcrypt_cost)
         self._access = AccessControl(
             applier=member.state.applier,
@@ -93,7 +93,7 @@ class ClientPortsService(Service):
             certificates=certificates,
             delete_user=delete_user,
             find_authors=find_authors,
-            rehearsals=rehearsals,
+            verifier=verifier,
         )
         self._observer: CallObserver = audit or member.metrics
         self._rest = RestAPI(

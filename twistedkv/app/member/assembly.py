@@ -66,7 +66,7 @@ async def start_member(
     tree: OrderedMultiService,
     config: Config,
     platform: Platform,
-    healing: RepairTracker,
+    repair: RepairTracker,
     on_waiting: Callable[[], None],
     on_failure: Callable[[BaseException], None],
     while_loading: Callable[[], AbstractContextManager[None]] = nullcontext,
@@ -83,14 +83,14 @@ async def start_member(
         while_loading: returns a context manager that is active while all keys are loaded.
         process_metrics: served with the member's metrics.
     """
-    assembly = _Assembly(tree, config, platform, healing, process_metrics)
+    assembly = _Assembly(tree, config, platform, repair, process_metrics)
     preloader = await assembly.wait_as_standby(on_waiting) if config.standby else None
     assembly.load_key_files()
     await assembly.open_storage(preloader, while_loading)
     assembly.build_member(on_failure)
     assembly.add_certificates()
     await assembly.catch_up()
-    await assembly.register_certificates()
+    await assembly.start_reconciler()
     assembly.include_metrics()
     await assembly.serve_clients()
     _log.info("ready to serve client requests")
@@ -120,13 +120,13 @@ class _Assembly:
         tree: OrderedMultiService,
         config: Config,
         platform: Platform,
-        healing: RepairTracker,
+        repair: RepairTracker,
         process_metrics: Collector | None,
     ) -> None:
         self._tree = tree
         self._config = config
         self._platform = platform
-        self._repair = healing
+        self._repair = repair
         self._reactor = platform.reactor
         self._write_batch = WriteBatch(self._reactor, platform.new_slicer())
         self._metrics = Metrics(extensive=config.metrics == EXTENSIVE)
@@ -242,9 +242,9 @@ class _Assembly:
         remember_address(config)
         self._repair.caught_up(applier.store.revision)
 
-    async def register_certificates(self) -> None:
+    async def start_reconciler(self) -> None:
         """Start the certificate reconciler. A member that has joined by invitation then becomes a voter."""
-        self._tree.add("certificate-register", self._managed.keeper)
+        self._tree.add("certificate-register", self._managed.reconciler)
         await self._tree.start_children()
         if asks_for_vote(self._config):
             await self._managed.become_voter()
@@ -254,7 +254,7 @@ class _Assembly:
         v2 = self._member.state.applier.v2
         v2_metrics = V2Metrics(v2.counters, v2.hub)
         member_metrics = MemberMetrics(self._member, self._reconfiguration)
-        for collector in (self._dates, self._managed.keeper, self._peer_metrics, member_metrics, v2_metrics):
+        for collector in (self._dates, self._managed.reconciler, self._peer_metrics, member_metrics, v2_metrics):
             self._metrics.include(collector)
 
     async def serve_clients(self) -> None:
@@ -262,13 +262,13 @@ class _Assembly:
         tree, config, member, platform = self._tree, self._config, self._member, self._platform
         audit, find_authors = self._add_audit_log() if config.audit_log else (None, None)
         encryption, shipping, backup, trust = data_tasks(
-            member, new_worker=platform.new_worker, new_place=platform.backup_place
+            member, new_worker=platform.new_worker, new_store=platform.backup_store
         )
         self._add_data_task("encryption", encryption)
         self._add_data_task("shipping", shipping)  # before the ports, so that it stops after the last write
         if trust is not None:
             tree.add("trust-backup", trust)
-        rehearsals = self._add_backup_verifier() if config.backup_dir else None
+        verifier = self._add_backup_verifier() if config.backup_dir else None
         clients = ClientPortsService(
             member,
             platform,
@@ -279,7 +279,7 @@ class _Assembly:
             audit=audit,
             find_authors=find_authors,
             certificates=self._managed.methods,
-            rehearsals=rehearsals,
+            verifier=verifier,
             delete_user=self._managed.delete_user,
         )
         tree.add("client-ports", clients)
@@ -294,7 +294,7 @@ class _Assembly:
             return nullcontext()
         probes = ProbesService(self._repair, self._ports, self._metrics)
         self._tree.add("probes", probes)
-        return PeriodicCall(self._reactor, CHECK_INTERVAL_S, probes.open_if_healing)
+        return PeriodicCall(self._reactor, CHECK_INTERVAL_S, probes.open_if_repairing)
 
     def _tls_contexts(self) -> list[ServerContext | ClientContext]:
         contexts = (self._client_tls, self._peer_server_tls, self._peer_client_tls)
@@ -321,7 +321,7 @@ class _Assembly:
         return audit, partial(audit_log.find_authors, created_s=recorded_since_s(config.data_dir) or wall_s())
 
     def _add_backup_verifier(self) -> BackupVerifier:
-        rehearsals = BackupVerifier(
+        verifier = BackupVerifier(
             config=self._config,
             applier=self._member.state.applier,
             quota=self._member.requests.quota,
@@ -329,8 +329,8 @@ class _Assembly:
             worker=self._platform.new_worker("rehearsals"),
             run_verify_worker=self._platform.run_verify_worker,
         )
-        self._tree.add("rehearsals", rehearsals)
-        return rehearsals
+        self._tree.add("rehearsals", verifier)
+        return verifier
 
     def _add_data_task(self, name: str, task: KeyChanger | LogShipper | AutoBackup | None) -> None:
         """Add a task and its metrics, unless the options have turned it off."""

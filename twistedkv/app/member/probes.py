@@ -28,8 +28,8 @@ _log = Logger()
 class ProbesService(Service):
     """Opens the metrics URLs early during a repair. When the member serves again, its own endpoints take over."""
 
-    def __init__(self, healing: RepairTracker, ports: ClientPorts, observer: CallObserver) -> None:
-        self._repair = healing
+    def __init__(self, repair: RepairTracker, ports: ClientPorts, observer: CallObserver) -> None:
+        self._repair = repair
         self._ports = ports
         self._observer = observer
         self._has_tried = False
@@ -37,16 +37,16 @@ class ProbesService(Service):
     def startService(self) -> None:
         """Open the ports at once if the member has stopped for a repair."""
         super().startService()
-        self.open_if_healing()
+        self.open_if_repairing()
 
     def stopService(self) -> Deferred[Any]:
         """Close the ports."""
         super().stopService()
         return self._ports.stop()
 
-    def open_if_healing(self) -> None:
+    def open_if_repairing(self) -> None:
         """Open the ports if a repair has begun. The repair goes on if they cannot be opened."""
-        if not self.running or self._has_tried or self._repair.state is RepairState.SOUND:
+        if not self.running or self._has_tried or self._repair.state is RepairState.HEALTHY:
             return
         self._has_tried = True
         try:

@@ -14,7 +14,7 @@ from twistedkv.app.data.wal import check_wal_was_moved, wal_database_of
 from twistedkv.app.pki.cluster.joining import join
 from twistedkv.app.pki.files.authority import keeps_key_elsewhere
 from twistedkv.app.pki.files.automatic import makes_certificates, renew_own_certificates, with_own_certificates
-from twistedkv.app.pki.files.clock import span_at
+from twistedkv.app.pki.files.clock import clock_range_at
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.pki.files.options import why_not_managed
 from twistedkv.app.platform import Platform
@@ -145,7 +145,7 @@ class CertificatesService(PeriodicTask):
         from twistedkv.app.pki.files.shared import shared_authority  # rarely used
 
         config = self._given
-        now = span_at(config, self._platform.wall_s()).reached
+        now = clock_range_at(config, self._platform.wall_s()).reached
 
         def blocking() -> T:
             with shared_authority(database, config.own_certificates_directory, keyring_of(config), now=now):

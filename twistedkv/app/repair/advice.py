@@ -84,7 +84,7 @@ async def _list_backups(config: Config, platform: Platform, keyring: Keyring | N
     worker = platform.new_worker("backup")
     worker.start()
     try:
-        listing = worker.run(lambda: BackupArchive(platform.backup_place(config), keyring).backups())
+        listing = worker.run(lambda: BackupArchive(platform.backup_store(config), keyring).backups())
         return await listing.addTimeout(LISTING_S, platform.reactor)
     except (BackupError, TimeoutError) as error:
         reason = f"no answer for {LISTING_S:g} s" if isinstance(error, TimeoutError) else error

@@ -24,7 +24,7 @@ from twistedkv.raft.recovery import RecoveringNode
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
-from twistedkv.server.snapshot.load import examine_snapshot
+from twistedkv.server.snapshot.load import check_snapshot_file
 from twistedkv.server.snapshot.receiver import IncomingSnapshot, IncomingSnapshots
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import RecoveredLog
@@ -81,7 +81,7 @@ class StateFetcher:
         self._search = learnersnapshot.LearnerSearch(self._node, other_learners(recovered), self._is_connected)
         self._is_only_voter = not has_other_voters(recovered)
         self._incoming = IncomingSnapshots(
-            self.config.data_dir, self.worker, examine_snapshot, Metrics(), self.is_encrypted
+            self.config.data_dir, self.worker, check_snapshot_file, Metrics(), self.is_encrypted
         )
         self._ticks = LoopingCall(self._tick)
         self._ticks.clock = self.platform.reactor

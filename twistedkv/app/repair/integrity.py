@@ -42,8 +42,8 @@ REFUSALS: Final = (checks.MismatchError, MissingKeyError, DatabaseInUseError, Mu
 class IntegrityStatus(Enum):
     """The outcome of one integrity check."""
 
-    SOUND = "sound"
-    DAMAGED = "damaged"  # it returns something other than was written
+    HEALTHY = "sound"
+    CORRUPT = "damaged"  # it returns something other than was written
     LOST = "lost"  # it is empty, or ends before the log begins
     UNREADABLE = "unreadable"  # the disk fails to read it, which says nothing about its content
     UNAVAILABLE = "unavailable"  # any other error, such as an outage of its server
@@ -53,7 +53,7 @@ class IntegrityStatus(Enum):
 class IntegrityResult:
     """The status of a database, with its loaded state if it is healthy, and otherwise with the error."""
 
-    verdict: IntegrityStatus
+    status: IntegrityStatus
     loaded: LoadedState | None = None
     error: BackendError | None = None
 
@@ -90,7 +90,7 @@ class IntegrityChecker:
 
     async def _judge(self, backend: Backend, reading: Awaitable[LoadedState]) -> IntegrityResult:
         try:
-            return IntegrityResult(IntegrityStatus.SOUND, loaded=await reading)
+            return IntegrityResult(IntegrityStatus.HEALTHY, loaded=await reading)
         except BackendError as error:
             await self.worker.run(backend.close)
             if isinstance(error, DamagedError):
@@ -111,7 +111,7 @@ class IntegrityChecker:
                 await self.worker.run(files.check_readable)
             except UnreadableError as unreadable:
                 return IntegrityResult(IntegrityStatus.UNREADABLE, error=unreadable)
-        return IntegrityResult(IntegrityStatus.DAMAGED, error=error)
+        return IntegrityResult(IntegrityStatus.CORRUPT, error=error)
 
     async def _load(self, backend: Backend, wal: RecoveredLog, preloader: KeyPreloader | None) -> LoadedState:
         try:

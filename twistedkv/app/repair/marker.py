@@ -14,32 +14,32 @@ from twisted.logger import Logger
 from twistedkv.app.data.directory import DATABASE_NAME
 from twistedkv.files.private import replace_file
 
-NOTE_NAME: Final = f"{DATABASE_NAME}.healing"
+MARKER_NAME: Final = f"{DATABASE_NAME}.healing"
 
 _log = Logger()
 
 
-def write_note(data_dir: Path, stamp: str, reason: str) -> None:
+def write_marker(data_dir: Path, stamp: str, reason: str) -> None:
     """Record when and why the database was suspected."""
     try:
-        replace_file(data_dir / NOTE_NAME, f"{stamp} {reason}".encode())
+        replace_file(data_dir / MARKER_NAME, f"{stamp} {reason}".encode())
     except OSError as error:
-        _log.warn("cannot write {path}: {error}", path=str(data_dir / NOTE_NAME), error=error.strerror)
+        _log.warn("cannot write {path}: {error}", path=str(data_dir / MARKER_NAME), error=error.strerror)
 
 
-def read_note(data_dir: Path) -> str | None:
+def read_marker(data_dir: Path) -> str | None:
     """Why the database was suspected; None if there is no marker."""
     try:
-        text = (data_dir / NOTE_NAME).read_text(errors="replace")
+        text = (data_dir / MARKER_NAME).read_text(errors="replace")
     except FileNotFoundError:
         return None
     _, _, reason = text.partition(" ")
     return reason or "an earlier healing was not finished"  # earlier releases empty the file half-way
 
 
-def delete_note(data_dir: Path) -> None:
+def delete_marker(data_dir: Path) -> None:
     """Delete the marker. If it stays or comes back after a power cut, that only costs another integrity check."""
     try:
-        (data_dir / NOTE_NAME).unlink(missing_ok=True)
+        (data_dir / MARKER_NAME).unlink(missing_ok=True)
     except OSError as error:
-        _log.warn("cannot delete {path}: {error}", path=str(data_dir / NOTE_NAME), error=error.strerror)
+        _log.warn("cannot delete {path}: {error}", path=str(data_dir / MARKER_NAME), error=error.strerror)

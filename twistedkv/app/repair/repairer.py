@@ -26,7 +26,7 @@ from twistedkv.app.repair import state
 from twistedkv.app.repair.advice import has_other_voters, how_to_restore, other_learners
 from twistedkv.app.repair.fetcher import StateFetcher
 from twistedkv.app.repair.integrity import REFUSALS, IntegrityChecker, IntegrityResult, IntegrityStatus
-from twistedkv.app.repair.marker import delete_note, read_note, write_note
+from twistedkv.app.repair.marker import delete_marker, read_marker, write_marker
 from twistedkv.app.repair.replacement import OwnLog, ReplacementData, fill
 from twistedkv.app.repair.state import RepairState, RepairTracker
 from twistedkv.config.options import Config
@@ -87,8 +87,8 @@ class DatabaseRepairer:
 
     config: Config
     platform: Platform
-    healing: RepairTracker
-    examiner: IntegrityChecker
+    repair: RepairTracker
+    checker: IntegrityChecker
     worker: StorageWorker
     wal_worker: StorageWorker
     keyring: Keyring | None
@@ -101,7 +101,7 @@ class DatabaseRepairer:
     def __post_init__(self) -> None:
         self._files = Capabilities.of(self.plain).files
         self._now_s = self.platform.monotonic_s
-        self._finding = IntegrityResult(IntegrityStatus.SOUND)  # of the last integrity check
+        self._finding = IntegrityResult(IntegrityStatus.HEALTHY)  # of the last integrity check
         self._check_s = 0.0  # how long it took
         self._unreadable_since_s: float | None = None
         self._distrusts_until_s: float | None = None  # only if the error is recurring
@@ -115,26 +115,26 @@ class DatabaseRepairer:
             BackendError: the database is not this member's, cannot be opened, or is corrupt and cannot be repaired.
             RemovedError: this member is no longer in the cluster.
         """
-        marked = await self.worker.run(read_note, self.config.data_dir)
-        if self.healing.state in (RepairState.SOUND, RepairState.CATCHING_UP) and marked is None:
-            finding = await self.examiner.load(self.backend, self.recovered, preloader)
+        marked = await self.worker.run(read_marker, self.config.data_dir)
+        if self.repair.state in (RepairState.HEALTHY, RepairState.CATCHING_UP) and marked is None:
+            finding = await self.checker.load(self.backend, self.recovered, preloader)
             if finding.loaded is not None:
                 return finding.loaded
             self._raise_if_start_fails(finding)
-            self.healing.suspect(finding.reason)
+            self.repair.suspect(finding.reason)
         else:
-            self.healing.suspect(self.healing.reason or marked or "")
+            self.repair.suspect(self.repair.reason or marked or "")
         if preloader is not None:
             await preloader.finish()  # its keys may be from corrupt rows
-        _log.warn("healing: {reason}; examining the whole database", reason=without_advice(self.healing.reason))
-        await self.worker.run(write_note, self.config.data_dir, self._stamp(), self.healing.reason)
+        _log.warn("healing: {reason}; examining the whole database", reason=without_advice(self.repair.reason))
+        await self.worker.run(write_marker, self.config.data_dir, self._stamp(), self.repair.reason)
         try:
             with self._keeping_the_log():
                 loaded = await self._repair()
         except checks.MismatchError:
-            await self.worker.run(delete_note, self.config.data_dir)
+            await self.worker.run(delete_marker, self.config.data_dir)
             raise
-        await self.worker.run(delete_note, self.config.data_dir)
+        await self.worker.run(delete_marker, self.config.data_dir)
         return loaded
 
     def _keeping_the_log(self) -> AbstractContextManager[None]:
@@ -148,29 +148,29 @@ class DatabaseRepairer:
             await self.wal_worker.run(self.wal.confirm_owner)
 
     async def _repair(self) -> LoadedState:
-        if self.healing.is_recurring:
+        if self.repair.is_recurring:
             await self._begin_distrust()
         backoff = Backoff(WAITING_PAUSE_S, MAX_RETRY_S)
         while True:
             await self._check_until_sure()
             if self._finding.loaded is None:
                 self._check_allowance()
-                self.healing.move_to(RepairState.WAITING)
+                self.repair.move_to(RepairState.WAITING)
                 await self._wait_and_replace()
             if self._finding.loaded is not None:
                 return self._conclude(self._finding.loaded)
-            self.healing.move_to(RepairState.SUSPECTED)
+            self.repair.move_to(RepairState.SUSPECTED)
             await self._pause(backoff.failed())
 
     def _conclude(self, loaded: LoadedState) -> LoadedState:
-        if self.healing.state is RepairState.CATCHING_UP:
+        if self.repair.state is RepairState.CATCHING_UP:
             return loaded
         if loaded.applied_meta.index:
             _log.warn("healing: the whole database is sound, and stays in use; check the disk and the memory")
-            self.healing.false_alarm()
+            self.repair.false_alarm()
         else:
             _log.warn("healing: the database is empty; filling it from this member's log")
-            self.healing.move_to(RepairState.CATCHING_UP)
+            self.repair.move_to(RepairState.CATCHING_UP)
         return loaded
 
     # --- checking --------------------------------------------------------------------------------------
@@ -189,16 +189,16 @@ class DatabaseRepairer:
         await self.wal_worker.run(self.wal.confirm_owner)  # the database belongs to the process that has the log
         began_s = self._now_s()
         if self._distrusts_until_s is not None and began_s < self._distrusts_until_s:
-            self._finding = IntegrityResult(IntegrityStatus.DAMAGED, error=DamagedError(self.healing.reason))
+            self._finding = IntegrityResult(IntegrityStatus.CORRUPT, error=DamagedError(self.repair.reason))
             return
-        finding = self._finding = await self.examiner.examine(self.backend, self.recovered)
+        finding = self._finding = await self.checker.examine(self.backend, self.recovered)
         self._check_s = self._now_s() - began_s
         self._raise_if_start_fails(finding)
-        if finding.verdict is not IntegrityStatus.UNREADABLE:
+        if finding.status is not IntegrityStatus.UNREADABLE:
             self._unreadable_since_s = None
         elif self._unreadable_since_s is None:
             self._unreadable_since_s = began_s
-        if finding.error is None or finding.verdict in (IntegrityStatus.DAMAGED, IntegrityStatus.LOST):
+        if finding.error is None or finding.status in (IntegrityStatus.CORRUPT, IntegrityStatus.LOST):
             self._obstacle.clear()
         elif self._obstacle.is_new(finding.error):
             _log.error("healing: cannot examine the database, will retry: {error}", error=finding.error)
@@ -208,13 +208,13 @@ class DatabaseRepairer:
         """Whether the last integrity check calls for a replacement."""
         if self._unreadable_since_s is not None:
             return self._now_s() - self._unreadable_since_s >= TIMEOUT_S
-        return self._finding.verdict in (IntegrityStatus.DAMAGED, IntegrityStatus.LOST)
+        return self._finding.status in (IntegrityStatus.CORRUPT, IntegrityStatus.LOST)
 
     @property
     def _is_proven(self) -> bool:
         """Whether the last integrity check has read data that is wrong or too old."""
-        return self._distrusts_until_s is None and self._finding.verdict in (
-            IntegrityStatus.DAMAGED,
+        return self._distrusts_until_s is None and self._finding.status in (
+            IntegrityStatus.CORRUPT,
             IntegrityStatus.LOST,
         )
 
@@ -224,14 +224,14 @@ class DatabaseRepairer:
 
     def _raise_if_start_fails(self, finding: IntegrityResult) -> None:
         """An error that is unrelated to corruption, such as a wrong password, ends a start as it always does."""
-        if finding.verdict is not IntegrityStatus.UNAVAILABLE or finding.error is None or self.healing.was_running:
+        if finding.status is not IntegrityStatus.UNAVAILABLE or finding.error is None or self.repair.was_running:
             return
         is_outage = isinstance(finding.error, DatabaseUnavailableError)
-        if not is_outage or self.healing.state is RepairState.SOUND:
+        if not is_outage or self.repair.state is RepairState.HEALTHY:
             raise finding.error
 
     def _check_allowance(self) -> None:
-        if self._is_proven and not self.healing.is_allowed:
+        if self._is_proven and not self.repair.is_allowed:
             raise BackendError(
                 f"{self._finding.reason}; it was healed {state.MAX_REPAIRS} times within {state.WINDOW_S / 60:g} "
                 "minutes, so check the disk and the memory of this machine before you start the member again"
@@ -314,7 +314,7 @@ class DatabaseRepairer:
         Args:
             fetcher: None if there is no learner to ask.
         """
-        was_running = self.healing.was_running
+        was_running = self.repair.was_running
         end_s = self._now_s() + (TIMEOUT_S if was_running else START_TIMEOUT_S)
         promises = None
         while True:
@@ -328,7 +328,7 @@ class DatabaseRepairer:
             problem = f"{self._finding.reason}; neither its log nor another member has all the data"
             if self._is_proven and self._now_s() >= end_s:
                 advice = await self._advice()
-                await self.worker.run(delete_note, self.config.data_dir)  # the operator may put a good copy in place
+                await self.worker.run(delete_marker, self.config.data_dir)  # the operator may put a good copy in place
                 if isinstance(self._finding.error, MixedStateError):
                     advice = f"restore all tables from one consistent dump, or {advice}"
                 raise BackendError(f"{problem}, so {advice}")
@@ -359,17 +359,17 @@ class DatabaseRepairer:
         await self.wal_worker.run(
             self.wal.confirm_owner
         )  # a standby may have taken over during the last integrity check
-        former, was_damaged = self._finding, self._is_proven
+        former, was_corrupt = self._finding, self._is_proven
         identity = Metadata.FromString(self.recovered.metadata)
         marks = owner_records(identity.NodeID, identity.ClusterID, identity.History)
-        self.healing.move_to(RepairState.REPLACING)
+        self.repair.move_to(RepairState.REPLACING)
         _log.info("healing: filling the database from {what}", what=str(replacement))
         kept = None
         try:
             if self._files is not None:
                 kept = await self._set_aside(self._files)
             await self.worker.run(fill, self.backend, self.plain, replacement, self.config, marks)
-            finding = await self.examiner.examine(self.backend, self.recovered)
+            finding = await self.checker.examine(self.backend, self.recovered)
             if finding.error is not None:
                 raise finding.error
         except (BackendError, OSError, SnapshotDamagedError) as error:
@@ -380,7 +380,7 @@ class DatabaseRepairer:
             _log.error("healing: cannot replace the database, will retry: {error}", error=error)
             return
         self._finding = finding
-        self.healing.replaced(was_damaged=was_damaged)
+        self.repair.replaced(was_corrupt=was_corrupt)
         if kept is not None:
             _log.warn("healing: {reason}; it is kept as {kept}", reason=former.reason, kept=kept)
         else:
@@ -408,20 +408,20 @@ class DatabaseRepairer:
                 await self.worker.run(files.put_back, name)
                 await self._examine()
                 if self._finding.loaded is not None:
-                    self.healing.move_to(RepairState.CATCHING_UP)
+                    self.repair.move_to(RepairState.CATCHING_UP)
                 return
 
     async def _is_intact_copy(self, url: str) -> bool:
         copy = encrypted(self.platform.database(replace(self.config, storage=url)), self.keyring)
         began_s = self._now_s()
         try:
-            finding = await self.examiner.examine(copy, self.recovered)
+            finding = await self.checker.examine(copy, self.recovered)
         except REFUSALS:  # it is from another history, or its encryption key is gone
             return False
         finally:
             await self.worker.run(copy.close)
             self._check_s += self._now_s() - began_s
-        return finding.verdict is IntegrityStatus.SOUND
+        return finding.status is IntegrityStatus.HEALTHY
 
     def _stamp(self) -> str:
         return f"{datetime.fromtimestamp(self.platform.wall_s(), UTC):%Y%m%dT%H%M%S.%fZ}"

@@ -26,7 +26,7 @@ _log = Logger()
 class RepairState(Enum):
     """What is known of the database, and what the member does about it."""
 
-    SOUND = "sound"  # as far as is known
+    HEALTHY = "sound"  # as far as is known
     SUSPECTED = "suspected"  # a read has failed; the member serves nobody, and checks the database
     WAITING = "waiting"  # the corruption is confirmed; the member waits for the data, and keeps checking
     REPLACING = "replacing"  # the data is here; the member writes it, and reads it back
@@ -35,15 +35,15 @@ class RepairState(Enum):
 
 # Every state leads to SUSPECTED, because a start can fail at any point, and then begins with an integrity check.
 TRANSITIONS: Final = {
-    RepairState.SOUND: Transitions(RepairState.SUSPECTED),
+    RepairState.HEALTHY: Transitions(RepairState.SUSPECTED),
     RepairState.SUSPECTED: Transitions(
-        RepairState.SUSPECTED, RepairState.SOUND, RepairState.WAITING, RepairState.CATCHING_UP
+        RepairState.SUSPECTED, RepairState.HEALTHY, RepairState.WAITING, RepairState.CATCHING_UP
     ),
     RepairState.WAITING: Transitions(
-        RepairState.SUSPECTED, RepairState.SOUND, RepairState.REPLACING, RepairState.CATCHING_UP
+        RepairState.SUSPECTED, RepairState.HEALTHY, RepairState.REPLACING, RepairState.CATCHING_UP
     ),
     RepairState.REPLACING: Transitions(RepairState.SUSPECTED, RepairState.CATCHING_UP),
-    RepairState.CATCHING_UP: Transitions(RepairState.SUSPECTED, RepairState.SOUND),
+    RepairState.CATCHING_UP: Transitions(RepairState.SUSPECTED, RepairState.HEALTHY),
 }
 
 
@@ -64,7 +64,7 @@ class RepairTracker:
     """
 
     def __init__(self, now_s: Callable[[], float]) -> None:
-        self.state = RepairState.SOUND
+        self.state = RepairState.HEALTHY
         self.reason = ""
         self.was_running = False
         self._now_s = now_s
@@ -93,7 +93,7 @@ class RepairTracker:
         if isinstance(error, MustStopError | WALFailedError):
             return False
         if isinstance(error, DatabaseUnavailableError | WALUnavailableError):
-            return self.state is not RepairState.SOUND
+            return self.state is not RepairState.HEALTHY
         if isinstance(error, KeysUnavailableError) and self.was_running:
             return True
         cause: BaseException | None = error
@@ -106,7 +106,7 @@ class RepairTracker:
     def caught_up(self, revision: int) -> None:
         """The member has applied its log, and is about to serve clients."""
         if self.state is RepairState.CATCHING_UP:
-            self.move_to(RepairState.SOUND)
+            self.move_to(RepairState.HEALTHY)
             _log.warn("healed: the database is complete again, at revision {revision}", revision=revision)
 
     # --- for the repairer ----------------------------------------------------------------------------
@@ -142,15 +142,15 @@ class RepairTracker:
         now_s = self._now_s()
         recent = [alarm for alarm in self._false_alarms if alarm.time_s > now_s - WINDOW_S]
         self._false_alarms = [] if self.is_recurring else [*recent, _FalseAlarm(now_s, self.reason)]
-        self.move_to(RepairState.SOUND)
+        self.move_to(RepairState.HEALTHY)
 
-    def replaced(self, *, was_damaged: bool) -> None:
+    def replaced(self, *, was_corrupt: bool) -> None:
         """Record that another database is in place, and has passed its integrity check.
 
         Args:
             was_corrupt: the former one was proven to be corrupt, so this counts towards :data:`MAX_REPAIRS`.
         """
-        if was_damaged and self.was_running:
+        if was_corrupt and self.was_running:
             self._repaired_s = [*self._repaired_s, self._now_s()][-MAX_REPAIRS:]
         self._false_alarms = []
         self.move_to(RepairState.CATCHING_UP)

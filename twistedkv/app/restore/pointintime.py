@@ -49,7 +49,7 @@ class BackupSource:
     def archive(self) -> BackupArchive | None:
         """All backups in the directory or bucket; None for a single snapshot."""
         return (
-            BackupArchive(self.location.place, self.keyring) if self.location and self.location.is_whole_place else None
+            BackupArchive(self.location.place, self.keyring) if self.location and self.location.is_whole_store else None
         )
 
 

@@ -31,7 +31,7 @@ series_option = click.option(
 @click.command("list", cls=Command, example="snapshot list s3://backups/kv -w table")
 @exact_arguments("LOCATION", "snapshot list requires a directory or s3://BUCKET/PREFIX")
 @ignored_timeout_option
-def list_spans(place: str) -> None:
+def list_windows(place: str) -> None:
     """Show the time ranges that can be restored from a backup location.
 
     LOCATION is a directory or s3://BUCKET/PREFIX. You can restore any point in time within a range. The list shows

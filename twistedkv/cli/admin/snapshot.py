@@ -16,7 +16,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from twistedkv.cli.admin.restorepoints import list_spans, newest_location, series_option, time_ms
+from twistedkv.cli.admin.restorepoints import list_windows, newest_location, series_option, time_ms
 from twistedkv.cli.arguments import (
     exact_arguments,
     ignored_timeout_option,
@@ -132,8 +132,8 @@ def save(file: str, keep: RetentionPolicy | None, **keys: str) -> None:
     if file == STREAM and sys.stdout.isatty():
         raise CommandError("a snapshot is binary data; write it to a file or a pipe", ExitStatus.BAD_ARGUMENTS)
     with file_errors(ExitStatus.INTERRUPTED):
-        location = _locate(file, wants_place=keep is not None)
-    is_store = location is not None and location.is_whole_place
+        location = _locate(file, wants_store=keep is not None)
+    is_store = location is not None and location.is_whole_store
     if keep is not None and not is_store:
         raise CommandError(f"--keep requires a directory, and {file} is none", ExitStatus.BAD_ARGUMENTS)
     if keep is None and file != STREAM and Path(file).is_dir():
@@ -163,11 +163,11 @@ def _retention(text: str) -> RetentionPolicy:
         raise click.BadParameter(f"expected {BACKUP_KEEP.expected}") from None
 
 
-def _locate(name: str, *, wants_place: bool) -> BackupLocation | None:
+def _locate(name: str, *, wants_store: bool) -> BackupLocation | None:
     """The backup store or the S3 object that an argument names; None for a file or a stream."""
     from twistedkv.server.backup.location import locate
 
-    return None if name == STREAM else locate(name, wants_place=wants_place)
+    return None if name == STREAM else locate(name, wants_store=wants_store)
 
 
 def _save_to_file(name: str, keyring: Keyring | None) -> None:
@@ -187,7 +187,7 @@ def _save_to_file(name: str, keyring: Keyring | None) -> None:
 def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, keyring: Keyring | None) -> None:
     from twistedkv.admin.servers import get_status
     from twistedkv.server.backup.archive import BackupArchive
-    from twistedkv.server.backup.manual import DownloadedSnapshot, save_to_place, temporary_snapshot
+    from twistedkv.server.backup.manual import DownloadedSnapshot, save_to_store, temporary_snapshot
     from twistedkv.server.backup.store import BackupError
 
     async def download(channel: Channel) -> tuple[ResponseHeader, str]:
@@ -203,7 +203,7 @@ def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, ke
         file.flush()
         downloaded = DownloadedSnapshot(file, header.member_id, header.cluster_id, began_s, done_s)
         with file_errors(ExitStatus.INTERRUPTED):
-            backup = save_to_place(archive, downloaded, location.name)
+            backup = save_to_store(archive, downloaded, location.name)
     _show_saved(f"{location.place}/{backup.name}", version)
     if keep is not None:
         try:
@@ -240,14 +240,14 @@ async def _choose_server(channel: Channel) -> Endpoint:
 async def _download(server: Channel, file: IO[bytes]) -> str:
     """Write a snapshot of this server to ``file``, and return the server's version."""
     from twistedkv.client import methods
-    from twistedkv.client.kv.snapshots import checked_pieces
+    from twistedkv.client.kv.snapshots import checked_chunks
 
     version, done = "", 0
     stream = await server.stream(methods.SNAPSHOT)
     if "command_timeout" in settings().given:
         server.reactor.callLater(settings().command_timeout, stream.cancel)
     with progress("Saving") as report:
-        async for response in checked_pieces(stream):
+        async for response in checked_chunks(stream):
             file.write(response.blob)
             version = response.version
             done += len(response.blob)
@@ -255,7 +255,7 @@ async def _download(server: Channel, file: IO[bytes]) -> str:
     return version
 
 
-snapshot.add_command(list_spans)
+snapshot.add_command(list_windows)
 
 
 @snapshot.command("status", example="snapshot status backup.db -w table")
@@ -420,8 +420,8 @@ def _backup_source(name: str, at: str | None, rev: int | None, index: int | None
         raise CommandError("use only one of --at, --rev and --index", ExitStatus.BAD_ARGUMENTS)
     wants_point = at is not None or bool(rev or index or series)
     with file_errors():
-        location = _locate(name, wants_place=wants_point)
-    if wants_point and not (location is not None and location.is_whole_place):
+        location = _locate(name, wants_store=wants_point)
+    if wants_point and not (location is not None and location.is_whole_store):
         text = f"--at, --rev, --index and --series require a directory or s3://BUCKET/PREFIX, and {name} is none"
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     from twistedkv.app.restore import BackupSource
@@ -497,8 +497,8 @@ def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iter
     """The plain snapshot in a file, an object or standard input (``-``), or the newest one in a backup store."""
     from twistedkv.server.backup.manual import open_snapshot
 
-    location = _locate(name, wants_place=bool(series))
-    if location is not None and location.is_whole_place:
+    location = _locate(name, wants_store=bool(series))
+    if location is not None and location.is_whole_store:
         location = newest_location(location.place, series)
         click.echo(f"Reading {location.place}/{location.name}", err=True)
     elif series:

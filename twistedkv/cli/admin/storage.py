@@ -146,7 +146,7 @@ def copy(
     --config-file specify the same database, the password is read from there.
     """
     from twistedkv.app.data.storagecopy import StorageLocation, copy_storage
-    from twistedkv.app.data.urls import shown_storage, storage_place
+    from twistedkv.app.data.urls import canonical_storage, shown_storage
 
     with file_errors(), progress("Copying", "revisions") as report:
         attempt = partial(
@@ -169,7 +169,7 @@ def copy(
     password = "" if shown.is_complete else " (add the password)"
     click.echo(f"The data is now in both databases. SHA-256: {copied.sha256}", err=True)
     own = member_settings().get("storage")
-    if own is not None and storage_place(own.text) == storage_place(target):
+    if own is not None and canonical_storage(own.text) == canonical_storage(target):
         option, password = own.source, ""
     click.echo(f"Start the member with {log} and {option}{password}", err=True)
 

@@ -13,12 +13,12 @@ from typing import Final
 
 import click
 
-from twistedkv.admin.backupverification import PATIENCE_S, rehearse_restores
+from twistedkv.admin.backupverification import VERIFY_WAIT_S, verify_backups
 from twistedkv.admin.facts import Finding, Severity, collect_facts
 from twistedkv.admin.hashes import compare_data
-from twistedkv.admin.production import examine_production
+from twistedkv.admin.production import check_production
 from twistedkv.cli.command import Command, settings
-from twistedkv.cli.diagnosis.health import examine_with_health, may_health_explain, survey
+from twistedkv.cli.diagnosis.health import diagnose_with_health, may_health_explain, survey
 from twistedkv.cli.options import cluster_options
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
@@ -92,10 +92,10 @@ async def _check_all(channel: Channel, production: bool) -> list[Finding]:
     endpoint = next((member.endpoints[0] for member in facts.members if member.status is not None), None)
     if endpoint is not None:
         facts = replace(facts, has_v2_keys=await has_v2_keys(channel, endpoint))
-    findings = [*await examine_with_health(channel, facts), *await compare_data(channel, facts.members)]
-    findings += await rehearse_restores(channel, facts.members, patience_s=0 if production else PATIENCE_S)
+    findings = [*await diagnose_with_health(channel, facts), *await compare_data(channel, facts.members)]
+    findings += await verify_backups(channel, facts.members, patience_s=0 if production else VERIFY_WAIT_S)
     if production:
-        findings += examine_production(facts, has_users=await _has_users(channel))
+        findings += check_production(facts, has_users=await _has_users(channel))
     return findings
 
 

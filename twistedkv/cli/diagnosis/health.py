@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from twistedkv.admin.checks import examine
+from twistedkv.admin.checks import run_checks
 from twistedkv.admin.facts import ClusterFacts, Finding, Severity
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
@@ -83,17 +83,17 @@ def health_finding(name: str, reason: str) -> Finding:
     return Finding(Severity.PROBLEM, text, advice)
 
 
-async def examine_with_health(channel: Channel, facts: ClusterFacts) -> list[Finding]:
+async def diagnose_with_health(channel: Channel, facts: ClusterFacts) -> list[Finding]:
     """The findings of all checks. A member that returns no status, but answers ``/health``, does not count as down."""
     silent = [member for member in facts.members if member.status is None and member.has_started]
     # At the URL of a member that has a status, or of a standby, another process would answer.
     taken = {*facts.standbys, *(url for peer in facts.members if peer.status is not None for url in peer.endpoints)}
     urls = {url for member in silent for url in member.endpoints} - taken
     answers, _ = await ask_all(channel, urls, ask_health)
-    return examine_answers(facts, dict(answers))
+    return diagnose_answers(facts, dict(answers))
 
 
-def examine_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> list[Finding]:
+def diagnose_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> list[Finding]:
     """The findings of all checks, given what :func:`ask_health` has returned for the members without a status."""
     members = []
     better: dict[str, Finding] = {}  # by the text of the finding that it replaces
@@ -108,7 +108,7 @@ def examine_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> lis
         better[f"{member.name} does not return its status: {member.error}"] = replace(finding, level=level)
     # An endpoint that has failed may be another name of such a member, and must not be taken for a missing standby.
     facts = replace(facts, members=members, unreachable={} if better else facts.unreachable)
-    return [better.get(finding.text, finding) for finding in examine(facts)]
+    return [better.get(finding.text, finding) for finding in run_checks(facts)]
 
 
 async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:

@@ -116,7 +116,7 @@ class PlanReview:
         report_others: prints the keys that the command cannot pass to a plan, and returns whether that is an error.
     """
 
-    wording: ReviewMessages
+    messages: ReviewMessages
     flags: ReviewFlags
     report_others: Callable[[], bool] = lambda: False
     _lines: list[str] = field(default_factory=list, init=False)  # of all changes, for --show-all
@@ -156,10 +156,10 @@ class PlanReview:
         if not plan.count:
             return status
         if not self.flags.can_ask or not sys.stdin.isatty():
-            click.echo(f"Nothing was changed. Add --yes to {self.wording.verb} the keys.")
+            click.echo(f"Nothing was changed. Add --yes to {self.messages.verb} the keys.")
             return ExitStatus.ERROR
         with prompting():
-            is_confirmed = click.confirm(f"{self.wording.verb.capitalize()} the keys?")
+            is_confirmed = click.confirm(f"{self.messages.verb.capitalize()} the keys?")
         if not is_confirmed:
             click.echo("Nothing was changed.")
             return ExitStatus.INTERRUPTED
@@ -170,7 +170,7 @@ class PlanReview:
     def applying(self, plan: Plan, done: Callable[[], int]) -> Iterator[Callable[[], None]]:
         """Provide a function that shows how many keys are ``done``, and say how to go on after a failure."""
         try:
-            with progress(f"{self.wording.verb.capitalize()}ing", "keys") as report:
+            with progress(f"{self.messages.verb.capitalize()}ing", "keys") as report:
                 yield lambda: report(done(), plan.count)
         except PlanStoppedError as error:
             raise CommandError(error.text, hint=AGAIN) from None
@@ -191,7 +191,7 @@ class PlanReview:
             with self.applying(plan, lambda: executor.done) as report:
                 async for _ in executor.transactions():
                     report()
-            click.echo(self.wording.applied(plan, executor.receipt.last_revision))
+            click.echo(self.messages.applied(plan, executor.receipt.last_revision))
         except UncertainError:
             is_uncertain = True
             raise
@@ -208,7 +208,7 @@ class PlanReview:
             write_lines(line for change in plan.shown for line in self._change_lines(change))
             if plan.count > len(plan.shown):
                 click.echo(f"… and {plan.count - len(plan.shown):,} more. Add --show-all to see all changes.")
-        click.echo(await self.wording.planned(plan))
+        click.echo(await self.messages.planned(plan))
         if len(plan.parts) > 1:
             click.echo(f"That takes {len(plan.parts):,} transactions, so other clients can see a part of the change.")
         self._warn(plan)
@@ -217,13 +217,13 @@ class PlanReview:
         return change_lines(change, hides_secrets=not self.flags.show_secrets)
 
     def _warn(self, plan: Plan) -> None:
-        for line in self.wording.warnings(plan):
+        for line in self.messages.warnings(plan):
             click.echo(line, err=True)
 
     def _report_skipped(self, plan: Plan) -> ExitStatus:
         """Print the keys that are left out. That is an error, unless the user has asked for it."""
         is_error = self.report_others()
-        wording = self.wording
+        messages = self.messages
         for reason, omitted in plan.omitted.items():
             if reason in _LEASE_REASONS and self.flags.with_leases is False:
                 continue
@@ -232,8 +232,8 @@ class PlanReview:
                 click.echo(f"Skipped {printable(omitted.keys[0])}: its value is too large for the server", err=True)
                 continue
             keys = key_count(omitted.count)
-            title = _SKIPPED[reason].format(keys=keys, had_lease=wording.had_lease, write=wording.write)
-            click.echo("\n".join([title, *omitted_names(omitted)]), err=wording.skips_to_stderr)
+            title = _SKIPPED[reason].format(keys=keys, had_lease=messages.had_lease, write=messages.write)
+            click.echo("\n".join([title, *omitted_names(omitted)]), err=messages.skips_to_stderr)
         return ExitStatus.ERROR if is_error else ExitStatus.OK
 
 

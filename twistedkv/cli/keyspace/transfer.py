@@ -30,7 +30,7 @@ from twistedkv.cli.keyspace.review import (
 )
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan
-from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_neighbours
+from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_overlap
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
@@ -101,7 +101,7 @@ async def _write_all(
             leased += sum(1 for pair in page if pair.lease)
             overlap.add(pair.key for pair in page)
             report(count, scan.count)
-    warn_of_neighbours(overlap)
+    warn_of_overlap(overlap)
     return count, leased, scan.revision
 
 
@@ -117,7 +117,7 @@ async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[K
                 break
             overlap.add(source.old + pair.key.removeprefix(source.new) for pair in batch)
             yield batch
-    warn_of_neighbours(overlap)
+    warn_of_overlap(overlap)
 
 
 class _ImportMessages(ReviewMessages):

@@ -24,7 +24,7 @@ def warn_of_later_keys(prefix: bytes) -> None:
         click.echo(f"Warning: {slash_advice(prefix)}", err=True)
 
 
-def warn_of_neighbours(overlap: PrefixOverlap) -> None:
+def warn_of_overlap(overlap: PrefixOverlap) -> None:
     """Warn if the prefix has selected a key that is probably not meant."""
     if overlap.unintended is not None:
         click.echo(f"Warning: {slash_advice(overlap.prefix, overlap.unintended)}", err=True)
@@ -54,4 +54,4 @@ async def check_prefix(channel: Channel, prefix: bytes, revisions: Iterable[int]
     except KVError as error:
         if is_outage(error):
             raise
-    warn_of_neighbours(overlap)
+    warn_of_overlap(overlap)

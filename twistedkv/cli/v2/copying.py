@@ -190,7 +190,7 @@ class V2Importer:
                 raise PlanStoppedError(
                     self._done, self._plan.count, "somebody else has changed one of the keys"
                 ) from None
-        click.echo(self._review.wording.applied(self._plan, 0))
+        click.echo(self._review.messages.applied(self._plan, 0))
 
     async def _for_each(self, keys: Sequence[V2Key], call: Callable[[V2Client, V2Key], Awaitable[T]]) -> dict[str, T]:
         """Run ``call`` for each key, on all connections concurrently, and return the results by path.

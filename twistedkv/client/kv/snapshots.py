@@ -13,7 +13,7 @@ from twistedkv.pb import rpc_pb2 as pb
 _DIGEST_BYTES: Final = 32  # at the end of each snapshot
 
 
-async def checked_pieces(
+async def checked_chunks(
     stream: StreamingCall[pb.SnapshotRequest, pb.SnapshotResponse],
 ) -> AsyncIterator[pb.SnapshotResponse]:
     """The responses to a request for a snapshot.

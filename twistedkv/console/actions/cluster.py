@@ -6,8 +6,8 @@ from collections.abc import AsyncGenerator, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from twistedkv.admin.backupverification import PATIENCE_S, rehearse_restores
-from twistedkv.admin.checks import examine
+from twistedkv.admin.backupverification import VERIFY_WAIT_S, verify_backups
+from twistedkv.admin.checks import run_checks
 from twistedkv.admin.facts import Finding, Severity, ask_members, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.membership.changes import add, promote, remove, transfer_leadership
@@ -50,7 +50,7 @@ async def check_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) 
     """The findings of ``doctor``, without the comparison of members' data and the verification of backups."""
     facts = await collect_facts(session.channel, TIMEOUT_S)
     found = await has_v2_keys(session, {})
-    return [finding.fields for finding in examine(replace(facts, has_v2_keys=bool(found)))]
+    return [finding.fields for finding in run_checks(replace(facts, has_v2_keys=bool(found)))]
 
 
 async def compare_members(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
@@ -59,10 +59,10 @@ async def compare_members(session: ConsoleSession, parameters: Mapping[str, Any]
     return [finding.fields for finding in await compare_data(session.channel, members)]
 
 
-async def rehearse_restore(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
+async def verify_backup(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """Verify the newest backup, for which a member has to restore it."""
     members = await ask_members(session.channel, TIMEOUT_S)
-    findings = await rehearse_restores(session.channel, members, PATIENCE_S)
+    findings = await verify_backups(session.channel, members, VERIFY_WAIT_S)
     findings = findings or [Finding(Severity.WARNING, "no member reports automatic backups")]
     return [finding.fields for finding in findings]
 

@@ -28,7 +28,7 @@ from twistedkv.console.history.deletions import (
     lost_keys,
 )
 from twistedkv.console.history.search import (
-    GLANCE,
+    QUICK_SEARCH,
     SEARCH,
     HistorySearch,
     KeyRange,
@@ -103,7 +103,7 @@ async def read_latest(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     """
     if "deletedIn" in parameters:
         return await last_of(find_deletions(session, {**parameters, "prefix": parameters["deletedIn"]}))
-    return await last_of(_latest(session, parameters, glance_for(parameters)))
+    return await last_of(_latest(session, parameters, search_limits_for(parameters)))
 
 
 def find_earlier_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:
@@ -167,7 +167,7 @@ async def find_deletions(session: ConsoleSession, parameters: Mapping[str, Any])
 async def read_marks(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """``revisions`` that have changed keys below ``prefix``, oldest first, and whether that list ``isComplete``."""
     ranges = await _ranges_below(session, bytes_of(parameters, "prefix"))
-    search = HistorySearch(session.channel, ranges, SearchTopic(summary=_Mark, kept=MAX_MARKS), GLANCE)
+    search = HistorySearch(session.channel, ranges, SearchTopic(summary=_Mark, kept=MAX_MARKS), QUICK_SEARCH)
     await search.begin()
     async for _ in search.windows():
         pass
@@ -180,9 +180,9 @@ async def read_marks(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     return {"revisions": [str(revision) for revision in sorted(revisions)], "isComplete": is_complete}
 
 
-def glance_for(parameters: Mapping[str, Any]) -> SearchLimits:
+def search_limits_for(parameters: Mapping[str, Any]) -> SearchLimits:
     """The search limits for an action. One that continues ``after`` a revision goes further, to leave no gap."""
-    return GLANCE._replace(revisions=SEARCH.revisions) if number_of(parameters, "after", 0) else GLANCE
+    return QUICK_SEARCH._replace(revisions=SEARCH.revisions) if number_of(parameters, "after", 0) else QUICK_SEARCH
 
 
 async def last_of(answers: AsyncGenerator[Answer, None]) -> Answer:

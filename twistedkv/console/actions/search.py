@@ -15,7 +15,7 @@ from twisted.internet.task import deferLater
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.console.actions.levels import PAGE_ENTRIES, key_entries
-from twistedkv.console.actions.textmatch import matches, piece_of, words_of
+from twistedkv.console.actions.textmatch import excerpt_of, matches, words_of
 from twistedkv.console.encoding import base64_of, bytes_of
 from twistedkv.console.history.deletions import common_prefix, folder_of
 from twistedkv.console.permissions import readable_ranges
@@ -132,7 +132,7 @@ async def _count(channel: Channel, start: bytes, end: bytes) -> int:
 
 
 def _entry(pair: KeyValue, words: Sequence[str]) -> object:
-    piece = piece_of(words, pair.value)
+    piece = excerpt_of(words, pair.value)
     is_secret = bool(piece) and looks_secret(pair.key, pair.value)  # the page cannot tell that from a piece
     return {"name": base64_of(pair.key), "lease": str(pair.lease or ""), "piece": piece, "isSecret": is_secret}
 

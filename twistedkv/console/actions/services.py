@@ -24,7 +24,7 @@ from twistedkv.client.discovery.statuses import (
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
-from twistedkv.console.actions.latest import Answer, glance_for, last_of
+from twistedkv.console.actions.latest import Answer, last_of, search_limits_for
 from twistedkv.console.encoding import base64_of, number_of, parameter_of
 from twistedkv.console.history.search import SEARCH, HistorySearch, KeyRange, SearchLimits, SearchTopic, within
 from twistedkv.console.permissions import readable_ranges, split_into_prefixes
@@ -131,7 +131,7 @@ async def _chosen(session: ConsoleSession, parameters: Mapping[str, Any]) -> Sta
 
 async def read_service_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
     """The instances that came, changed and went ``after`` a revision, as an answer of :mod:`.latest`."""
-    return await last_of(_changes(session, parameters, glance_for(parameters)))
+    return await last_of(_changes(session, parameters, search_limits_for(parameters)))
 
 
 def find_earlier_service_changes(

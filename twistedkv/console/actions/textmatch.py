@@ -23,7 +23,7 @@ def matches(words: Sequence[str], *texts: bytes) -> bool:
     return all(word in folded for word in words)
 
 
-def piece_of(words: Sequence[str], value: bytes) -> list[str]:
+def excerpt_of(words: Sequence[str], value: bytes) -> list[str]:
     """The part of a value around the first of the words, as one line; empty if the value has none of them.
 
     It is split into texts, of which every second one is a word that was found.

@@ -46,7 +46,7 @@ class SearchLimits(NamedTuple):
     window_s: float  # a window that takes longer is given up; a watch would wait for the end of an outage
 
 
-GLANCE: Final = SearchLimits(revisions=10_000, widening_s=1.0, window_s=5.0)
+QUICK_SEARCH: Final = SearchLimits(revisions=10_000, widening_s=1.0, window_s=5.0)
 SEARCH: Final = SearchLimits(revisions=200_000, widening_s=20.0, window_s=120.0)
 
 

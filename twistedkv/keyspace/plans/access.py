@@ -70,7 +70,7 @@ class PermissionProbe:
                 async for pair in pairs:
                     yield pair
 
-    async def may_write_span(self, keys: Sequence[bytes]) -> bool:
+    async def may_write_range(self, keys: Sequence[bytes]) -> bool:
         """Whether the user may write these keys, and all possible keys between them."""
         return await self._permits([_delete(min(keys), max(keys) + b"\0")])
 

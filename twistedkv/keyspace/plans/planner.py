@@ -225,7 +225,7 @@ class Planner:
         """Move the waiting units into the plan, except those that the server would refuse."""
         units, self._waiting, self._waiting_bytes = self._waiting, [], 0
         has_runs = any(unit.is_next for unit in units) and all(map(_is_deletion, units))
-        if has_runs and await self.access.may_write_span([unit.name for unit in units]):
+        if has_runs and await self.access.may_write_range([unit.name for unit in units]):
             self._add_runs(units)
         elif units:
             await self._add_each(await self._permitted(units))

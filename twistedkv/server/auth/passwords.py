@@ -68,7 +68,7 @@ class _LowPriorityThread(Thread):
         super().run()
 
 
-def patient_threads() -> ThreadPool:
+def low_priority_threads() -> ThreadPool:
     """Threads for :class:`PasswordHasher`, which delay the reactor's thread as little as possible. Not started yet."""
     pool = ThreadPool(0, MAX_AT_ONCE, "passwords")
     pool.threadFactory = _LowPriorityThread

@@ -19,7 +19,7 @@ from twistedkv.server.backup.names import (
     BaseSnapshot,
     LogSegment,
     PendingSnapshot,
-    before_pieces,
+    before_segments,
     folder_of,
 )
 from twistedkv.server.backup.retention import bases_in, select_snapshots, surplus_changes
@@ -40,7 +40,7 @@ class SeriesListing(NamedTuple):
     """The base snapshots and log segments in the folder of a series, both ascending."""
 
     bases: list[BaseSnapshot]
-    pieces: list[LogSegment]
+    segments: list[LogSegment]
 
 
 class FetchedSnapshot(NamedTuple):
@@ -157,9 +157,9 @@ class BackupArchive:
         """All bases and segments of a series."""
         return self._changes(series, after="")
 
-    def pieces(self, series: str, reaching: int) -> list[LogSegment]:
+    def segments(self, series: str, reaching: int) -> list[LogSegment]:
         """The segments of a series that end at the index ``reaching`` or later, ascending."""
-        return self._changes(series, after=before_pieces(reaching)).pieces
+        return self._changes(series, after=before_segments(reaching)).segments
 
     def bases(self, series: str) -> list[BaseSnapshot]:
         """The bases of a series, ascending. This does not list the segments, of which there may be thousands."""
@@ -175,8 +175,8 @@ class BackupArchive:
         listed = self.place.names(folder_of(series), after) if series else []
         names = [name for name in listed if not name.endswith(INCOMPLETE)]
         bases = [base for base in map(BaseSnapshot.named, names) if base is not None]
-        pieces = [segment for segment in map(LogSegment.named, names) if segment is not None]
-        return SeriesListing(sorted(bases), pieces)
+        segments = [segment for segment in map(LogSegment.named, names) if segment is not None]
+        return SeriesListing(sorted(bases), segments)
 
     # --- deleting ----------------------------------------------------------------------------------------
 

@@ -293,7 +293,7 @@ class AutoBackup(PeriodicTask, Collector):
     async def _went_back_in_time(self, series: str) -> bool:
         """Catch up with the cluster, and return whether the backups have changes that the cluster lacks."""
         applier = self.state.applier
-        later = await self.worker.run(self.archive.pieces, series, reaching=applier.applied_index + 1)
+        later = await self.worker.run(self.archive.segments, series, reaching=applier.applied_index + 1)
         await self.reads.until_readable()
         return bool(later) and later[-1].last > applier.applied_index
 

@@ -96,15 +96,15 @@ class ShippingBacklog:
             self._shorten(0, last + 1 - self.oldest.first)
 
     @contextmanager
-    def writing(self, piece_bytes: int, before: int | None) -> Iterator[Sequence[AppliedBatch]]:
+    def writing(self, segment_bytes: int, before: int | None) -> Iterator[Sequence[AppliedBatch]]:
         """The oldest batches, for one segment. They are removed if the block succeeds, and not dropped meanwhile.
 
-        The segment ends at a hole, or with the batch by which it exceeds ``piece_bytes``.
+        The segment ends at a hole, or with the batch by which it exceeds ``segment_bytes``.
 
         Args:
             before: an index at which the backups continue. Batches that begin there or later are left out.
         """
-        self._writing = self._count_for_segment(piece_bytes, before)
+        self._writing = self._count_for_segment(segment_bytes, before)
         try:
             yield self._batches[: self._writing]
             self._remove(0, self._writing)
@@ -113,12 +113,12 @@ class ShippingBacklog:
             if self.size_bytes > MAX_BYTES:
                 self._drop_oldest()
 
-    def _count_for_segment(self, piece_bytes: int, before: int | None) -> int:
+    def _count_for_segment(self, segment_bytes: int, before: int | None) -> int:
         size_bytes = 0
         following = self.oldest.first
         for count, batch in enumerate(self._batches):
             is_stored = before is not None and following >= before
-            if batch.first != following or is_stored or size_bytes > piece_bytes:
+            if batch.first != following or is_stored or size_bytes > segment_bytes:
                 return count
             size_bytes += batch.size_bytes
             following += len(batch.entries)

@@ -18,19 +18,19 @@ class BackupLocation(NamedTuple):
     name: str = ""  # of the single snapshot
 
     @property
-    def is_whole_place(self) -> bool:
+    def is_whole_store(self) -> bool:
         """Whether this is a directory or a prefix in a bucket."""
         return not self.name
 
 
-def locate(where: str, *, wants_place: bool) -> BackupLocation | None:
+def locate(where: str, *, wants_store: bool) -> BackupLocation | None:
     """Resolve a path or an ``s3://`` URL; None for a path that is not a directory. May block.
 
     Args:
-        wants_place: the command has an option that only makes sense for a whole backup store.
+        wants_store: the command has an option that only makes sense for a whole backup store.
 
     Raises:
-        BackupError: the URL is invalid, or ``wants_place`` is true and the bucket cannot be listed.
+        BackupError: the URL is invalid, or ``wants_store`` is true and the bucket cannot be listed.
     """
     if not where.startswith(SCHEME):
         return BackupLocation(DirectoryStore(Path(where))) if Path(where).is_dir() else None
@@ -39,21 +39,21 @@ def locate(where: str, *, wants_place: bool) -> BackupLocation | None:
     if not has_prefix or not where.endswith((DATABASE, COMPRESSED)):
         return whole
     folder, _, name = where.rpartition("/")
-    return _resolve(whole, BackupLocation(S3Store(folder), name), wants_place=wants_place)
+    return _resolve(whole, BackupLocation(S3Store(folder), name), wants_store=wants_store)
 
 
-def _resolve(whole: BackupLocation, single: BackupLocation, *, wants_place: bool) -> BackupLocation:
+def _resolve(whole: BackupLocation, single: BackupLocation, *, wants_store: bool) -> BackupLocation:
     """Choose between the two meanings of a URL that ends like a snapshot, because a prefix may end like that, too.
 
-    The URL means what the bucket has under that name. If the bucket has both or neither, ``wants_place`` decides.
+    The URL means what the bucket has under that name. If the bucket has both or neither, ``wants_store`` decides.
     """
     try:
         has_object = single.place.size(single.name) is not None
         has_backups = bool(BackupArchive(whole.place, keyring=None).backups())  # listing them needs no key
     except BackupError:
-        if wants_place:
+        if wants_store:
             raise
         return single  # a user may be allowed to read or write one object, but not to list the bucket
     if has_object == has_backups:
-        return whole if wants_place else single
+        return whole if wants_store else single
     return whole if has_backups else single

@@ -45,7 +45,7 @@ def save_encrypted(file: IO[bytes], output: IO[bytes], keyring: Keyring) -> None
     output.writelines(sealed_stream(keyring, parts_of(file), authority={}))
 
 
-def save_to_place(archive: BackupArchive, downloaded: DownloadedSnapshot, name: str) -> Backup:
+def save_to_store(archive: BackupArchive, downloaded: DownloadedSnapshot, name: str) -> Backup:
     """Store a snapshot under ``name``. If that is empty, the snapshot is stored like an automatic backup.
 
     Raises:

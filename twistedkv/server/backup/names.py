@@ -183,7 +183,7 @@ class LogSegment(NamedTuple):
     @property
     def name(self) -> str:
         """The name in the folder of the series. Names sort by ``last``."""
-        indexes = f"{before_pieces(self.last)}-{self.first}"
+        indexes = f"{before_segments(self.last)}-{self.first}"
         return f"{indexes}-r{self.revision}-t{self.time_ms}-{self.checksum:08x}-{self.member:x}{COMPRESSED}"
 
     def continues(self, index: int) -> bool:
@@ -216,6 +216,6 @@ def folder_of(series: str) -> str:
     return f"changes/{series}/"
 
 
-def before_pieces(last: int) -> str:
+def before_segments(last: int) -> str:
     """A name that sorts right before the names of all segments that end at the index ``last`` or later."""
     return f"{last:020}"

@@ -22,7 +22,7 @@ from twistedkv.raft.messages import SnapshotMeta
 from twistedkv.server.backup.archive import BackupArchive, path_of
 from twistedkv.server.backup.names import LogSegment, folder_of
 from twistedkv.server.backup.restoreplan import RestorePlan, SeriesHistory, choose
-from twistedkv.server.backup.segments import LoggedEntry, read_piece
+from twistedkv.server.backup.segments import LoggedEntry, read_segment
 from twistedkv.server.backup.store import PART_BYTES, BackupError
 from twistedkv.server.backup.windows import RestorePoint, RestoreTarget
 from twistedkv.server.etcdfiles.database import ClusterPart, EtcdFile, SnapshotDamagedError
@@ -86,7 +86,7 @@ def rebuilt(
     with ExitStack() as snapshot, ExitStack() as database:
         fetched = snapshot.enter_context(archive.fetched(plan.snapshot.backup.name, progress))
         file = snapshot.enter_context(_verified(archive, plan, fetched.path, progress))
-        if not plan.pieces:
+        if not plan.segments:
             yield RebuiltSnapshot(fetched.path, fetched.authority, _restored(plan, target, plan.snapshot.moment))
             return
 
@@ -152,18 +152,18 @@ def _apply_segments(
     archive: BackupArchive, plan: RestorePlan, backend: Backend, config: Config, progress: OnProgress
 ) -> RestorePoint:
     """Bring a database with the snapshot of the plan to the target. The progress counts segments."""
-    options: dict[str, Any] = read_piece(archive, plan.series, plan.pieces[0]).options
+    options: dict[str, Any] = read_segment(archive, plan.series, plan.segments[0]).options
     config = replace(config, value_cache_bytes=_CACHE_BYTES, **options)
     replay = _Replay(backend, config, plan.snapshot.moment, plan.target)
-    for done, segment in enumerate(plan.pieces, 1):
+    for done, segment in enumerate(plan.segments, 1):
         try:
-            replay.apply(segment, read_piece(archive, plan.series, segment).changes)
+            replay.apply(segment, read_segment(archive, plan.series, segment).changes)
         except (ValueError, MustStopError) as error:
             name = f"{archive.place}/{folder_of(plan.series)}{segment.name}"
             raise BackupError(f"cannot apply {name}: {error}") from error
         except BackupError as error:
             raise BackupError(f"{error}; {replay.moment.option} restores {replay.moment}") from error
-        progress(done, len(plan.pieces))
+        progress(done, len(plan.segments))
     replay.flush()
     return replay.moment
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup, LogSegment, SeriesLink
-from twistedkv.server.backup.segments import read_links, read_piece
+from twistedkv.server.backup.segments import read_links, read_segment
 from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import (
     RecoveryWindow,
@@ -79,7 +79,7 @@ class SeriesHistory(NamedTuple):
         times = [link.time_ms for link in self.links]
         for window in self.windows:
             times += [snapshot.moment.time_ms for snapshot in window.snapshots]
-            times += [segment.time_ms for segment in window.pieces]
+            times += [segment.time_ms for segment in window.segments]
         return min(times)
 
     def replaces(self, other: SeriesHistory) -> bool:
@@ -103,7 +103,7 @@ class RestorePlan(NamedTuple):
 
     series: str
     snapshot: WindowSnapshot
-    pieces: list[LogSegment]  # to be applied after the snapshot; the last one may go beyond the target
+    segments: list[LogSegment]  # to be applied after the snapshot; the last one may go beyond the target
     target: RestoreTarget  # never a time
     time_ms: int | None  # of the result; None if only the replay can tell
     next_ms: int | None = None  # the time of the next change, if a time was requested and the backups have a next one
@@ -214,14 +214,14 @@ def _plan_for_position(location: str, history: SeriesHistory, target: RestoreTar
 def _plan(window: RecoveryWindow, target: RestoreTarget, time_ms: int | None) -> RestorePlan:
     usable = [snapshot for snapshot in window.snapshots if target.can_start_from(snapshot.moment)]
     snapshot = usable[-1] if usable else window.snapshots[0]
-    pieces = []
+    segments = []
     reached = snapshot.moment
-    for segment in covering(window.pieces, reached.last):
+    for segment in covering(window.segments, reached.last):
         if not target.is_after(reached):
             break
-        pieces.append(segment)
+        segments.append(segment)
         reached = RestorePoint.after(segment)
-    return RestorePlan(window.series, snapshot, pieces, target, time_ms)
+    return RestorePlan(window.series, snapshot, segments, target, time_ms)
 
 
 def _gap(location: str, history: SeriesHistory, window: RecoveryWindow) -> BackupError:
@@ -288,12 +288,12 @@ def _marks_of(archive: BackupArchive, window: RecoveryWindow, time_ms: int) -> l
     There may be ten thousand segments, so only those around ``time_ms`` and around the steps of a clock are read.
     """
     if not window.snapshots:
-        return [_end_of(window, segment) for segment in window.pieces]
+        return [_end_of(window, segment) for segment in window.segments]
     start = window.snapshots[0]
     marks = [_Mark(window, start.moment.last, start.moment.time_ms, int(start.backup.taken_s * 1000))]
-    for number, segment in enumerate(window.pieces):
+    for number, segment in enumerate(window.segments):
         before = marks[-1]
-        after = window.pieces[min(number + 1, len(window.pieces) - 1)]
+        after = window.segments[min(number + 1, len(window.segments) - 1)]
         has_time = before.earliest_ms <= time_ms < segment.time_ms
         steps_into = _steps_back(before.earliest_ms, segment.time_ms) and segment.time_ms < time_ms + _SEGMENT_MS
         steps_out = _steps_back(segment.time_ms, after.time_ms) and after.time_ms < time_ms + _SEGMENT_MS
@@ -314,7 +314,7 @@ def _end_of(window: RecoveryWindow, segment: LogSegment) -> _Mark:
 
 
 def _marks_in(archive: BackupArchive, window: RecoveryWindow, segment: LogSegment, after: int) -> Iterator[_Mark]:
-    for change in read_piece(archive, window.series, segment).changes:
+    for change in read_segment(archive, window.series, segment).changes:
         if change.entry.index > after:
             yield _Mark(window, change.entry.index, change.time_ms, change.time_ms if change.is_exact else 0)
 

@@ -80,7 +80,7 @@ def checksum_of(entry: Entry) -> int:
     return zlib.crc32(_without_token(entry), entry.term & 0xFFFFFFFF)
 
 
-def write_piece(
+def write_segment(
     archive: BackupArchive, batches: Sequence[AppliedBatch], *, series: str, member_id: int, options: Mapping[str, int]
 ) -> LogSegment:
     """Store consecutive batches as one segment.
@@ -104,7 +104,7 @@ def write_piece(
     return segment
 
 
-def read_piece(archive: BackupArchive, series: str, segment: LogSegment) -> SegmentContent:
+def read_segment(archive: BackupArchive, series: str, segment: LogSegment) -> SegmentContent:
     """Read a segment.
 
     Raises:

@@ -28,7 +28,7 @@ from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.backlog import ShippingBacklog
 from twistedkv.server.backup.names import LogSegment
-from twistedkv.server.backup.segments import checksum_of, write_piece
+from twistedkv.server.backup.segments import checksum_of, write_segment
 from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import covering
 from twistedkv.server.core.reads import ReadIndexQueue
@@ -40,7 +40,7 @@ from twistedkv.state.apply import Applier
 
 EVERY_S: Final = 10.0
 STEP_IN_S: Final = 3.0  # the last member in line waits this much longer
-PIECE_BYTES: Final = 8 << 20  # of memory; the leader ships this much without waiting
+SEGMENT_BYTES: Final = 8 << 20  # of memory; the leader ships this much without waiting
 STEP_IN_SEGMENTS: Final = 3  # the last member in line waits for this many more
 CHECK_S: Final = 0.5
 RETRY_S: Final = 2.0
@@ -110,7 +110,7 @@ class LogShipper(PeriodicTask, Collector):
     def tick(self) -> None:
         """Update the values that are too slow to compute in :meth:`_note`."""
         self.backlog.set_time(self.clock.seconds())
-        self._due_bytes = PIECE_BYTES * (1 + STEP_IN_SEGMENTS * self._position_in_line())
+        self._due_bytes = SEGMENT_BYTES * (1 + STEP_IN_SEGMENTS * self._position_in_line())
 
     async def check(self) -> None:
         """Ship what is due. The segments of a series that is new to this process are compared with the log at once."""
@@ -187,7 +187,7 @@ class LogShipper(PeriodicTask, Collector):
         """Forget the entries that the backup store has, and write those that are still due then."""
         while self.backlog and self.applier.series:
             series = self.applier.series
-            stored = await self.worker.run(self.archive.pieces, series, reaching=self.backlog.oldest.first - 1)
+            stored = await self.worker.run(self.archive.segments, series, reaching=self.backlog.oldest.first - 1)
             if await self._has_other_history(stored):
                 place = str(self.archive.place)
                 _log.warn("{place} has changes that this cluster lacks; starting a new series", place=place)
@@ -229,10 +229,10 @@ class LogShipper(PeriodicTask, Collector):
         """Write the oldest entries, up to where the backup store has a segment already."""
         first = self.backlog.oldest.first
         next_stored = min((segment.first for segment in stored if segment.first > first), default=None)
-        with self.backlog.writing(PIECE_BYTES, before=next_stored) as batches:
+        with self.backlog.writing(SEGMENT_BYTES, before=next_stored) as batches:
             member_id = self.cluster.member_id
             await self.worker.run(
-                write_piece, self.archive, batches, series=series, member_id=member_id, options=self.options
+                write_segment, self.archive, batches, series=series, member_id=member_id, options=self.options
             )
         follows_a_segment = any(segment.first < first <= segment.last + 1 for segment in stored)
         if series != self._shipped_series or not follows_a_segment:

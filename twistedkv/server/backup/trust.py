@@ -38,7 +38,7 @@ from twistedkv.storage.encryption.streams import AUTHORITY_KEY
 
 CHECK_S: Final = 1.0
 RETRY_S: Final = 2.0
-LOOK_S: Final = 600.0  # between two checks that the file is still there; a rule of the bucket may delete old objects
+RECHECK_S: Final = 600.0  # between two checks that the file is still there; a rule of the bucket may delete old objects
 STOP_S: Final = 2.0  # for the last file
 
 REVOKED: Final = "revoked"
@@ -167,7 +167,7 @@ class _TrustInputs:
     """The inputs of a trust file. While they stay the same, no new file is needed."""
 
     series: str
-    register_changes: int
+    registry_changes: int
     encryption_key: str | None  # its ID
     files: Mapping[str, str]
 
@@ -217,7 +217,7 @@ class TrustBackup(PeriodicTask):
         keyring = self.archive.keyring
         inputs = _TrustInputs(
             series=self.applier.series,
-            register_changes=self.applier.register.changes,
+            registry_changes=self.applier.registry.changes,
             encryption_key=keyring.current if keyring else None,
             files=files,
         )
@@ -235,7 +235,7 @@ class TrustBackup(PeriodicTask):
         _log.error("cannot back up the CA and the revocations, will retry: {error}", error=error)
 
     async def _is_gone(self) -> bool:
-        if self._written is None or self.clock.seconds() < self._seen_s + LOOK_S:
+        if self._written is None or self.clock.seconds() < self._seen_s + RECHECK_S:
             return False
         if await self.worker.run(self.archive.place.size, self._written.name) is None:
             return True
@@ -245,7 +245,7 @@ class TrustBackup(PeriodicTask):
     async def _write(self, inputs: _TrustInputs) -> None:
         applier = self.applier
         file = TrustFile(applier.applied_index, self.cluster.member_id, inputs.series)
-        copy = TrustCopy(applier.register.records(), inputs.files, applier.feature_level)
+        copy = TrustCopy(applier.registry.records(), inputs.files, applier.feature_level)
         await self.worker.run(write_trust, self.archive, file, copy)
         self._written = file
         self._has_earlier = True

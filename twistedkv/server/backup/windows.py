@@ -85,12 +85,12 @@ class RecoveryWindow(NamedTuple):
 
     series: str  # for backups without one, the cluster ID
     snapshots: list[WindowSnapshot]  # none if the segments follow a gap, and cannot be restored
-    pieces: list[LogSegment]
+    segments: list[LogSegment]
 
     @property
     def start(self) -> RestorePoint:
         """The first restore point."""
-        return self.snapshots[0].moment if self.snapshots else RestorePoint.after(self.pieces[0])
+        return self.snapshots[0].moment if self.snapshots else RestorePoint.after(self.segments[0])
 
     @property
     def end(self) -> RestorePoint:
@@ -98,8 +98,8 @@ class RecoveryWindow(NamedTuple):
         ends = []
         if self.snapshots:
             ends.append(self.snapshots[-1].moment)
-        if self.pieces:
-            ends.append(RestorePoint.after(self.pieces[-1]))
+        if self.segments:
+            ends.append(RestorePoint.after(self.segments[-1]))
         return max(ends)
 
     @property
@@ -123,10 +123,10 @@ def recovery_windows(archive: BackupArchive, series: str = "") -> list[RecoveryW
     return windows
 
 
-def covering(pieces: Iterable[LogSegment], last: int) -> list[LogSegment]:
+def covering(segments: Iterable[LogSegment], last: int) -> list[LogSegment]:
     """The segments that continue the log after the index ``last``, up to the first gap."""
     chain = []
-    for segment in sorted(pieces, key=lambda segment: segment.first):
+    for segment in sorted(segments, key=lambda segment: segment.first):
         if segment.continues(last):
             chain.append(segment)
             last = segment.last
@@ -153,14 +153,14 @@ def _windows_of_series(series: str, backups: list[Backup], changes: SeriesListin
         else:
             with_base.append(WindowSnapshot(RestorePoint(base.last, backup.revision, base.time_ms), backup))
 
-    windows = _joined(series, with_base, changes.pieces)
+    windows = _joined(series, with_base, changes.segments)
     reached = windows[-1].end.last if windows else 0
     for snapshot in without_base:
         if not any(_rank(window.start) <= _rank(snapshot.moment) <= _rank(window.end) for window in windows):
             windows.append(RecoveryWindow(series, [snapshot], []))
     windows = _in_order(windows)
 
-    stranded = [segment for segment in changes.pieces if segment.last > reached]
+    stranded = [segment for segment in changes.segments if segment.last > reached]
     if stranded:
         ends_without_base = bool(windows) and not windows[-1].end.last
         are_in_a_snapshot = ends_without_base and _rank(RestorePoint.after(stranded[-1])) <= _rank(windows[-1].end)
@@ -181,12 +181,12 @@ def _in_order(windows: list[RecoveryWindow]) -> list[RecoveryWindow]:
     return list(merge(with_base, without_base, key=lambda window: _rank(window.start)))
 
 
-def _joined(series: str, snapshots: list[WindowSnapshot], pieces: list[LogSegment]) -> list[RecoveryWindow]:
+def _joined(series: str, snapshots: list[WindowSnapshot], segments: list[LogSegment]) -> list[RecoveryWindow]:
     """A window for each group of snapshots that the segments connect."""
     windows: list[RecoveryWindow] = []
     for snapshot in sorted(snapshots):
         if windows and snapshot.moment.last <= windows[-1].end.last:
             windows[-1].snapshots.append(snapshot)
         else:
-            windows.append(RecoveryWindow(series, [snapshot], covering(pieces, snapshot.moment.last)))
+            windows.append(RecoveryWindow(series, [snapshot], covering(segments, snapshot.moment.last)))
     return windows

@@ -54,7 +54,7 @@ _log = Logger()
 _T = TypeVar("_T")
 
 
-async def found_or_join(
+async def bootstrap_or_join(
     config: Config,
     reactor: Reactor,
     client_tls: ClientContext | None,

@@ -85,7 +85,7 @@ class ApplyQueue:
     database: MemberDatabase
     sweeper: CompactionSweeper
     compactor: WALCompactor
-    reactions: MemberEvents
+    events: MemberEvents
     halt: Callable[[Failure], None]
 
     def __post_init__(self) -> None:
@@ -186,7 +186,7 @@ class ApplyQueue:
 
     def _apply_some(self) -> Steps[None] | None:
         """Apply entries for one slice. Returns what has to be done before the next ones; None if all are applied."""
-        applier, entries, reactions, timer = self.applier, self._entries, self.reactions, self.slicer.timer
+        applier, entries, events, timer = self.applier, self._entries, self.events, self.slicer.timer
         pause = None
         self.steps += 1
         began_s = timer()
@@ -195,7 +195,7 @@ class ApplyQueue:
             entry = entries.popleft()
             steps = self._apply(entry)
             if applier.applied_index == entry.index:
-                reactions.entry_applied(len(entry.data))
+                events.entry_applied(len(entry.data))
             if steps is not None and next(steps, _ENDED) is not _ENDED:
                 pause = steps
                 break
@@ -213,7 +213,7 @@ class ApplyQueue:
         if self._applied:
             self._count_applied()
         self.database.changed()
-        self.reactions.batch_applied(complete=complete)
+        self.events.batch_applied(complete=complete)
 
     def _apply(self, entry: Entry) -> Steps[None] | None:
         """Apply one entry and answer its waiter, or return the steps that do. Their first step waits for nothing."""
@@ -226,7 +226,7 @@ class ApplyQueue:
             applier.applied_index = entry.index
             if entry.term != applier.applied_term:
                 applier.applied_term = entry.term
-                self.reactions.term_began(entry.term)
+                self.events.term_began(entry.term)
             return None
         request: InternalRaftRequest | PutRequest | Transaction
         known = None if applier.is_restricted else self.waiting.decoded(entry.data)
@@ -273,7 +273,7 @@ class ApplyQueue:
             done = error
         applier.is_applying = False
         applier.applied_index, applier.applied_term = entry.index, entry.term
-        self.reactions.entry_applied(len(entry.data))
+        self.events.entry_applied(len(entry.data))
         if isinstance(done, KVError):
             self._refuse(request_id, kind, done)
         elif (answering := self._answer(request_id, kind, done)) is not None:
@@ -295,14 +295,14 @@ class ApplyQueue:
             return self._answer_later(request_id, revision, body) if request_id in self.waiting else None  # type: ignore[arg-type]
         waiting = self.waiting.take(request_id)
         if waiting is not None:
-            waiting.reply(self.header.field(revision, self.reactions.term) + body)
+            waiting.reply(self.header.field(revision, self.events.term) + body)
         return None
 
     def _answer_later(self, request_id: int, revision: int, body: Steps[list[bytes]]) -> Steps[None]:
         """Later entries wait for this, because a compaction could delete the rows that it reads."""
         yield
         self._notify(complete=False)
-        header = self.header.field(revision, self.reactions.term)
+        header = self.header.field(revision, self.events.term)
         try:
             parts = [header, *(yield from self._while_awaited(request_id, body))]
         except BackendError as error:  # such as a full disk, on which the index by key cannot be completed
@@ -365,7 +365,7 @@ class ApplyQueue:
             yield self.database.flush()  # or the entry's last step would have to merge its records with all these
         event = yield from applier.apply_large_v2(request)
         applier.applied_index, applier.applied_term = entry.index, entry.term
-        self.reactions.entry_applied(len(entry.data))
+        self.events.entry_applied(len(entry.data))
         yield from self._answer_v2(request.ID, kind, event) or ()
 
     def _answer_v2(self, request_id: int, kind: ApplyLabels, event: V2Event | None) -> Steps[None] | None:
@@ -401,7 +401,7 @@ class ApplyQueue:
             if waiting is not None:
                 waiting.fail(error)
         else:
-            self.reactions.member_changed(change)
+            self.events.member_changed(change)
             if waiting is not None:
                 waiting.reply(b"")
 

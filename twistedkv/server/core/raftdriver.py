@@ -51,7 +51,7 @@ class RaftDriver:
     reads: ReadIndexQueue
     apply_queue: ApplyQueue
     installer: SnapshotInstaller
-    reactions: MemberEvents
+    events: MemberEvents
     watchdog: Watchdog
     clients: ClientActivity
     write_batch: WriteBatch
@@ -86,7 +86,7 @@ class RaftDriver:
     def tick(self) -> None:
         """Advance the Raft clock by one tick."""
         self.watchdog.tick()
-        self.reactions.tick()
+        self.events.tick()
         self.clients.tick()
         self._is_upkeep_due = True
         if self._ownership is not None and not self._ownership.is_certain:
@@ -177,7 +177,7 @@ class RaftDriver:
         """Report membership changes to Raft. This must happen before ``advance()`` and before they are applied."""
         for entry in committed:
             if entry.type is not EntryType.NORMAL:
-                self.reactions.members_committed()
+                self.events.members_committed()
                 self.replication.members_committed(entry)
 
     def _durable(self, ready: Ready) -> None:
@@ -239,13 +239,13 @@ class RaftDriver:
             self.reads.leader_changed()
             self.proposals.leader_began()
             _log.info("member {leader:x} is the leader of term {term}", leader=state.leader, term=self.node.term)
-        self.reactions.role_changed(state)
+        self.events.role_changed(state)
         self._is_upkeep_due = True
 
     async def _install(self, ready: Ready, snapshot: Snapshot) -> None:
         """Replace the state with a snapshot. No batches are processed until this is done."""
         try:
-            await self.installer.install(ready, snapshot, self.reactions.restored)
+            await self.installer.install(ready, snapshot, self.events.restored)
         except (BackendError, KVError):
             if self.life.stopped:
                 return

@@ -54,7 +54,7 @@ POLL_S = 0.02  # between two measurements of the unread responses
 # A client is too slow if it reads less than this part of its responses in so many measurements, because it would need
 # more than a minute for them. Measurements are counted instead of seconds: a member that pauses must not blame clients.
 MIN_READ_FRACTION = 1 / 30
-PACE_POLLS = 100
+READ_RATE_POLLS = 100
 
 _CALL_BYTES: Final = 2_000  # memory of a call, without its request
 _REQUEST_COPIES: Final = 4  # a request is held as it came and decoded, which takes several times as much
@@ -403,7 +403,7 @@ class ReadPool:
             if call.waits_for_client:
                 unread_bytes += unsent_bytes
         connection.polls += 1
-        if connection.polls >= PACE_POLLS or not unread_bytes:
+        if connection.polls >= READ_RATE_POLLS or not unread_bytes:
             connection.is_too_slow = connection.read_bytes < unread_bytes * MIN_READ_FRACTION
             connection.polls = 0
             connection.read_bytes = 0

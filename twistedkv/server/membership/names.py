@@ -25,9 +25,9 @@ def members_named(membership: Membership, name: str) -> list[MemberInfo]:
 class InvitedNames:
     """Reserves member names for invitations. Propose the records that a method returns without waiting in between."""
 
-    def __init__(self, *, membership: Membership, register: CertificateRegistry) -> None:
+    def __init__(self, *, membership: Membership, registry: CertificateRegistry) -> None:
         self._membership = membership
-        self._registry = register
+        self._registry = registry
 
     def check_unpublished(self, name: str) -> None:
         """Raise an RPCError if a member runs under this name."""

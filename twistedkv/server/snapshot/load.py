@@ -69,7 +69,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     last_time = backend.last_time() if isinstance(backend, TimedBackend) else None
     try:
         directory = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
-        register = CertificateRegistry(cluster)
+        registry = CertificateRegistry(cluster)
         quotas = QuotaStore(cluster)
     except (ValueError, DecodeError) as error:
         raise DamagedError(f"the database is damaged: {error}") from error
@@ -85,14 +85,14 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
             store.record, *(backend.records(bucket) for bucket in (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES))
         ),
         check_known(int(cluster.get(FEATURE_LEVEL, b"%d" % FIRST_LEVEL))),
-        register,
+        registry,
         quotas,
         meta,
         last_time.second if last_time else 0,
     )
 
 
-def examine_snapshot(snapshot: Snapshot, path: Path, crc32c: int | None) -> Steps[None]:
+def check_snapshot_file(snapshot: Snapshot, path: Path, crc32c: int | None) -> Steps[None]:
     """Check a received snapshot by reading all of it, in steps.
 
     Args:
@@ -116,7 +116,7 @@ def read_snapshot(path: Path, snapshot: Snapshot, marks: Mapping[bytes, bytes]) 
     that use both would mix two states.
 
     Raises:
-        SnapshotDamagedError, OSError: see :func:`examine_snapshot`; also while iterating.
+        SnapshotDamagedError, OSError: see :func:`check_snapshot_file`; also while iterating.
     """
     with open_content(path) as file:
         yield SnapshotReader(_Content(file), snapshot.meta, snapshot.data).batches(marks)

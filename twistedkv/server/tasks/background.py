@@ -58,7 +58,7 @@ class BackgroundTasks(MultiService):
             applier=applier,
             cluster=cluster,
             node=node,
-            observe_leader=member.reactions.observe_leader,
+            observe_leader=member.events.observe_leader,
             proposer=proposer,
             reads=reads,
             clock=clock,
@@ -142,15 +142,15 @@ class DataTasks(NamedTuple):
 
 
 def data_tasks(
-    member: Member, *, new_worker: Callable[[str], StorageWorker], new_place: Callable[[Config], BackupStore]
+    member: Member, *, new_worker: Callable[[str], StorageWorker], new_store: Callable[[Config], BackupStore]
 ) -> DataTasks:
     """Create the tasks for encryption and backups. Each gets its own thread and connection to the backup store."""
     config = member.config
     backup = shipping = trust = encryption = None
     if config.backup_dir:
-        backup = _auto_backup(member, new_place(config), new_worker("backup"))
-        shipping = _shipper(member, new_place(config), new_worker("shipping"), check_snapshot=backup.check_changes)
-        trust = _trust_backup(member, new_place(config), new_worker("trust"))
+        backup = _auto_backup(member, new_store(config), new_worker("backup"))
+        shipping = _shipper(member, new_store(config), new_worker("shipping"), check_snapshot=backup.check_changes)
+        trust = _trust_backup(member, new_store(config), new_worker("trust"))
     backend = member.state.database.backend
     if isinstance(backend, EncryptedBackend):
         on_changed = backup.key_changed if backup is not None else lambda key: None
@@ -191,7 +191,7 @@ def _shipper(
         reads=requests.reads,
         times=state.database.times,
         clock=member.reactor,
-        observe_batches=member.reactions.observe_batches,
+        observe_batches=member.events.observe_batches,
         begin_series=partial(propose_level, state.applier, requests.proposer, random=random, new_series=True),
         check_snapshot=check_snapshot,
     )

@@ -67,16 +67,16 @@ class PermissionChecker:
 
     def lease(self, caller: Caller, lease_id: int) -> None:
         """Changing a lease needs WRITE on all attached keys."""
-        for key in self.doubtful_keys(caller, lease_id, write=True):
+        for key in self.keys_to_check(caller, lease_id, write=True):
             self.store.check_write(caller, key)
 
     def lease_keys(self, caller: Caller, lease_ids: Iterable[int]) -> None:
         """Learning which keys a lease has, or which leases there are, needs READ on all attached keys."""
         for lease_id in lease_ids:
-            for key in self.doubtful_keys(caller, lease_id, write=False):
+            for key in self.keys_to_check(caller, lease_id, write=False):
                 self.store.check_read(caller, key)
 
-    def doubtful_keys(self, caller: Caller, lease_id: int, *, write: bool) -> Collection[bytes]:
+    def keys_to_check(self, caller: Caller, lease_id: int, *, write: bool) -> Collection[bytes]:
         """The keys of a lease that have to be checked one by one; none if one permitted range has them all."""
         if lease_id not in self._lessor or self.store.is_admin(caller):
             return ()

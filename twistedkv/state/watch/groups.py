@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from twistedkv.scheduling.slices import Steps
 from twistedkv.state.watch.budget import SliceBudget
 from twistedkv.state.watch.events import EncodedResponse, EventList, WatchOptions
-from twistedkv.state.watch.ranges import RangeIndex, places_in
+from twistedkv.state.watch.ranges import RangeIndex, positions_in
 from twistedkv.storage.mvcc.chunks import EvictedValue
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
@@ -152,7 +152,7 @@ class WatchGroups:
             keys = part.deleted_keys[first : first + max(1, budget.size.items // lookup_items)]
             for group in self.by_range.near(keys):
                 options = group.options
-                places = places_in(keys, options.key, options.range_end)
+                places = positions_in(keys, options.key, options.range_end)
                 if places and options.deletes:
                     changes = changes or part.make()
                     run = changes[first + places.start : first + places.stop]

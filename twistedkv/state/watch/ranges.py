@@ -111,7 +111,7 @@ class RangeIndex(Generic[T]):
         return self._others.setdefault(common, {}), key[:common], (key, range_end, item)
 
 
-def places_in(keys: Sequence[bytes], key: bytes, range_end: bytes) -> range:
+def positions_in(keys: Sequence[bytes], key: bytes, range_end: bytes) -> range:
     """The positions of those ascending keys that are in a range."""
     end = len(keys) if range_end == FROM_KEY else bisect_left(keys, range_end or key + b"\0")
     return range(bisect_left(keys, key), end)

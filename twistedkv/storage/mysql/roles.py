@@ -59,7 +59,7 @@ class MySQLHosts:
         self._lock = lock
         self._heartbeats = heartbeats
 
-    def look(self, address: str) -> ServerStatus:
+    def probe(self, address: str) -> ServerStatus:
         with closing(MySQLSession(self._location, *self.servers[address])) as session:
             session.start()
             session.limit_answers(CONNECT_S)

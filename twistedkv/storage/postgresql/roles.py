@@ -78,14 +78,14 @@ class PostgreSQLHosts:
             Event().wait(pause_s)
         return connect()
 
-    def look(self, address: str) -> ServerStatus:
+    def probe(self, address: str) -> ServerStatus:
         parameters = {**self.parameters[address], "target_session_attrs": "any"}
         with closing(self.when_free(lambda: libpq.connect(parameters, None))) as session:
             limit = Timer(PROBE_TIMEOUT_S, session.abort)
             limit.daemon = True
             limit.start()
             try:
-                return _Probe(session, self._schema).look(address)
+                return _Probe(session, self._schema).probe(address)
             finally:
                 limit.cancel()
 
@@ -112,7 +112,7 @@ class _Probe:
         self._session = session
         self._schema = schema
 
-    def look(self, address: str) -> ServerStatus:
+    def probe(self, address: str) -> ServerStatus:
         self._session.autocommit = True
         ((server, read_only),) = self._execute(_ROLE).fetchall()
         mark = self._value(b"", f"SELECT value FROM bucket_meta WHERE key = decode('{MARK.hex()}', 'hex')")

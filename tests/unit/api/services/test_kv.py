@@ -54,7 +54,7 @@ class TimeoutTests(SynchronousTestCase):
         self.assertEqual(member.answer("Range", pb.RangeRequest(key=b"k", serializable=True)).count, 0)
         for elapsed_s, error in ((5.9, type(None)), (0.2, RequestTimeoutError)):
             member.clock.advance(elapsed_s)
-            member.member.reactions.tick()
+            member.member.events.tick()
             self.assertEqual([type(call.error) for call in calls], [error] * len(calls))
 
 

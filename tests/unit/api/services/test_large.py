@@ -215,7 +215,7 @@ class AtomicityTests(LargeCase):
         self.member.member.state.database.flush()
         trash = self.member.store.trash
         count = len(trash)
-        self.member.member.reactions.tick()
+        self.member.member.events.tick()
         self.assertTrue(count >= len(trash) > 0)
         self.member.clock.pump([TURN_S] * (count + 1))
         self.assertEqual(trash, [])

@@ -280,7 +280,7 @@ class TransportTests(ReaderCase):
         self.start()
         self.put(LAST, bytes(1_100_000))
         self.patch(readmemory, "LARGE_READS_BYTES", 1_500_000)
-        self.patch(readmemory, "PACE_POLLS", 3)
+        self.patch(readmemory, "READ_RATE_POLLS", 3)
         self.table = MethodTable(self.member.methods.values())
 
     def check_room_is_made(self) -> None:

@@ -12,13 +12,13 @@ from zope.interface.verify import verifyObject
 
 from twistedkv import plugins
 from twistedkv.app.data.urls import (
+    canonical_storage,
     former_storage,
     keeps_data,
     open_backend,
     record_storage,
     recorded_storage,
     shown_storage,
-    storage_place,
     without_password,
 )
 from twistedkv.plugins.memory import memory
@@ -269,7 +269,7 @@ class ThirdPartyTests(SynchronousTestCase):
         self.install("other = other_storage:plugin\nbroken = no_such_module:plugin", other_storage=PLUGIN)
         for scheme in ("other", "broken", "unknown"):
             url = f"{scheme}://me:secret@db/kv?token=secret&mode=fast"
-            self.assertEqual(storage_place(url), f"{scheme}://db/kv")
+            self.assertEqual(canonical_storage(url), f"{scheme}://db/kv")
             self.assertEqual(shown_storage(url), (f"{scheme}://me@db/kv?mode=fast", False))
 
     def test_unknown_scheme_names_entry_points(self) -> None:

@@ -23,8 +23,8 @@ class ProbesTests(SynchronousTestCase):
         config = load_config({"listen-metrics-urls": "http://127.0.0.1:2381"}, {})
         tls = ServerContext(tls_for_clients(config), reactor)
         self.ports = ClientPorts(config, reactor, WriteBatch(reactor), tls, float, on_client=lambda _: None)
-        self.healing = RepairTracker(reactor.seconds)
-        self.probes = ProbesService(self.healing, self.ports, Counts())
+        self.repair = RepairTracker(reactor.seconds)
+        self.probes = ProbesService(self.repair, self.ports, Counts())
         self.probes.startService()
 
     def opened(self) -> list[int]:
@@ -32,10 +32,10 @@ class ProbesTests(SynchronousTestCase):
 
     def test_only_while_healing(self) -> None:
         """An ordinary start opens nothing early, and a healing only the metrics port."""
-        self.probes.open_if_healing()
+        self.probes.open_if_repairing()
         self.assertEqual(self.opened(), [])
-        self.healing.suspect("damage")
-        self.probes.open_if_healing()
+        self.repair.suspect("damage")
+        self.probes.open_if_repairing()
         self.assertEqual(self.opened(), [2381])
 
     def test_port_in_use(self) -> None:
@@ -45,8 +45,8 @@ class ProbesTests(SynchronousTestCase):
             raise CannotListenError("127.0.0.1", 2381, OSError("in use"))
 
         patch = self.patch(self.reactor, "listenTCP", refuse)
-        self.healing.suspect("damage")
-        self.probes.open_if_healing()
+        self.repair.suspect("damage")
+        self.probes.open_if_repairing()
         patch.restore()
         self.ports.serve_monitoring(HTTPSite(None, float), Counts())
         self.assertEqual(self.opened(), [2381])

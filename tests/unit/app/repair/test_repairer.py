@@ -15,7 +15,7 @@ from tests.support.healing import SHORT_LOG, HealingCase, Machine
 from tests.support.station import HeldWorker
 from tests.support.workers import InlineWorker
 from twistedkv.app.repair import repairer, state
-from twistedkv.app.repair.marker import NOTE_NAME
+from twistedkv.app.repair.marker import MARKER_NAME
 from twistedkv.raft import learnersnapshot
 from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.server.snapshot.sender import SNAPSHOT_RETRY_S, OutgoingSnapshots
@@ -46,7 +46,7 @@ class PassingErrorTests(HealingCase):
             self.outlast(machines, MALFORMED, seconds)
         self.assertEqual([machine.replacements for machine in machines], [0, 0, 0])
         self.assertTrue(self.has_logged("tkv snapshot restore"))
-        self.assertFalse((machines[0].config.data_dir / NOTE_NAME).exists())
+        self.assertFalse((machines[0].config.data_dir / MARKER_NAME).exists())
 
     def test_single_member(self) -> None:
         """It outlasts wrong bytes, a disk that does not read, and an outage that begins during the examination."""
@@ -368,7 +368,7 @@ class FileTests(HealingCase):
         for machine in machines:
             flip_text(machine.kept[1], b"value/7;")
             machine.file.unlink()
-            (machine.config.data_dir / NOTE_NAME).write_bytes(b"")
+            (machine.config.data_dir / MARKER_NAME).write_bytes(b"")
             machine.service.startService()
         self.assert_whole()
         self.assertEqual([path.name[-2:] for path in machines[0].kept], ["2Z", "3Z"])

@@ -64,7 +64,7 @@ class RotationTests(KeeperCase):
         return running
 
     def assert_replaced(self) -> None:
-        self.assertEqual(self.register.authority.stage, pb.STEADY)
+        self.assertEqual(self.registry.authority.stage, pb.STEADY)
         self.until_stage(pb.STEADY)
         (new,) = self.files[1].authorities()
         self.assertNotIn(new, self.old)
@@ -72,7 +72,7 @@ class RotationTests(KeeperCase):
     def test_asks_once(self) -> None:
         """The user is asked once, while both CAs are trusted. Without a terminal, no line is printed twice."""
         asked_in = []
-        self.successResultOf(self.rotate(confirm=lambda: asked_in.append(self.register.authority.stage)))
+        self.successResultOf(self.rotate(confirm=lambda: asked_in.append(self.registry.authority.stage)))
         self.assert_replaced()
         self.assertEqual(asked_in, [pb.CLIENTS])
         lines = self.output.getvalue().splitlines()
@@ -95,11 +95,11 @@ class RotationTests(KeeperCase):
         """After its timeout the command names a client with the old CA, and succeeds once that has renewed."""
         shop = self.user("shop")
         self.assertIn("shop", str(self.failureResultOf(self.rotate(), CommandError).value))
-        self.assertFalse(self.register.authority.finishes)
+        self.assertFalse(self.registry.authority.finishes)
         self.renewed(shop)
         self.successResultOf(self.rotate())
         self.assert_replaced()
-        self.assertEqual(self.register.revoked, set())
+        self.assertEqual(self.registry.revoked, set())
 
     def test_force_after_finish(self) -> None:
         """``--force`` also ends a replacement that an earlier command has told to finish, and revokes who is late."""
@@ -108,4 +108,4 @@ class RotationTests(KeeperCase):
         self.answer("Rotate", pb.RotateRequest(finishes=True))
         self.successResultOf(self.rotate(is_forced=True))
         self.assert_replaced()
-        self.assertEqual(self.register.revoked, {id_of(shop)})
+        self.assertEqual(self.registry.revoked, {id_of(shop)})

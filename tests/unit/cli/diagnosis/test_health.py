@@ -57,7 +57,7 @@ class HealthTests(SynchronousTestCase):
 
     def examine(self, silent):
         facts = ClusterFacts(datetime.now(UTC), [member(1), silent, member(3)], unreachable={_B: silent.error})
-        return self.lines(health.examine_with_health(self.channel, facts))
+        return self.lines(health.diagnose_with_health(self.channel, facts))
 
     def list_members(self):
         members = [{"name": name, "clientURLs": [url.text]} for name, url in zip("abc", (_A, _B, _C), strict=True)]

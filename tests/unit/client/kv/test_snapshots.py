@@ -9,7 +9,7 @@ from typing import Any, cast
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.client.kv.snapshots import checked_pieces
+from twistedkv.client.kv.snapshots import checked_chunks
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.rpc_pb2 import SnapshotRequest, SnapshotResponse
 
@@ -30,7 +30,7 @@ class _Download:
 
 async def read(*pieces: bytes) -> bytes:
     """Read a snapshot that arrives in these pieces."""
-    return b"".join([each.blob async for each in checked_pieces(cast(Any, _Download(*pieces)))])
+    return b"".join([each.blob async for each in checked_chunks(cast(Any, _Download(*pieces)))])
 
 
 class DigestTests(SynchronousTestCase):

@@ -13,7 +13,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.services import QUICK, Threads
 from twistedkv.errors import RPCError, TooManyRequestsError
-from twistedkv.server.auth.passwords import MAX_AT_ONCE, MAX_QUEUED, MAX_WAITING_BYTES, PasswordHasher, patient_threads
+from twistedkv.server.auth.passwords import (
+    MAX_AT_ONCE,
+    MAX_QUEUED,
+    MAX_WAITING_BYTES,
+    PasswordHasher,
+    low_priority_threads,
+)
 
 HANG_S = 30
 # of "pw", made by etcd 3.5.1
@@ -23,7 +29,7 @@ _OF_ETCD = "$2a$10$eFe.UL344mg4pn59TxjzrucRpvPpqHGF8mgLZS0ry5XeOVRd2eeLK"
 class ThreadTests(SynchronousTestCase):
     def priority_of_worker(self) -> int:
         """The niceness of a thread that checks passwords."""
-        pool = patient_threads()
+        pool = low_priority_threads()
         pool.start()
         self.addCleanup(pool.stop)
         found = Queue[int]()

@@ -115,7 +115,7 @@ class ShippingCase(WiredCase):
     def spans(self) -> list[dict]:
         return json.loads(self.tkv("list", "-w", "json").stdout)
 
-    def pieces(self) -> list[Path]:
+    def segments(self) -> list[Path]:
         return sorted(self.place.glob("changes/*/0*.gz"))
 
     def put(self, count: int = 1, wait_s: float = 0.0) -> None:

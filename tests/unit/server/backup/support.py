@@ -50,5 +50,5 @@ def tasks_of(station: Station, place: BackupStore | None = None) -> DataTasks:
     return data_tasks(
         station.member,
         new_worker=lambda _: HeldWorker(),
-        new_place=lambda config: place or open_store(config.backup_dir),
+        new_store=lambda config: place or open_store(config.backup_dir),
     )

@@ -30,8 +30,8 @@ class BacklogTests(SynchronousTestCase):
     def indexes(self) -> list[int]:
         return [each for each in range(self.last + 2) if self.backlog.entry_at(each) is not None]
 
-    def write(self, piece_bytes: int = LIMIT_BYTES, before: int | None = None) -> list[int]:
-        with self.backlog.writing(piece_bytes, before) as batches:
+    def write(self, segment_bytes: int = LIMIT_BYTES, before: int | None = None) -> list[int]:
+        with self.backlog.writing(segment_bytes, before) as batches:
             return [entry.index for batch in batches for entry in batch.entries]
 
     def test_forgetting(self) -> None:
@@ -47,8 +47,8 @@ class BacklogTests(SynchronousTestCase):
         self.add(7)
         self.last += 5
         self.add(1)
-        pieces = [self.write(piece_bytes=2500), self.write(before=6), self.write(), self.write()]
-        self.assertEqual(pieces, [[1, 2, 3], [4, 5], [6, 7], [13]])
+        segments = [self.write(segment_bytes=2500), self.write(before=6), self.write(), self.write()]
+        self.assertEqual(segments, [[1, 2, 3], [4, 5], [6, 7], [13]])
 
     def test_a_failed_write(self) -> None:
         """Its entries stay."""

@@ -27,12 +27,12 @@ class LocationTests(SynchronousTestCase):
 
     def meanings(self, url: str) -> list[str]:
         """The name of the single snapshot, or an empty one for a place: without and with an option such as --at."""
-        return [locate(url, wants_place=each).name for each in (False, True)]
+        return [locate(url, wants_store=each).name for each in (False, True)]
 
     def test_paths(self) -> None:
         """Only a directory is a place, whatever its name."""
         directory = Path(self.mktemp() + ".db")
-        self.assertIsNone(locate(str(directory), wants_place=True))
+        self.assertIsNone(locate(str(directory), wants_store=True))
         directory.mkdir()
         self.assertEqual(self.meanings(str(directory)), ["", ""])
 
@@ -48,13 +48,13 @@ class LocationTests(SynchronousTestCase):
         for url in ("s3://b/etcd.db", "s3://b/a/etcd.gz"):
             self.add_backup(url)
             self.assertEqual(self.meanings(url), ["", ""], url)
-            self.assertIs(locate(url, wants_place=False).place, self.place(url))
+            self.assertIs(locate(url, wants_store=False).place, self.place(url))
 
     def test_an_object(self) -> None:
         """It is a single snapshot, also for a command that needs a place, which then refuses it."""
         self.place("s3://b/a").objects["etcd.db"] = b""
         self.assertEqual(self.meanings("s3://b/a/etcd.db"), ["etcd.db", "etcd.db"])
-        self.assertIs(locate("s3://b/a/etcd.db", wants_place=False).place, self.place("s3://b/a"))
+        self.assertIs(locate("s3://b/a/etcd.db", wants_store=False).place, self.place("s3://b/a"))
 
     def test_neither_or_both(self) -> None:
         """The options of the command decide."""
@@ -66,5 +66,5 @@ class LocationTests(SynchronousTestCase):
     def test_a_bucket_that_cannot_be_listed(self) -> None:
         """A single snapshot needs no listing. A command that needs a place gets the reason."""
         self.place("s3://b").is_down = True
-        self.assertEqual(locate("s3://b/etcd.db", wants_place=False).name, "etcd.db")
-        self.assertRaises(BackupError, locate, "s3://b/etcd.db", wants_place=True)
+        self.assertEqual(locate("s3://b/etcd.db", wants_store=False).name, "etcd.db")
+        self.assertRaises(BackupError, locate, "s3://b/etcd.db", wants_store=True)

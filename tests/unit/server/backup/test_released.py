@@ -18,7 +18,7 @@ from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.load import load_config
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import PendingSnapshot, folder_of
-from twistedkv.server.backup.segments import AppliedBatch, read_piece, write_piece
+from twistedkv.server.backup.segments import AppliedBatch, read_segment, write_segment
 from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.storage.backend import MAX_MAIN, last_of
 from twistedkv.storage.memory import MemoryBackend
@@ -54,14 +54,14 @@ class ReleasedTests(SynchronousTestCase):
     def test_pieces_are_written_alike(self) -> None:
         """Names and content are equal. The compressed bytes may differ, because they depend on the version of zlib."""
         ours = MemoryPlace()
-        pieces = self.archive.changes(SERIES).pieces
-        self.assertEqual(len(pieces), 3)
-        for piece in pieces:
-            content = read_piece(self.archive, SERIES, piece)
+        segments = self.archive.changes(SERIES).segments
+        self.assertEqual(len(segments), 3)
+        for piece in segments:
+            content = read_segment(self.archive, SERIES, piece)
             batches = [
                 AppliedBatch([each.entry], each.time_ms, each.is_exact, piece.revision) for each in content.changes
             ]
-            write_piece(BackupArchive(ours, None), batches, series=SERIES, member_id=1, options=content.options)
+            write_segment(BackupArchive(ours, None), batches, series=SERIES, member_id=1, options=content.options)
             name = folder_of(SERIES) + piece.name
             self.assertEqual(gzip.decompress(ours.objects[name]), gzip.decompress(self.place.objects[name]))
 

@@ -12,7 +12,7 @@ from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import PendingSnapshot, SeriesLink
 from twistedkv.server.backup.restoreplan import AmbiguousError, choose, newest_snapshot
-from twistedkv.server.backup.segments import AppliedBatch, options_of, write_link, write_piece
+from twistedkv.server.backup.segments import AppliedBatch, options_of, write_link, write_segment
 from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import RestoreTarget
 
@@ -43,7 +43,7 @@ class ChoiceCase(SynchronousTestCase):
         for second in seconds:
             index = self.last[series] = self.last[series] + 1
             batches.append(AppliedBatch([Entry(1, index, b"")], at(second).time_ms, is_exact, index))
-        write_piece(self.archive, batches, series=series, member_id=1, options=OPTIONS)
+        write_segment(self.archive, batches, series=series, member_id=1, options=OPTIONS)
 
 
 class TimeTests(ChoiceCase):
@@ -164,7 +164,7 @@ class SeriesTests(ChoiceCase):
         self.assertEqual([each.series for each in choose(self.archive, RestoreTarget(revision=3)).others], [B])
         self.piece(110, 120, 130, series=B)
         self.assertEqual(self.meant(RestoreTarget()), [A, B])
-        self.assertEqual(choose(self.archive, RestoreTarget(), A).pieces[-1].last, 3)
+        self.assertEqual(choose(self.archive, RestoreTarget(), A).segments[-1].last, 3)
 
     def test_one_restore_after_the_other(self) -> None:
         """Each series has its time, and the last one has the newest moment."""
@@ -210,5 +210,5 @@ class CopyTests(ChoiceCase):
         self.assertEqual(choose(self.archive, RestoreTarget()).snapshot.backup.name, name)
         self.place.objects[name.removesuffix(".gz")] = b""
         plan = choose(self.archive, RestoreTarget())
-        self.assertEqual((plan.snapshot.backup.name + ".gz", len(plan.pieces)), (name, 1))
+        self.assertEqual((plan.snapshot.backup.name + ".gz", len(plan.segments)), (name, 1))
         self.assertEqual(len(self.archive.backups()), 1)

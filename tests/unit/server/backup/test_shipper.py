@@ -61,10 +61,10 @@ class ShippingTests(ShippingCase):
         """Only the leader writes pieces, and none without changes. If it dies, its changes arrive within 15 s."""
         leader = self.started()
         self.put(3, 30.0)
-        before = self.pieces()
+        before = self.segments()
         self.assertEqual({each.stem.rpartition("-")[2] for each in before}, {f"{leader.member_id:x}"})
         self.run_for(30.0)
-        self.assertEqual(self.pieces(), before)
+        self.assertEqual(self.segments(), before)
         self.put(1, 1.0)
         state = self.state()
         for station in (leader, self.followers()[0]):  # the last member has no leader
@@ -93,7 +93,7 @@ class ShippingTests(ShippingCase):
         self.put(1, 11.0)
         self.put(1, 11.0)
         self.put(1, 11.0)
-        *_, other, piece, _ = self.pieces()
+        *_, other, piece, _ = self.segments()
         content = piece.read_bytes()
         flipped = content[:-12] + bytes([content[-12] ^ 1]) + content[-11:]
         for damaged in (flipped, content[:-1], content[: content.rindex(b"\x1f\x8b\x08")], other.read_bytes(), b""):
@@ -317,7 +317,7 @@ class ShippingTests(ShippingCase):
         self.done(leader.propose(InternalRaftRequest(authenticate={"name": "root", "simple_token": "the-token"})))
         self.done(leader.put(b"k", b"\xa2\x3f looks like a login"))
         self.run_for(11.0)
-        content = b"".join(gzip.decompress(each.read_bytes()) for each in self.pieces())
+        content = b"".join(gzip.decompress(each.read_bytes()) for each in self.segments())
         self.assertEqual((b"the-token" in content, b"like a login" in content), (False, True))
 
     def test_snapshots_of_an_earlier_release(self) -> None:
@@ -345,7 +345,7 @@ class MemoryPlaceTests(WiredCase):
     def setUp(self) -> None:
         super().setUp()
         self.patch(backlog, "MAX_BYTES", 20_000)
-        self.patch(shipper, "PIECE_BYTES", 4_000)
+        self.patch(shipper, "SEGMENT_BYTES", 4_000)
         self.place = MemoryPlace()
         self.archive = BackupArchive(self.place, None)
         self.cluster(1, backup_dir="unused", **OPTIONS)

@@ -43,7 +43,7 @@ class TrustBackupTests(WiredCase):
         return read_trust(self.archive, file)
 
     def revoke(self, key: str) -> None:
-        self.done(self.alone.propose(self.alone.member.state.applier.register.entry([revocation(Issued(key=key))])))
+        self.done(self.alone.propose(self.alone.member.state.applier.registry.entry([revocation(Issued(key=key))])))
 
     def revoked(self) -> set[str]:
         return {each.issued.key for each in self.stored().records.values() if each.issued.is_revoked}
@@ -97,7 +97,7 @@ class TrustBackupTests(WiredCase):
 
     def test_file_that_was_deleted(self) -> None:
         """It is written again."""
-        self.patch(trust, "LOOK_S", SOON_S)
+        self.patch(trust, "RECHECK_S", SOON_S)
         self.place.objects.clear()
         self.run_for(2 * SOON_S)
         self.assertEqual(self.revoked(), set())

@@ -27,7 +27,7 @@ from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
 from twistedkv.raft.messages import HardState
-from twistedkv.server.bootstrap.firststart import ANSWER_TIMEOUT_S, create_wal, force_alone, found_or_join
+from twistedkv.server.bootstrap.firststart import ANSWER_TIMEOUT_S, bootstrap_or_join, create_wal, force_alone
 from twistedkv.server.bootstrap.plan import BootstrapError, BootstrapPlan, new_cluster
 from twistedkv.state.cluster.members import MemberInfo, cluster_id, member_id
 from twistedkv.storage.wal.directory import WALDirectory
@@ -68,7 +68,7 @@ class _Case(SynchronousTestCase):
         return load_config(flags, {})
 
     def found(self, config: Config, **arguments: Any) -> Deferred[BootstrapPlan]:
-        return Deferred.fromCoroutine(found_or_join(config, self.network.reactor, self.network.tls[1], **arguments))
+        return Deferred.fromCoroutine(bootstrap_or_join(config, self.network.reactor, self.network.tls[1], **arguments))
 
     def serve(
         self,

@@ -132,7 +132,7 @@ class ApplyingTests(SynchronousTestCase):
             database=self.database,
             sweeper=self.sweeper,
             compactor=SimpleNamespace(behind=False),  # type: ignore[arg-type]
-            reactions=self.listener,
+            events=self.listener,
             halt=self.failures.append,
         )
         self.next = 1

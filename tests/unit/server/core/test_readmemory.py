@@ -13,7 +13,7 @@ from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.rpc import CallPeer, ServerMethod
 from twistedkv.scheduling.fairness import ConnectionClient
 from twistedkv.server.core import readmemory
-from twistedkv.server.core.readmemory import CONNECTION_READS, PACE_POLLS, POLL_S, ReadMemory, ReadReservation
+from twistedkv.server.core.readmemory import CONNECTION_READS, POLL_S, READ_RATE_POLLS, ReadMemory, ReadReservation
 
 MIB = 1 << 20
 METHOD = ServerMethod(RANGE, lambda call: None)
@@ -87,7 +87,7 @@ class ReadMemoryTests(SynchronousTestCase):
         peer = connection()
         unread = [self.respond(self.reserve(15 * MIB, peer)) for _ in range(3)]
         waiting = self.reserve(15 * MIB, peer)
-        self.poll(3 * PACE_POLLS)
+        self.poll(3 * READ_RATE_POLLS)
         self.assertEqual(
             [runs(waiting), runs(self.reserve(150 * MIB)), runs(self.reserve(1, peer))], [False, True, True]
         )
@@ -102,7 +102,7 @@ class ReadMemoryTests(SynchronousTestCase):
             self.respond(self.reserve(each * MIB)).call for each in (120, 110, 100, 20)
         )
         waiting = self.reserve(300 * MIB)
-        for _ in range(PACE_POLLS):
+        for _ in range(READ_RATE_POLLS):
             self.assertFalse(runs(waiting))
             steady.unread_bytes -= 50_000
             trickling.unread_bytes -= 1
@@ -115,7 +115,7 @@ class ReadMemoryTests(SynchronousTestCase):
         self.patch(SlowCall, "waits_for_client", False)
         unread = [self.respond(self.reserve(200 * MIB)) for _ in range(2)]
         waiting = self.reserve(200 * MIB)
-        self.poll(3 * PACE_POLLS)
+        self.poll(3 * READ_RATE_POLLS)
         self.assertEqual([runs(waiting), *(bool(each.call.unread_bytes) for each in unread)], [False, True, True])
 
     def test_too_many_waiting_reads(self) -> None:

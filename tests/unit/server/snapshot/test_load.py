@@ -22,7 +22,7 @@ from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import database
 from twistedkv.server.etcdfiles.database import TIMES, EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.writer import StateCopy
-from twistedkv.server.snapshot.load import TAKEOVER_CHECK_ROWS, examine_snapshot, load_state
+from twistedkv.server.snapshot.load import TAKEOVER_CHECK_ROWS, check_snapshot_file, load_state
 from twistedkv.state.apply import CLUSTER_VERSION, Applier
 from twistedkv.state.cluster.members import bootstrap_changes
 from twistedkv.state.v2.clusternodes import read_cluster
@@ -63,7 +63,7 @@ class RoundTripTests(SynchronousTestCase):
             applier.v2.hub,
         )
         snapshot, crc32c = leader.snapshot(self.path)
-        at_once(examine_snapshot(snapshot, self.path, crc32c))
+        at_once(check_snapshot_file(snapshot, self.path, crc32c))
         follower.install(self.path, snapshot)
         self.assertEqual(follower.state(), leader.state())
         done = len(leader.answers), len(follower.answers)
@@ -196,25 +196,29 @@ class FileTests(SynchronousTestCase):
 
     def refusal(self, crc32c: int | None = None) -> str:
         """The error message for a file."""
-        return str(self.assertRaises(SnapshotDamagedError, at_once, examine_snapshot(self.message, self.path, crc32c)))
+        return str(
+            self.assertRaises(SnapshotDamagedError, at_once, check_snapshot_file(self.message, self.path, crc32c))
+        )
 
     def test_a_good_one(self) -> None:
         """A valid file is accepted with and without a checksum."""
-        at_once(examine_snapshot(self.message, self.path, self.crc32c))
-        at_once(examine_snapshot(self.message, self.path, None))
+        at_once(check_snapshot_file(self.message, self.path, self.crc32c))
+        at_once(check_snapshot_file(self.message, self.path, None))
 
     def test_a_changed_value(self) -> None:
         """The checksum detects changed values, which the other checks cannot."""
         data = bytearray(self.path.read_bytes())
         data[data.index(bytes(900)) + 100] = 1
         self.path.write_bytes(data)
-        at_once(examine_snapshot(self.message, self.path, None))
+        at_once(check_snapshot_file(self.message, self.path, None))
         self.assertIn(f"was sent with {self.crc32c:08x}", self.refusal(self.crc32c))
 
     def test_rows_are_parsed_unless_the_sender_has_checked_them(self) -> None:
         """With a checksum, the rows of a sound sender are skipped. Those of a damaged database are refused."""
         self.patch(database, "BATCH_ROWS", 10)
-        with_checksum, without = (len([*examine_snapshot(self.message, self.path, crc)]) for crc in (self.crc32c, None))
+        with_checksum, without = (
+            len([*check_snapshot_file(self.message, self.path, crc)]) for crc in (self.crc32c, None)
+        )
         self.assertLess(with_checksum, without - 3)
         store = self.member.applier.store
         sound = self.member.backend.scan(0, pack(store.revision), 100)
@@ -239,7 +243,7 @@ class FileTests(SynchronousTestCase):
     def test_a_file_that_is_gone(self) -> None:
         """A missing file is an OSError, not damage."""
         self.path.unlink()
-        self.assertRaises(FileNotFoundError, at_once, examine_snapshot(self.message, self.path, None))
+        self.assertRaises(FileNotFoundError, at_once, check_snapshot_file(self.message, self.path, None))
 
 
 class _CheckedBackend(MemoryBackend):

@@ -145,10 +145,10 @@ class ChecksTests(SynchronousTestCase):
         for lease_id, other in ((10, b"a"), (11, b"z")):
             self.lessor.grant(lease_id, 60)
             for key in (b"r", b"r"):
-                self.assertEqual(self.checks.doubtful_keys(alice, lease_id, write=False), ())
+                self.assertEqual(self.checks.keys_to_check(alice, lease_id, write=False), ())
                 self.lessor.attach(lease_id, key)
             self.lessor.attach(lease_id, other)
-            self.assertEqual(self.checks.doubtful_keys(alice, lease_id, write=False), {b"r", other})
+            self.assertEqual(self.checks.keys_to_check(alice, lease_id, write=False), {b"r", other})
             self.lessor.detach(lease_id, other)
             self.checks.lease_keys(alice, [lease_id])
 

@@ -15,7 +15,7 @@ SHOP = Issued(key="aa", name="shop")
 
 class RegisterTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.register = CertificateRegistry()
+        self.registry = CertificateRegistry()
         self.stored = {b"clusterVersion": b"3.5.0"}
 
     def write(self, bucket: Bucket, key: bytes, value: bytes | None) -> None:
@@ -26,22 +26,22 @@ class RegisterTests(SynchronousTestCase):
             self.stored[key] = value
 
     def change(self, *records: Record) -> None:
-        self.register.apply(self.register.entry(records).range, self.write)
+        self.registry.apply(self.registry.entry(records).range, self.write)
 
     def test_conflicts(self) -> None:
         """A change fails as a whole if one of its records was changed first, but not if another one was."""
-        late = self.register.entry([Record(authority=Authority(stage=CLIENTS)), Record(issued=SHOP)])
-        other = self.register.entry([Record(issued=Issued(key="bb"))])
+        late = self.registry.entry([Record(authority=Authority(stage=CLIENTS)), Record(issued=SHOP)])
+        other = self.registry.entry([Record(issued=Issued(key="bb"))])
         self.change(revocation(SHOP))
-        self.assertRaises(RegistryChangedError, self.register.apply, late.range, self.write)
-        self.assertEqual((self.register.authority, self.register.changes), (Authority(), 1))
-        self.register.apply(other.range, self.write)
-        self.assertEqual((self.register.issued("bb"), self.register.revoked), (Issued(key="bb"), {"aa"}))
+        self.assertRaises(RegistryChangedError, self.registry.apply, late.range, self.write)
+        self.assertEqual((self.registry.authority, self.registry.changes), (Authority(), 1))
+        self.registry.apply(other.range, self.write)
+        self.assertEqual((self.registry.issued("bb"), self.registry.revoked), (Issued(key="bb"), {"aa"}))
 
     def test_records(self) -> None:
         """They have the keys under which they are stored, and do not follow later changes."""
         self.change(Record(issued=SHOP))
-        records = self.register.records()
+        records = self.registry.records()
         self.change(revocation(SHOP))
         self.assertEqual(list(records.values()), [Record(version=1, issued=SHOP)])
         self.assertLess(records.keys(), self.stored.keys())
@@ -55,7 +55,7 @@ class RegisterTests(SynchronousTestCase):
         older.restore(CertificateRegistry(self.stored))
         self.assertEqual((older.authority, older.progress(1), older.issued("bb")), (authority, progress, None))
         self.assertEqual((older.revoked, older.changes), ({"aa", "dd"}, 1))
-        self.assertEqual(older.entry([Record(issued=SHOP)]), self.register.entry([Record(issued=SHOP)]))
+        self.assertEqual(older.entry([Record(issued=SHOP)]), self.registry.entry([Record(issued=SHOP)]))
 
     def test_removed_member(self) -> None:
         """A removal revokes the keys that the member got or has reported, except those that another member uses."""
@@ -63,18 +63,18 @@ class RegisterTests(SynchronousTestCase):
         self.change(*(Record(issued=Issued(key=key, member=member)) for key, member in owners.items()))
         self.change(Record(progress=Progress(member=1, keys=["shared", "copied"])))
         self.change(Record(progress=Progress(member=2, keys=["shared", "other"])))
-        self.register.remove_member(1, [2, 3], self.write)
-        self.register.remove_member(3, [2], self.write)
+        self.registry.remove_member(1, [2, 3], self.write)
+        self.registry.remove_member(3, [2], self.write)
         stored = CertificateRegistry(self.stored)
         self.assertEqual((stored.revoked, stored.progress(1)), ({"own", "copied", "joining"}, Progress()))
 
     def test_needs_its_level(self) -> None:
         """Below its feature level an entry is ignored, as earlier releases do; no entry changes the revision."""
         applier = new_applier()
-        entry, revision = applier.register.entry([Record(issued=SHOP)]), applier.store.revision
+        entry, revision = applier.registry.entry([Record(issued=SHOP)]), applier.store.revision
         applier.apply(entry)
         for _ in range(2):
             applier.apply(level_entry(CERTIFICATE_REGISTRY, "0" * 16))
-        self.assertEqual(applier.register.all_issued(), [])
+        self.assertEqual(applier.registry.all_issued(), [])
         applier.apply(entry)
-        self.assertEqual((applier.register.all_issued(), applier.store.revision), ([SHOP], revision))
+        self.assertEqual((applier.registry.all_issued(), applier.store.revision), ([SHOP], revision))

@@ -7,7 +7,7 @@ import sys
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.storage.databases import run_python
-from twistedkv.app.data.urls import open_backend, shown_storage, storage_place
+from twistedkv.app.data.urls import canonical_storage, open_backend, shown_storage
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mysql.advice import is_read_only, refusals, risks
 from twistedkv.storage.mysql.url import parse
@@ -28,9 +28,9 @@ class URLTests(SynchronousTestCase):
             found, (shown, is_complete) = parse(url), shown_storage(url)
             self.assertEqual((found.user, found.password, list(found.servers)), ("u", password, servers))
             self.assertEqual(vars(parse(shown)), {**vars(found), "password": ""})
-            self.assertEqual(storage_place(shown), storage_place(url))
+            self.assertEqual(canonical_storage(shown), canonical_storage(url))
             self.assertFalse(is_complete)
-            self.assertNotIn("secret", f"{found} {shown} {storage_place(url)}")
+            self.assertNotIn("secret", f"{found} {shown} {canonical_storage(url)}")
 
     def test_invalid(self) -> None:
         """An invalid URL is refused, also if it would silently weaken TLS, and no part of it is shown."""
@@ -40,7 +40,7 @@ class URLTests(SynchronousTestCase):
             *("h/db?ssl-mode=verify_ca", "u:secret@h,/db", "a..b/db", f"{'a' * 64}/db"),
         ):
             error = self.assertRaises(BackendError, open_backend, f"mysql://{rest}")
-            self.assertNotIn("secret", f"{error} {storage_place(f'mysql://{rest}')}")
+            self.assertNotIn("secret", f"{error} {canonical_storage(f'mysql://{rest}')}")
 
     def test_missing_driver(self) -> None:
         """Without PyMySQL, the error names the extra."""

@@ -105,7 +105,7 @@ class FrozenHosts:
         self.addresses = [uuid4().hex, "two"]
         self.thawed = Event()
 
-    def look(self, address: str) -> ServerStatus:
+    def probe(self, address: str) -> ServerStatus:
         if address != "two":
             self.thawed.wait()
             raise TimeoutError
@@ -122,7 +122,7 @@ class AnsweringHosts:
         self._copies = {copy.address: copy for copy in copies}
         self.addresses = list(self._copies)
 
-    def look(self, address: str) -> ServerStatus:
+    def probe(self, address: str) -> ServerStatus:
         return self._copies[address]
 
 

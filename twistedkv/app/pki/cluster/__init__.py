@@ -10,7 +10,7 @@ The path from ``tkv member invite`` to a new voter, in which each step can be re
 1. ``InvitationIssuer.invite`` (``invitations.py``) signs a certificate for one hour, and records it in the registry.
 2. ``join`` (``joining.py``) saves three keys on the new machine, and sends their signing requests.
 3. ``InvitationIssuer.redeem`` (``invitations.py``) binds the invitation to them, adds a learner, and signs them.
-4. ``found_or_join`` (``server/bootstrap/firststart.py``) asks the members for the new ID; an empty WAL is created.
+4. ``bootstrap_or_join`` (``server/bootstrap/firststart.py``) asks the members for the new ID; an empty WAL is created.
 5. ``SnapshotInstaller`` (``server/core/installer.py``) takes the leader's state, unless the leader has its whole log.
 6. ``OwnCertificates.update`` (``owncertificates.py``) fetches the CA's key from a peer after the learner has caught up.
 7. ``ProgressReporter.report`` (``owncertificates.py``) records the member's keys and progress.

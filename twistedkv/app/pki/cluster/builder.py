@@ -23,7 +23,7 @@ from twistedkv.app.pki.cluster.revocation import KeyRevoker, RevocationConfirmer
 from twistedkv.app.pki.cluster.rotator import CARotator
 from twistedkv.app.pki.cluster.service import CertificateService
 from twistedkv.app.pki.cluster.trust import TrustedAuthorities
-from twistedkv.app.pki.files.clock import span_at
+from twistedkv.app.pki.files.clock import clock_range_at
 from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.options import why_not_managed
 from twistedkv.app.pki.files.signing import date_of
@@ -37,7 +37,7 @@ from twistedkv.server.membership.reconfiguration import Reconfiguration
 class ManagedCertificates:
     """The parts of a member's certificate management that the caller has to start, serve and call."""
 
-    keeper: CertificateReconciler  # to be started when the member has caught up with the log
+    reconciler: CertificateReconciler  # to be started when the member has caught up with the log
     others: CertificatePeers  # answers on the peer port
     confirmations: RevocationConfirmer  # also answers there
     methods: list[ServerMethod]  # for the client ports
@@ -71,29 +71,29 @@ def build_certificates(
     config = member.config
     member_id = member.cluster.member_id
     membership = member.cluster.membership
-    register = member.state.applier.register
+    registry = member.state.applier.registry
     until_readable = member.requests.reads.until_readable
     wall_s = member.host.wall_s
 
     def now() -> datetime:
         return date_of(wall_s())
 
-    def span() -> ClockRange:
-        return span_at(config, wall_s())
+    def clock_range() -> ClockRange:
+        return clock_range_at(config, wall_s())
 
     files = OwnFiles(config)
     writer = RegistryWriter(applier=member.state.applier, proposer=member.requests.proposer, random=random)
-    trust = TrustedAuthorities(register=register, files=files, excluded_because=why_not_managed(config))
+    trust = TrustedAuthorities(registry=registry, files=files, excluded_because=why_not_managed(config))
     others = CertificatePeers(
         member_id=member_id,
         membership=membership,
         peers=member.cluster.peers,
-        register=register,
+        registry=registry,
         files=files,
         trust=trust,
     )
     own = OwnCertificates(
-        register=register,
+        registry=registry,
         files=files,
         trust=trust,
         others=others,
@@ -101,12 +101,12 @@ def build_certificates(
         is_member=lambda: member_id in membership.members,
         renew=renew,
         share=share,
-        span=span,
+        clock_range=clock_range,
     )
     reporter = ProgressReporter(
         member_id=member_id,
         membership=membership,
-        register=register,
+        registry=registry,
         writer=writer,
         files=files,
         trust=trust,
@@ -116,29 +116,29 @@ def build_certificates(
         go_clients=go_clients,
         now=now,
     )
-    duties = CARotator(
+    rotator = CARotator(
         membership=membership,
-        register=register,
+        registry=registry,
         writer=writer,
         files=files,
         trust=trust,
         others=others,
         random=random,
-        span=span,
+        clock_range=clock_range,
         promote=reconfiguration.promote_here,
     )
-    keeper = CertificateReconciler(
+    reconciler = CertificateReconciler(
         clock=member.reactor,
         wall_s=wall_s,
         is_leader=lambda: member.is_leader,
         until_readable=until_readable,
-        register=register,
+        registry=registry,
         files=files,
         trust=trust,
         others=others,
         own=own,
         reporter=reporter,
-        duties=duties,
+        rotator=rotator,
     )
     invitations = InvitationIssuer(
         client_urls=config.advertise_client_urls,
@@ -146,17 +146,17 @@ def build_certificates(
         membership=membership,
         reconfiguration=reconfiguration,
         until_readable=until_readable,
-        register=register,
+        registry=registry,
         writer=writer,
         trust=trust,
         others=others,
-        keeper=keeper,
-        span=span,
+        reconciler=reconciler,
+        clock_range=clock_range,
     )
     enforcements = [context.enforcement for context in contexts if isinstance(context, ServerContext)]
     revocations = KeyRevoker(
         membership=membership,
-        register=register,
+        registry=registry,
         writer=writer,
         trust=trust,
         reporter=reporter,
@@ -178,17 +178,17 @@ def build_certificates(
         headers=response_headers(member),
         membership=membership,
         until_readable=until_readable,
-        register=register,
+        registry=registry,
         writer=writer,
         trust=trust,
         others=others,
         reporter=reporter,
-        keeper=keeper,
+        reconciler=reconciler,
         invitations=invitations,
         revocations=revocations,
         confirmations=confirmations,
         now=now,
-        span=span,
+        clock_range=clock_range,
     )
     promotion = partial(
         become_voter,
@@ -198,7 +198,7 @@ def build_certificates(
         until_readable=until_readable,
     )
     return ManagedCertificates(
-        keeper=keeper,
+        reconciler=reconciler,
         others=others,
         confirmations=confirmations,
         methods=service.methods(),

@@ -44,7 +44,7 @@ class SeenClients:
         return bool(self._waiting)
 
     def unrecorded(
-        self, register: CertificateRegistry, newest_authority: x509.Certificate, now: datetime
+        self, registry: CertificateRegistry, newest_authority: x509.Certificate, now: datetime
     ) -> list[Issued]:
         """The records that the registry lacks for the first waiting certificates; at most one entry's worth.
 
@@ -55,7 +55,7 @@ class SeenClients:
         found: dict[str, Issued] = {}  # by key, of which there may be several certificates
         for certificate in for_one_entry(self._waiting):
             issued = described(x509.load_der_x509_certificate(certificate))
-            known = found.get(issued.key) or register.issued(issued.key)
+            known = found.get(issued.key) or registry.issued(issued.key)
             if _needs_record(issued, known, newest_name):
                 found[issued.key] = issued
             elif issued.key not in found:

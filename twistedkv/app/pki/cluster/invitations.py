@@ -59,25 +59,25 @@ class InvitationIssuer:
         membership: Membership,
         reconfiguration: Reconfiguration,
         until_readable: Callable[[], Awaitable[object]],
-        register: CertificateRegistry,
+        registry: CertificateRegistry,
         writer: RegistryWriter,
         trust: TrustedAuthorities,
         others: CertificatePeers,
-        keeper: CertificateReconciler,
-        span: Callable[[], ClockRange],
+        reconciler: CertificateReconciler,
+        clock_range: Callable[[], ClockRange],
     ) -> None:
         self._own_client_urls = client_urls
         self._own_peer_urls = peer_urls
         self._membership = membership
         self._reconfiguration = reconfiguration
         self._until_readable = until_readable
-        self._registry = register
+        self._registry = registry
         self._writer = writer
         self._trust = trust
         self._others = others
-        self._reconciler = keeper
-        self._clock_range = span
-        self._names = InvitedNames(membership=membership, register=register)
+        self._reconciler = reconciler
+        self._clock_range = clock_range
+        self._names = InvitedNames(membership=membership, registry=registry)
 
     # --- inviting ------------------------------------------------------------------------------------
 

@@ -51,7 +51,7 @@ class OwnCertificates:
     def __init__(
         self,
         *,
-        register: CertificateRegistry,
+        registry: CertificateRegistry,
         files: OwnFiles,
         trust: TrustedAuthorities,
         others: CertificatePeers,
@@ -59,9 +59,9 @@ class OwnCertificates:
         is_member: Callable[[], bool],
         renew: Callable[[], None],
         share: Callable[[], Awaitable[None]],
-        span: Callable[[], ClockRange],
+        clock_range: Callable[[], ClockRange],
     ) -> None:
-        self._registry = register
+        self._registry = registry
         self._files = files
         self._trust = trust
         self._others = others
@@ -69,7 +69,7 @@ class OwnCertificates:
         self._is_member = is_member
         self._renew = renew
         self._share = share
-        self._clock_range = span
+        self._clock_range = clock_range
         self._refused_count = 0  # of the revoked keys that the contexts have
         self._shared: list[x509.Certificate] = []  # the CAs that the standby's database has
 
@@ -148,7 +148,7 @@ class ProgressReporter:
 
     member_id: int
     membership: Membership
-    register: CertificateRegistry
+    registry: CertificateRegistry
     writer: RegistryWriter
     files: OwnFiles
     trust: TrustedAuthorities
@@ -171,7 +171,7 @@ class ProgressReporter:
         """
         records = [Record(issued=issued) for issued in self.unrecorded()]
         progress = self._progress(authority)
-        if progress != self.register.progress(self.member_id):
+        if progress != self.registry.progress(self.member_id):
             records.append(Record(progress=progress))
         if records and self.member_id in self.membership.members:  # a removed member must not leave records behind
             await self.writer.propose(records)
@@ -185,12 +185,12 @@ class ProgressReporter:
             if self._needs_record(own):
                 found[own.key] = own
         newest_authority = self.trust.authorities()[-1]
-        for client in self.seen.unrecorded(self.register, newest_authority, self.now()):
+        for client in self.seen.unrecorded(self.registry, newest_authority, self.now()):
             found.setdefault(client.key, client)  # a client may have used this member's client.crt
         return list(found.values())
 
     def _needs_record(self, own: Issued) -> bool:
-        known = self.register.issued(own.key)
+        known = self.registry.issued(own.key)
         if known is None:
             return True
         # Members with copies of one key would overwrite each other's record forever.
@@ -206,7 +206,7 @@ class ProgressReporter:
             stage=authority.stage,
             keys=[id_of(certificate) for certificate in self.files.certificates()],
             connected=self._connected_by_old(newest) if authority.stage == CLIENTS else (),
-            go_programs=go_programs(self.register, self.member_id, self.go_clients()),
+            go_programs=go_programs(self.registry, self.member_id, self.go_clients()),
             sends_cross_certificates=True,
         )
 

@@ -73,7 +73,7 @@ class OwnFiles:
 
     # --- following the registry ----------------------------------------------------------------------
 
-    def follow(self, authority: Authority, span: ClockRange) -> None:
+    def follow(self, authority: Authority, clock_range: ClockRange) -> None:
         """Of the CAs of twistedkv, trust exactly the record's, and get certificates as its stage prescribes."""
         files = self._files
         authorities = authorities_of(authority)
@@ -84,7 +84,7 @@ class OwnFiles:
         for pair in files.leaves.values():
             issuer = self.issuer(signer_of(authorities, authority.stage, for_client=pair is files.client))
             links = links_of(authority) if pair is files.server else []  # members read their CA file again
-            reissue(pair, issuer, links, span=span, days=self._days)
+            reissue(pair, issuer, links, clock_range=clock_range, days=self._days)
 
     def revoke(self, keys: Collection[str]) -> None:
         """Add the keys with these IDs to the file of revoked keys. Not even a restore takes a key out of it."""
@@ -95,10 +95,10 @@ class OwnFiles:
             lines = [f"{key}\n" for key in sorted(known.union(keys))]
             replace_file(self._revoked, "".join(lines).encode("latin-1"))
 
-    def replace_client_key(self, issuer: Issuer, span: ClockRange) -> None:
+    def replace_client_key(self, issuer: Issuer, clock_range: ClockRange) -> None:
         """Create another client key and its certificate. After a crash between the files, a renewal completes that."""
         pair, key = self._files.client, new_key()
-        certificate = issuer.issue(subject_of(CLIENT_NAME), key.public_key(), span, self._days)
+        certificate = issuer.issue(subject_of(CLIENT_NAME), key.public_key(), clock_range, self._days)
         replace_file(pair.key, key_pem(key))
         replace_file(pair.certificate, certificate.public_bytes(PEM))
 

@@ -44,7 +44,7 @@ class CertificatePeers:
     member_id: int
     membership: Membership
     peers: PeerTransport
-    register: CertificateRegistry
+    registry: CertificateRegistry
     files: OwnFiles
     trust: TrustedAuthorities
 
@@ -64,12 +64,12 @@ class CertificatePeers:
     def outsiders(self) -> list[MemberInfo]:
         """The members that have been started, but have never reported to the registry."""
         started = [member for member in self.membership.listed() if member.name]
-        return [member for member in started if not self.register.has_reported(member.id)]
+        return [member for member in started if not self.registry.has_reported(member.id)]
 
     def use_key_of(self, issued: Issued) -> bool:
         """Whether this record is of another member that still uses the key. Members may have copies of one key."""
         is_of_another = issued.member != self.member_id and issued.member in self.membership.members
-        return is_of_another and issued.key in self.register.progress(issued.member).keys
+        return is_of_another and issued.key in self.registry.progress(issued.member).keys
 
     async def check(self, members: Iterable[MemberInfo]) -> bool:
         """Check that these members can follow a registry with this member's CA.

@@ -81,26 +81,26 @@ class CertificateReconciler(PeriodicTask, Collector):
         wall_s: Callable[[], float],
         is_leader: Callable[[], bool],
         until_readable: Callable[[], Awaitable[object]],
-        register: CertificateRegistry,
+        registry: CertificateRegistry,
         files: OwnFiles,
         trust: TrustedAuthorities,
         others: CertificatePeers,
         own: OwnCertificates,
         reporter: ProgressReporter,
-        duties: CARotator,
+        rotator: CARotator,
     ) -> None:
         super().__init__(clock, INTERVAL_S)
         self.state = ReconcilerState.EXCLUDED if trust.excluded_because else ReconcilerState.OUTDATED
         self._wall_s = wall_s
         self._is_leader = is_leader
         self._until_readable = until_readable
-        self._registry = register
+        self._registry = registry
         self._files = files
         self._trust = trust
         self._others = others
         self._own = own
         self._reporter = reporter
-        self._rotator = duties
+        self._rotator = rotator
         self._stepped_in: _Situation | None = None  # when the last step began
         # Held by steps and by commands. A step would delete the key of a new CA that is not in the registry yet.
         self._lock = DeferredLock()

@@ -43,7 +43,7 @@ class RegistryWriter:
 
     def propose(self, records: Iterable[Record]) -> Deferred[bytes]:
         """Write all records or none. Fails with RegistryChangedError if one of them is changed after this call."""
-        entry = self._applier.register.entry(records)
+        entry = self._applier.registry.entry(records)
         entry.MergeFromString(header_of(self._applier.auth.member))
         return self._proposer.propose_request(entry)
 

@@ -62,7 +62,7 @@ class KeyRevoker:
     """
 
     membership: Membership
-    register: CertificateRegistry
+    registry: CertificateRegistry
     writer: RegistryWriter
     trust: TrustedAuthorities
     reporter: ProgressReporter
@@ -138,7 +138,7 @@ class KeyRevoker:
     def _known(self) -> dict[str, Issued]:
         """The records by key, with those that this member has not yet written."""
         unrecorded = self.reporter.unrecorded() if self.trust.is_managed else []
-        return {issued.key: issued for issued in (*unrecorded, *self.register.all_issued())}
+        return {issued.key: issued for issued in (*unrecorded, *self.registry.all_issued())}
 
     def _of_user(self, name: str) -> list[Issued]:
         if name == CLIENT_NAME:  # the administrators' certificates have this name, and do not depend on such a user
@@ -190,8 +190,8 @@ class KeyRevoker:
     def _member_using(self, issued: Issued) -> MemberInfo | None:
         """A current member that uses this key, or that has got it and has not reported yet."""
         for member in self.membership.listed():
-            is_joining = issued.member == member.id and not self.register.has_reported(member.id)
-            if is_joining or issued.key in self.register.progress(member.id).keys:
+            is_joining = issued.member == member.id and not self.registry.has_reported(member.id)
+            if is_joining or issued.key in self.registry.progress(member.id).keys:
                 return member
         return None
 

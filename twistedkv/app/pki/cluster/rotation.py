@@ -24,7 +24,7 @@ from cryptography import x509
 
 from twistedkv.app.pki.cluster.records import INVITATIONS, authorities_of, for_one_entry, id_of, in_fixed_order
 from twistedkv.app.pki.files.authority import issuers_among
-from twistedkv.app.pki.files.crosssigning import LAST_CALL, CrossCertificate, allows_below, reach_of
+from twistedkv.app.pki.files.crosssigning import LAST_CALL, CrossCertificate, allows_below, trust_expiries
 from twistedkv.app.pki.files.signing import LEAF_DAYS, date_of
 from twistedkv.pb.certificates_pb2 import (
     CLIENTS,
@@ -55,14 +55,14 @@ def name_of(member: MemberInfo) -> str:
 
 
 def waiting_for(
-    register: CertificateRegistry, members: Sequence[MemberInfo], connected: Container[int], now: datetime
+    registry: CertificateRegistry, members: Sequence[MemberInfo], connected: Container[int], now: datetime
 ) -> list[str]:
     """Who keeps the CA's rotation in its current stage, in words.
 
     Args:
         connected: the IDs of the members that run. The others get the new CA before they serve clients again.
     """
-    authority = register.authority
+    authority = registry.authority
     if authority.stage == STEADY:
         return []
     newest_id = id_of(authorities_of(authority)[-1])
@@ -70,7 +70,7 @@ def waiting_for(
     waits_for_clients = authority.stage == CLIENTS and not authority.is_forced
     waiting = []
     for member in members:
-        progress = register.progress(member.id)
+        progress = registry.progress(member.id)
         has_reached_stage = progress.authority == newest_id and progress.stage == authority.stage
         if member.id not in connected:
             if waits_for_stopped_members and not has_reached_stage:
@@ -80,19 +80,19 @@ def waiting_for(
         elif waits_for_clients:
             waiting += [f"{client} (connected to {name_of(member)})" for client in progress.connected]
     if waits_for_clients:
-        for issued in _needing_old(register, now):
+        for issued in _needing_old(registry, now):
             what = "invitation" if issued.use in INVITATIONS else "certificate"
             waiting.append(f"{issued.name} ({what} {issued.key[:8]})")
-        for issued in _to_restart(register, members, now):
+        for issued in _to_restart(registry, members, now):
             waiting.append(f"{issued.name} (Go program with certificate {issued.key[:8]}, to be restarted)")
     return waiting
 
 
 def next_stage(
-    register: CertificateRegistry, members: Sequence[MemberInfo], connected: Container[int], now: datetime
+    registry: CertificateRegistry, members: Sequence[MemberInfo], connected: Container[int], now: datetime
 ) -> list[Record]:
     """The change that advances the CA's rotation; empty if it has to wait, or if there is none."""
-    authority = register.authority
+    authority = registry.authority
     if authority.stage == STEADY:
         return []
     old = authorities_of(authority)[0]
@@ -100,25 +100,25 @@ def next_stage(
         forced = Record(authority=authority)  # a copy
         forced.authority.is_forced = True
         return [forced]
-    if waiting_for(register, members, connected, now):
+    if waiting_for(registry, members, connected, now):
         return []
     if authority.stage == TRUSTING:
         return [_in_stage(authority, CLIENTS, now)]
     if authority.stage == CLIENTS:
-        return _leave_clients(register, now)
+        return _leave_clients(registry, now)
     predecessors = _predecessors(authorities_of(authority)[-1], links_of(authority))
     only_new = Authority(certificates=authority.certificates[1:], predecessors=predecessors)
     return [_in_stage(only_new, STEADY, now)]
 
 
-def _leave_clients(register: CertificateRegistry, now: datetime) -> list[Record]:
+def _leave_clients(registry: CertificateRegistry, now: datetime) -> list[Record]:
     """The change that ends the stage CLIENTS, which shuts out the clients that do not have the new CA."""
-    authority = register.authority
+    authority = registry.authority
     # After a year, the certificates of clients that no member has seen have expired, too.
     has_waited = now >= date_of(authority.since) + timedelta(days=LEAF_DAYS)
     if not (authority.finishes or authority.is_forced or has_waited):
         return []
-    left_behind = in_fixed_order(_needing_old(register, now))  # only if it is forced
+    left_behind = in_fixed_order(_needing_old(registry, now))  # only if it is forced
     if left_behind:
         return [revocation(issued) for issued in for_one_entry(left_behind)]  # this closes their connections
     return [_in_stage(authority, SERVERS, now)]
@@ -131,12 +131,12 @@ def _in_stage(authority: Authority, stage: Stage, now: datetime) -> Record:
     return record
 
 
-def _needing_old(register: CertificateRegistry, now: datetime) -> list[Issued]:
+def _needing_old(registry: CertificateRegistry, now: datetime) -> list[Issued]:
     """The valid certificates and invitations of clients that the new CA has not issued."""
-    newest_name = common_name(authorities_of(register.authority)[-1])
+    newest_name = common_name(authorities_of(registry.authority)[-1])
     now_s = now.timestamp()
     found = []
-    for issued in register.all_issued():
+    for issued in registry.all_issued():
         is_of_client = not issued.member and issued.use not in (Issued.SERVER, Issued.PEER)
         is_valid = issued.expires > now_s and not issued.is_revoked and not issued.redeemed_by
         if is_of_client and is_valid and issued.issuer != newest_name:
@@ -168,7 +168,7 @@ def cross_signing(authority: Authority, keys: Sequence[Key]) -> list[Record]:
     old, *_, new = authorities_of(authority)
     links = links_of(authority)
     issuers = issuers_among([old], keys)
-    if reach_of(new, links) or not issuers or not allows_below(old, 1):
+    if trust_expiries(new, links) or not issuers or not allows_below(old, 1):
         return []
     cross_certificate = issuers[0].cross_sign(new)
     record = Record(authority=authority)  # a copy
@@ -180,7 +180,7 @@ def cross_signing(authority: Authority, keys: Sequence[Key]) -> list[Record]:
     return [record]
 
 
-def go_programs(register: CertificateRegistry, member_id: int, connected: Iterable[bytes]) -> list[str]:
+def go_programs(registry: CertificateRegistry, member_id: int, connected: Iterable[bytes]) -> list[str]:
     """The key IDs of the Go programs that a member has seen during this rotation.
 
     A program stays in the list when it disconnects. It may only be waiting to connect again, with the same CAs.
@@ -188,31 +188,31 @@ def go_programs(register: CertificateRegistry, member_id: int, connected: Iterab
     Args:
         connected: the certificates of the Go programs that are connected now, in DER.
     """
-    if register.authority.stage not in (TRUSTING, CLIENTS):
+    if registry.authority.stage not in (TRUSTING, CLIENTS):
         return []
-    earlier = register.progress(member_id).go_programs
+    earlier = registry.progress(member_id).go_programs
     present = [id_of(x509.load_der_x509_certificate(der)) for der in for_one_entry(sorted(connected))]
     return for_one_entry(dict.fromkeys([*earlier, *present]))
 
 
-def with_restarts(register: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> Record:
+def with_restarts(registry: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> Record:
     """The change which records that the awaited Go programs were restarted.
 
     That does not count for a program whose files have not been renewed, because it has read the old CA again.
     """
-    record = Record(authority=register.authority)  # a copy
-    newest_name = common_name(authorities_of(register.authority)[-1])
-    renewed = [issued.key for issued in _to_restart(register, members, now) if issued.issuer == newest_name]
+    record = Record(authority=registry.authority)  # a copy
+    newest_name = common_name(authorities_of(registry.authority)[-1])
+    renewed = [issued.key for issued in _to_restart(registry, members, now) if issued.issuer == newest_name]
     record.authority.restarted.extend(renewed)
     return record
 
 
-def notes_on_old_programs(register: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[str]:
+def notes_on_old_programs(registry: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[str]:
     """Sentences that say for how long programs that trust only a replaced CA can connect, or why they cannot."""
-    authority = register.authority
+    authority = registry.authority
     if authority.stage == TRUSTING:  # the old CA may be about to cross-sign
         return []
-    reach = reach_of(authorities_of(authority)[-1], links_of(authority), now)
+    reach = trust_expiries(authorities_of(authority)[-1], links_of(authority), now)
     notes = [
         f'Programs that trust only the old CA "{common_name(old.link.authority)}" ({id_of(old.link.authority)[:8]}) '
         f"can verify the members until {old.until:%Y-%m-%d}; restart them before then."
@@ -221,7 +221,7 @@ def notes_on_old_programs(register: CertificateRegistry, members: Sequence[Membe
     if reach:
         notes += [
             f"They cannot verify {name_of(member)} until it is upgraded, because it runs an earlier release."
-            for member in _of_earlier_releases(register, members)
+            for member in _of_earlier_releases(registry, members)
         ]
     elif authority.stage != STEADY:
         notes.append(
@@ -238,22 +238,22 @@ def _predecessors(authority: x509.Certificate, links: Sequence[CrossCertificate]
             certificate=expiry.link.authority.public_bytes(DER),
             cross_certificate=expiry.link.cross_certificate.public_bytes(DER),
         )
-        for expiry in reach_of(authority, links)
+        for expiry in trust_expiries(authority, links)
     ]
 
 
-def _of_earlier_releases(register: CertificateRegistry, members: Sequence[MemberInfo]) -> list[MemberInfo]:
+def _of_earlier_releases(registry: CertificateRegistry, members: Sequence[MemberInfo]) -> list[MemberInfo]:
     """The members that follow the registry, but send no cross-certificates."""
-    following = [member for member in members if register.has_reported(member.id)]
-    return [member for member in following if not register.progress(member.id).sends_cross_certificates]
+    following = [member for member in members if registry.has_reported(member.id)]
+    return [member for member in following if not registry.progress(member.id).sends_cross_certificates]
 
 
-def _to_restart(register: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[Issued]:
+def _to_restart(registry: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[Issued]:
     """The certificates of the Go programs that may be unable to verify a member with a certificate from the new CA."""
-    authority = register.authority
-    is_cross_signed = bool(reach_of(authorities_of(authority)[-1], links_of(authority), now))
-    if is_cross_signed and not _of_earlier_releases(register, members):
+    authority = registry.authority
+    is_cross_signed = bool(trust_expiries(authorities_of(authority)[-1], links_of(authority), now))
+    if is_cross_signed and not _of_earlier_releases(registry, members):
         return []
-    seen = {key for member in members for key in register.progress(member.id).go_programs}
-    found = [register.issued(key) for key in seen.difference(authority.restarted)]
+    seen = {key for member in members for key in registry.progress(member.id).go_programs}
+    found = [registry.issued(key) for key in seen.difference(authority.restarted)]
     return in_fixed_order(issued for issued in found if issued is not None and not issued.is_revoked)

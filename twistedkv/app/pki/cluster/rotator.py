@@ -53,13 +53,13 @@ class CARotator:
     """
 
     membership: Membership
-    register: CertificateRegistry
+    registry: CertificateRegistry
     writer: RegistryWriter
     files: OwnFiles
     trust: TrustedAuthorities
     others: CertificatePeers
     random: Random
-    span: Callable[[], ClockRange]
+    clock_range: Callable[[], ClockRange]
     promote: Callable[[int], Awaitable[object]]
 
     # --- before there is a registry ------------------------------------------------------------------
@@ -69,9 +69,9 @@ class CARotator:
         if self.trust.why_not_manageable():
             return
         authority = self.files.authorities()[0]
-        span = self.span()
-        has_expired = authority.not_valid_after_utc <= span.now  # then nobody could get the new CA
-        if has_expired or not _needs_replacement(authority, span) or self.files.issuer(authority) is None:
+        clock_range = self.clock_range()
+        has_expired = authority.not_valid_after_utc <= clock_range.now  # then nobody could get the new CA
+        if has_expired or not _needs_replacement(authority, clock_range) or self.files.issuer(authority) is None:
             return
         try:
             all_have_key = await self.others.check(self.membership.listed())
@@ -107,7 +107,7 @@ class CARotator:
         # A restored registry may have records of another CA. They stay valid only if ours has replaced that CA.
         is_first_authority = common_name(authorities[0]) == CA_NAME
         if is_first_authority:
-            await self.writer.forget([issued for issued in self.register.all_issued() if not issued.is_revoked])
+            await self.writer.forget([issued for issued in self.registry.all_issued() if not issued.is_revoked])
         await self._set_authorities(authorities)
         _log.info("the cluster manages its certificates from now on")
 
@@ -122,58 +122,58 @@ class CARotator:
 
     async def lead(self) -> None:
         """Begin the rotation of the CA if it is due, advance it, and forget what has expired."""
-        span = self.span()
-        if _needs_replacement(authorities_of(self.register.authority)[0], span):
+        clock_range = self.clock_range()
+        if _needs_replacement(authorities_of(self.registry.authority)[0], clock_range):
             await self.begin_replacement()
-        *old_ones, newest = authorities_of(self.register.authority)
-        if self.register.authority.stage == TRUSTING and span.latest < newest.not_valid_before_utc:
+        *old_ones, newest = authorities_of(self.registry.authority)
+        if self.registry.authority.stage == TRUSTING and clock_range.latest < newest.not_valid_before_utc:
             await self._set_authorities(old_ones)  # the clock of its creator was wrong
             return
-        await self._advance(span)
-        await self._forget_expired(span.reached)
+        await self._advance(clock_range)
+        await self._forget_expired(clock_range.reached)
 
     async def promote_learners(self) -> None:
         """Promote the learners that were added in place of voters, also if they have not used their invitation."""
         for member in self.membership.listed():
-            if member.is_learner and member.name and is_to_vote(member.name, self.register.all_issued()):
+            if member.is_learner and member.name and is_to_vote(member.name, self.registry.all_issued()):
                 with suppress(KVError):  # it has not caught up yet
                     await self.promote(member.id)
 
     async def begin_replacement(self) -> None:
         """Create the next CA, unless the CA is already being replaced."""
-        if self.register.authority.stage == STEADY:
+        if self.registry.authority.stage == STEADY:
             await self.create_authority()
 
     async def create_authority(self) -> None:
         """Create the next CA, and enter the first stage. A rotation that is in progress begins again."""
-        old = authorities_of(self.register.authority)[0]
-        span = self.span()
+        old = authorities_of(self.registry.authority)[0]
+        clock_range = self.clock_range()
         # A standby tells from the dates which CA is the later one, so they must rise even if the clock was set back.
         last_created = self.files.authorities()[-1].not_valid_before_utc + BACKDATE
-        name = f"{CA_NAME} {span.now:%Y-%m-%d} {self.random.getrandbits(24):06x}"
-        new = Issuer.create(name, span.not_before(last_created + timedelta(seconds=1)))
+        name = f"{CA_NAME} {clock_range.now:%Y-%m-%d} {self.random.getrandbits(24):06x}"
+        new = Issuer.create(name, clock_range.not_before(last_created + timedelta(seconds=1)))
         self.files.add_keys([new.key])  # first, so that a crash does not leave a CA whose key nobody has
         await self._set_authorities([old, new.certificate])
         _log.info("replacing the CA by {name}", name=common_name(new.certificate))
 
-    async def _advance(self, span: ClockRange) -> None:
-        records = cross_signing(self.register.authority, self.files.keys())
+    async def _advance(self, clock_range: ClockRange) -> None:
+        records = cross_signing(self.registry.authority, self.files.keys())
         if not records:
-            records = next_stage(self.register, self.membership.listed(), self.others.connected(), span.reached)
+            records = next_stage(self.registry, self.membership.listed(), self.others.connected(), clock_range.reached)
         for record in records:
-            begins_stage = record.HasField("authority") and record.authority.stage != self.register.authority.stage
+            begins_stage = record.HasField("authority") and record.authority.stage != self.registry.authority.stage
             if begins_stage:  # with a date that is too early, the stage would not last as long as it has to
-                record.authority.since = int(span.latest.timestamp())
+                record.authority.since = int(clock_range.latest.timestamp())
         if records:
             await self.writer.propose(records)
-            stage = Stage.Name(self.register.authority.stage)
+            stage = Stage.Name(self.registry.authority.stage)
             _log.info("the replacement of the CA is in stage {stage}", stage=stage)
 
     async def _forget_expired(self, now: datetime) -> None:
         """Delete expired records. Revoked keys stay, because they could get a new certificate."""
         limit_s = (now - _FORGET_AFTER).timestamp()
         expired = [
-            issued for issued in self.register.all_issued() if issued.expires < limit_s and not issued.is_revoked
+            issued for issued in self.registry.all_issued() if issued.expires < limit_s and not issued.is_revoked
         ]
         await self.writer.forget([issued for issued in expired if not self.others.use_key_of(issued)])
 
@@ -181,12 +181,12 @@ class CARotator:
         authority = Authority(
             certificates=[ca.public_bytes(DER) for ca in authorities],
             stage=TRUSTING if len(authorities) > 1 else STEADY,
-            since=int(self.span().latest.timestamp()),
-            predecessors=self.register.authority.predecessors,
+            since=int(self.clock_range().latest.timestamp()),
+            predecessors=self.registry.authority.predecessors,
         )
         await self.writer.propose([Record(authority=authority)])
 
 
-def _needs_replacement(authority: x509.Certificate, span: ClockRange) -> bool:
+def _needs_replacement(authority: x509.Certificate, clock_range: ClockRange) -> bool:
     """Whether a CA is due. Beginning somewhat early harms nobody, so the clock is believed further than elsewhere."""
-    return is_due(authority, min(span.now, span.reached + _MAX_EARLY))
+    return is_due(authority, min(clock_range.now, clock_range.reached + _MAX_EARLY))

@@ -47,17 +47,17 @@ class CertificateService:
     headers: ResponseHeaders
     membership: Membership
     until_readable: Callable[[], Awaitable[object]]
-    register: CertificateRegistry
+    registry: CertificateRegistry
     writer: RegistryWriter
     trust: TrustedAuthorities
     others: CertificatePeers
     reporter: ProgressReporter
-    keeper: CertificateReconciler
+    reconciler: CertificateReconciler
     invitations: InvitationIssuer
     revocations: KeyRevoker
     confirmations: RevocationConfirmer
     now: Callable[[], datetime]
-    span: Callable[[], ClockRange]
+    clock_range: Callable[[], ClockRange]
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -91,13 +91,13 @@ class CertificateService:
         old = x509.load_der_x509_certificate(call.peer.certificate)
         issuer = self.trust.issuer(for_client=True)
         now = self.now()
-        if id_of(old) in self.register.revoked or old.not_valid_after_utc <= now:
+        if id_of(old) in self.registry.revoked or old.not_valid_after_utc <= now:
             raise refusal("this certificate was revoked or has expired; ask for a new invitation")
         if not any(is_signed_by(old, ca) for ca in self.trust.authorities()):
             raise refusal("this certificate is not from the cluster's own CA; renew it where it was issued")
         response = pb.RenewResponse(authorities=self.trust.authorities_pem())
         if request.is_forced or is_due(old, now) or not is_signed_by(old, issuer.certificate):
-            response.certificate = issuer.issue(old.subject, old.public_key(), self.span()).public_bytes(PEM)
+            response.certificate = issuer.issue(old.subject, old.public_key(), self.clock_range()).public_bytes(PEM)
         return self._encoded(response)
 
     # --- for administrators --------------------------------------------------------------------------
@@ -111,7 +111,7 @@ class CertificateService:
     async def _list(self, call: Call) -> bytes:
         self._check_administrator(call)
         await self.until_readable()
-        recorded = self.register.all_issued() if self.trust.is_managed else []
+        recorded = self.registry.all_issued() if self.trust.is_managed else []
         latest = {issued.key: issued for issued in (*recorded, *self.reporter.unrecorded())}
         return self._status(latest.values())
 
@@ -120,7 +120,7 @@ class CertificateService:
         self._check_administrator(call)
         await self.until_readable()
         if not self.trust.is_managed:
-            await self.keeper.begin()
+            await self.reconciler.begin()
         with self.revocations.sparing(call.peer, self.revocations.selected(request)):
             revoked = await self.revocations.revoke(request)
             return self._status(revoked, await self.confirmations.collect())
@@ -128,16 +128,18 @@ class CertificateService:
     async def _rotate(self, call: Call) -> bytes:
         request = pb.RotateRequest.FromString(call.message)
         self._check_administrator(call)
-        await self.keeper.begin()
+        await self.reconciler.begin()
         if request.are_restarted:
-            if self.register.authority.stage == pb.STEADY:
+            if self.registry.authority.stage == pb.STEADY:
                 raise refusal("the CA is not being replaced; run the command without --restarted to begin that")
-            await self.writer.propose([with_restarts(self.register, self.membership.listed(), self.span().reached)])
+            await self.writer.propose(
+                [with_restarts(self.registry, self.membership.listed(), self.clock_range().reached)]
+            )
         elif not request.finishes and not request.is_forced:
             await self.others.check(self.others.outsiders())  # they would never trust the new CA
-            await self.keeper.rotate()
-        elif self.register.authority.stage != pb.STEADY:
-            record = pb.Record(authority=self.register.authority)
+            await self.reconciler.rotate()
+        elif self.registry.authority.stage != pb.STEADY:
+            record = pb.Record(authority=self.registry.authority)
             record.authority.finishes = True
             record.authority.is_forced |= request.is_forced
             await self.writer.propose([record])
@@ -147,14 +149,14 @@ class CertificateService:
         request = pb.AdoptRequest.FromString(call.message)
         self._check_administrator(call)
         try:
-            await self.keeper.begin(request.private_key)
+            await self.reconciler.begin(request.private_key)
         except ValueError as error:
             raise invalid(f"the CA cannot be used: {error}") from error
         return self._status(())
 
     def _check_administrator(self, call: Call) -> None:
         self.trust.check_manageable()
-        if key_id_in(call.peer.certificate) in self.register.revoked:  # its connection is about to be closed
+        if key_id_in(call.peer.certificate) in self.registry.revoked:  # its connection is about to be closed
             raise RPCError(Code.PERMISSION_DENIED, "twistedkv: this certificate was revoked")
         if call.peer.user != ROOT and call.peer.common_name not in (CLIENT_NAME, ROOT):
             raise RPCError(
@@ -168,11 +170,11 @@ class CertificateService:
     def _status(self, issued: Iterable[pb.Issued], confirmations: Iterable[pb.Confirmation] = ()) -> bytes:
         response = pb.RegisterResponse(issued=issued, confirmations=confirmations)
         if self.trust.is_managed:
-            reached = self.span().reached
-            awaited = waiting_for(self.register, self.membership.listed(), self.others.connected(), reached)
-            response.authority.CopyFrom(self.register.authority)
+            reached = self.clock_range().reached
+            awaited = waiting_for(self.registry, self.membership.listed(), self.others.connected(), reached)
+            response.authority.CopyFrom(self.registry.authority)
             response.waiting_for.extend(awaited)
-            response.notes.extend(notes_on_old_programs(self.register, self.membership.listed(), reached))
+            response.notes.extend(notes_on_old_programs(self.registry, self.membership.listed(), reached))
             response.outsiders.extend(name_of(member) for member in self.others.outsiders())
         else:
             response.authority.certificates.extend(ca.public_bytes(DER) for ca in self.trust.authorities())

@@ -32,9 +32,9 @@ class TrustedAuthorities:
             may have no files.
     """
 
-    def __init__(self, *, register: CertificateRegistry, files: OwnFiles, excluded_because: str) -> None:
+    def __init__(self, *, registry: CertificateRegistry, files: OwnFiles, excluded_because: str) -> None:
         self.excluded_because = excluded_because
-        self._registry = register
+        self._registry = registry
         self._files = files
 
     @property

@@ -11,7 +11,7 @@ from twisted.logger import Logger
 
 from twistedkv.app.hints import connection_lines
 from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere, trusted_authorities
-from twistedkv.app.pki.files.clock import remember_reading, span_at
+from twistedkv.app.pki.files.clock import clock_range_at, remember_reading
 from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFileError, CertificateFiles, KeyPairFiles, make_home
 from twistedkv.app.pki.files.issuing import ensure_certificates, given_certificates
@@ -42,7 +42,7 @@ def with_own_certificates(config: Config, platform: Platform) -> Config:
     if not has_authority(directory):
         _check_new_authority_will_do(config, directory)
     if keeps_key_elsewhere(directory):
-        reached = span_at(config, platform.wall_s()).reached
+        reached = clock_range_at(config, platform.wall_s()).reached
         files = given_certificates(directory, sorted(_advertised_hosts(config)), now=reached)
     else:
         files = _ensure_certificates(config, _all_hosts(config, platform), platform.wall_s())
@@ -93,12 +93,12 @@ def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) ->
         _check_authority_is_not_lost(config)
         make_home(directory)
     remember_reading(config, wall_s)  # first, or the dates of new certificates would pass for earlier readings
-    span = span_at(config, wall_s)
+    clock_range = clock_range_at(config, wall_s)
     if has_authority(directory):
         last_end = max(ca.not_valid_after_utc for ca in trusted_authorities(own_files(config).ca))
-        if last_end <= span.now:  # no certificate could be valid by this clock, so only the other time matters
-            span = ClockRange.of(span.reached)
-    return ensure_certificates(directory, hosts, now=span, days=validity_days(config))
+        if last_end <= clock_range.now:  # no certificate could be valid by this clock, so only the other time matters
+            clock_range = ClockRange.of(clock_range.reached)
+    return ensure_certificates(directory, hosts, now=clock_range, days=validity_days(config))
 
 
 def _check_authority_is_not_lost(config: Config) -> None:

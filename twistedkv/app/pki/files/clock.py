@@ -102,7 +102,7 @@ class _History:
             return None
 
 
-def span_at(config: Config, wall_s: float) -> ClockRange:
+def clock_range_at(config: Config, wall_s: float) -> ClockRange:
     """The range of the true time, if the clock of the member with these options shows ``wall_s``. Blocks briefly."""
     now = date_of(wall_s)
     history = _History.read(_file(config)) or _estimate(config, now)

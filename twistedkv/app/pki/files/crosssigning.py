@@ -52,7 +52,7 @@ def allows_below(authority: x509.Certificate, count: int) -> bool:
     return limit is None or count <= limit
 
 
-def reach_of(
+def trust_expiries(
     certificate: x509.Certificate, links: Iterable[CrossCertificate], now: datetime | None = None
 ) -> list[TrustExpiry]:
     """The replaced CAs to which there is a path from a certificate, the latest one first.

@@ -29,7 +29,7 @@ from twistedkv.app.pki.files.authority import (
     trusted_authorities,
 )
 from twistedkv.app.pki.files.clockrange import ClockRange
-from twistedkv.app.pki.files.crosssigning import CrossCertificate, reach_of
+from twistedkv.app.pki.files.crosssigning import CrossCertificate, trust_expiries
 from twistedkv.app.pki.files.directory import (
     CertificateFileError,
     CertificateFiles,
@@ -172,7 +172,7 @@ def renew_certificates(
 
 
 def reissue(
-    pair: KeyPairFiles, issuer: Issuer | None, links: Sequence[CrossCertificate], *, span: ClockRange, days: int
+    pair: KeyPairFiles, issuer: Issuer | None, links: Sequence[CrossCertificate], *, clock_range: ClockRange, days: int
 ) -> None:
     """Replace one of a member's certificates by one from ``issuer``, unless it is from that CA.
 
@@ -182,8 +182,8 @@ def reissue(
     """
     certificate = old = read_certificate(pair)
     if issuer is not None and not is_signed_by(old, issuer.certificate):
-        certificate = issuer.issue(old.subject, own_key(pair).public_key(), span, days, hosts_of(old))
-    chain = [expiry.link.cross_certificate for expiry in reach_of(certificate, links, span.reached)]
+        certificate = issuer.issue(old.subject, own_key(pair).public_key(), clock_range, days, hosts_of(old))
+    chain = [expiry.link.cross_certificate for expiry in trust_expiries(certificate, links, clock_range.reached)]
     if certificate != old or chain != read_chain(pair):
         replace_file(pair.certificate, _pem([certificate, *chain]))  # at once, so that no client misses the chain
 
@@ -238,21 +238,27 @@ def _issue_missing(
             _write(pair, own_key(pair), issuer, name=name, hosts=names, now=now, days=days)
 
 
-def _needs_new_dates(certificate: x509.Certificate, authority: x509.Certificate, span: ClockRange, days: int) -> bool:
+def _needs_new_dates(
+    certificate: x509.Certificate, authority: x509.Certificate, clock_range: ClockRange, days: int
+) -> bool:
     """Whether a certificate is due, or was issued while the clock was ahead."""
-    if is_our_authority(authority) and _is_needlessly_long(certificate, span, days):
+    if is_our_authority(authority) and _is_needlessly_long(certificate, clock_range, days):
         return True
     # If the CA is not valid yet either, the clock is probably behind now, and a new certificate would not help.
-    is_from_future = authority.not_valid_before_utc <= span.now < certificate.not_valid_before_utc
-    ends_too_late = span.is_too_far(certificate.not_valid_after_utc, timedelta(days=days) + BACKDATE)
-    return is_from_future or (ends_too_late and is_our_authority(authority)) or is_due(certificate, span.latest, days)
+    is_from_future = authority.not_valid_before_utc <= clock_range.now < certificate.not_valid_before_utc
+    ends_too_late = clock_range.is_too_far(certificate.not_valid_after_utc, timedelta(days=days) + BACKDATE)
+    return (
+        is_from_future
+        or (ends_too_late and is_our_authority(authority))
+        or is_due(certificate, clock_range.latest, days)
+    )
 
 
-def _is_needlessly_long(certificate: x509.Certificate, span: ClockRange, days: int) -> bool:
+def _is_needlessly_long(certificate: x509.Certificate, clock_range: ClockRange, days: int) -> bool:
     """Whether a server's certificate is too long for macOS, because it has allowed for a clock that was behind."""
     life = certificate.not_valid_after_utc - certificate.not_valid_before_utc
     could_be_shorter = timedelta(days=days) + BACKDATE <= MAX_SERVER_LIFE < life
-    has_caught_up = span.is_from_history and span.now >= span.latest
+    has_caught_up = clock_range.is_from_history and clock_range.now >= clock_range.latest
     return common_name(certificate) == SERVER_NAME and could_be_shorter and has_caught_up
 
 

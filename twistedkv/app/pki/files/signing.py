@@ -170,16 +170,16 @@ def _usages(subject: x509.Name) -> list[x509.ObjectIdentifier]:
 def _builder(
     subject: x509.Name, public_key: CertificatePublicKeyTypes, now: datetime | ClockRange, life: timedelta
 ) -> x509.CertificateBuilder:
-    span = ClockRange.of(now)
+    clock_range = ClockRange.of(now)
     if subject == subject_of(SERVER_NAME):
-        span = span.not_before(span.now - _room_before(life))
+        clock_range = clock_range.not_before(clock_range.now - _room_before(life))
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .public_key(public_key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(span.earliest - BACKDATE)
-        .not_valid_after(span.latest + life)
+        .not_valid_before(clock_range.earliest - BACKDATE)
+        .not_valid_after(clock_range.latest + life)
     )
 
 

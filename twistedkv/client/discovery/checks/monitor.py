@@ -72,7 +72,7 @@ class HealthMonitor:
             repeating.cancel()
 
     async def _pause(self) -> None:
-        await self._shared.batches.sleep(self._check.interval_s / (2 if self._failures else 1))
+        await self._shared.scheduler.sleep(self._check.interval_s / (2 if self._failures else 1))
 
     async def _run_once(self) -> None:
         try:

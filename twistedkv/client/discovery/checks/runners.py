@@ -62,7 +62,7 @@ class SharedCheckState:
 
     def __init__(self, reactor: Reactor) -> None:
         self.reactor = reactor
-        self.batches = CheckScheduler(reactor)
+        self.scheduler = CheckScheduler(reactor)
         self.connections = ConcurrencyLimiter(reactor, MAX_NEW_CONNECTIONS, _NEW_S)
         self._lookups = DeferredSemaphore(MAX_LOOKUPS)
         self._hosts: WeakValueDictionary[str, CachedHost] = WeakValueDictionary()

@@ -82,7 +82,7 @@ class RegistrationPermissions:
         """Whether the user may write the keys of these specs, which belong to one service."""
         return await self._may_write([spec.key for spec in specs])
 
-    async def examine(self, by_service: Mapping[str, Sequence[RegistrationSpec]]) -> set[str]:
+    async def probe(self, by_service: Mapping[str, Sequence[RegistrationSpec]]) -> set[str]:
         """Probe the permissions for these services, log the changes, and return the services whose access changed."""
         services, found = list(by_service), dict[str, ServiceAccess]()
         for start in range(0, len(services), _MAX_ASKED):

@@ -141,8 +141,8 @@ class _Registrar(PersistentTask):
     def _halt(self) -> None:
         """End all that runs in the background, except the renewal of the lease."""
         self._is_running = False
-        for state in self._writer.claims.values():
-            state.verdict.stop()
+        for state in self._writer.states.values():
+            state.health.stop()
         self._key_watches.follow(())
         self._status_watches.follow(())
         self._watched = None
@@ -151,8 +151,8 @@ class _Registrar(PersistentTask):
 
     async def _withdraw(self) -> None:
         """Delete the keys, and say in the reports that this is on purpose. The caller limits the time."""
-        for state in self._writer.claims.values():
-            if state.phase is RegistrationPhase.OFFERED:
+        for state in self._writer.states.values():
+            if state.phase is RegistrationPhase.ACTIVE:
                 state.leave()
                 self._state_changed(state)
         while self._writer.may_have_keys:
@@ -172,20 +172,20 @@ class _Registrar(PersistentTask):
 
     def _add(self, spec: RegistrationSpec) -> None:
         state = RegistrationState(spec, self._channel.reactor, self._in_task, self._state_changed)
-        self._writer.claims[spec.key] = state
+        self._writer.states[spec.key] = state
         self._by_key.update(dict.fromkeys((spec.key, *spec.status_keys), state))
         state.start()
 
     def _follow_keys(self) -> None:
         """Watch the keys of all registrations, as far as that is permitted."""
-        states, permissions = self._writer.claims, self._writer.permissions
+        states, permissions = self._writer.states, self._writer.permissions
         watched = (list(states.values()), permissions.limits)
         if watched == self._watched or not self._is_running:
             return
         self._watched = watched
-        self._by_key = {key: state for state in states.values() for key in (state.offer.key, *state.offer.status_keys)}
+        self._by_key = {key: state for state in states.values() for key in (state.spec.key, *state.spec.status_keys)}
         keys, status_keys = [], []
-        for service, specs in self._writer.offers_by_service().items():
+        for service, specs in self._writer.specs_by_service().items():
             if permissions.of(service) is not ServiceAccess.NONE:
                 keys.append([spec.key for spec in specs])
             if service and permissions.of(service) is ServiceAccess.ALL:
@@ -205,7 +205,7 @@ class _Registrar(PersistentTask):
 
     def _changes_missed(self, keys: Iterable[bytes]) -> None:
         for key in keys:
-            self._writer.doubt(self._by_key[key])
+            self._writer.invalidate(self._by_key[key])
         self._wake_in(_REPAIR_PAUSE_S)
 
     def _wake_in(self, delay_s: float) -> None:
@@ -244,7 +244,7 @@ class Registration(_Registrar):
     @property
     def is_registered(self) -> bool:
         """Whether the key exists, as far as this client knows."""
-        return any(map(self._writer.has_key, list(self._writer.claims.values())))
+        return any(map(self._writer.has_key, list(self._writer.states.values())))
 
     @returns_deferred
     async def update(self, value: str | bytes) -> None:
@@ -261,8 +261,8 @@ class Registration(_Registrar):
             if spec.checks:
                 return
             raise LeaseNotFoundError
-        state = self._writer.claims[spec.key]
-        state.offer, state.is_pressing = spec, True
+        state = self._writer.states[spec.key]
+        state.spec, state.must_overwrite = spec, True
         self._state_changed(state)
         if state.is_wanted:
             await self._within(self._channel.timeout_s, self._writer.flush)
@@ -288,10 +288,10 @@ class RegistrationSet(_Registrar):
         self._specs = offers
         if not self._is_running:
             return
-        states = self._writer.claims
+        states = self._writer.states
         for key in states.keys() - {spec.key for spec in offers}:
             state = states[key]
-            if state.phase is RegistrationPhase.OFFERED:
+            if state.phase is RegistrationPhase.ACTIVE:
                 state.leave()
                 self._state_changed(state)
                 self._draining[state] = self._channel.reactor.callLater(self._drain_s, self._drained, state)
@@ -312,7 +312,7 @@ class RegistrationSet(_Registrar):
         """
         while True:
             await self._flushes.add()
-            aggregators = [state.verdict for state in self._writer.claims.values()]
+            aggregators = [state.health for state in self._writer.states.values()]
             if all(health.is_passing if must_pass else health.has_results for health in aggregators):
                 return
 

@@ -58,7 +58,7 @@ class RegistrationSpec:
 class RegistrationPhase(Enum):
     """The phases of a registration, in order. It returns to the first if it is registered again."""
 
-    OFFERED = auto()
+    ACTIVE = auto()
     LEAVING = auto()  # only the report is left
     GONE = auto()
 
@@ -70,7 +70,7 @@ class RegistrationState:
         changed: called when there may be something to write.
 
     Attributes:
-        is_pressing: the key is to be put once, even over that of another program. Afterwards the other program's key
+        must_overwrite: the key is to be put once, even over that of another program. Afterwards the other program's key
             is left alone, so that two programs do not take it from each other for ever.
         revision: as of which the keys are known; 0 if they have to be compared again.
     """
@@ -78,12 +78,12 @@ class RegistrationState:
     def __init__(
         self, spec: RegistrationSpec, reactor: Reactor, in_task: bool, changed: Callable[[RegistrationState], None]
     ) -> None:
-        self.offer = spec
-        self.phase = RegistrationPhase.OFFERED
-        self.is_pressing = True
+        self.spec = spec
+        self.phase = RegistrationPhase.ACTIVE
+        self.must_overwrite = True
         self.revision = 0
         self._what = repr(spec.key.decode(errors="replace"))
-        self.verdict = HealthAggregator(reactor, self._what, in_task, lambda: changed(self))
+        self.health = HealthAggregator(reactor, self._what, in_task, lambda: changed(self))
         self._known: dict[bytes, KeyValue] = {}  # the keys that exist
         self._was_taken = False
         self._put: KeyValue | None = None  # our last put of the key; None if its outcome is not known
@@ -91,12 +91,12 @@ class RegistrationState:
     @property
     def is_wanted(self) -> bool:
         """Whether the key should exist."""
-        return self.phase is RegistrationPhase.OFFERED and self.verdict.is_passing and not self._is_disabled
+        return self.phase is RegistrationPhase.ACTIVE and self.health.is_passing and not self._is_disabled
 
     @property
     def lease_of_key(self) -> int | None:
         """The ID of the key's lease; None if the key does not exist."""
-        found = self._known.get(self.offer.key)
+        found = self._known.get(self.spec.key)
         return None if found is None else found.lease
 
     @property
@@ -106,51 +106,51 @@ class RegistrationState:
 
     @property
     def _is_disabled(self) -> bool:
-        return self.offer.instance is not None and maintenance_key(self.offer.instance) in self._known
+        return self.spec.instance is not None and maintenance_key(self.spec.instance) in self._known
 
     def start(self) -> None:
         """Start the checks."""
-        self.verdict.run(self.offer.checks, is_trusted=False)
+        self.health.run(self.spec.checks, is_trusted=False)
 
     def change(self, spec: RegistrationSpec) -> None:
         """Go on with another spec for the same key. An instance keeps its age."""
-        before = self.offer
+        before = self.spec
         if spec.instance == before.instance:
             spec = replace(before, checks=spec.checks)
         elif spec.instance and before.instance:
             spec = RegistrationSpec.of(replace(spec.instance, since=before.instance.since), spec.checks)
-        is_active = self.phase is RegistrationPhase.OFFERED
+        is_active = self.phase is RegistrationPhase.ACTIVE
         if spec != before or not is_active:
-            self.offer, self.phase = spec, RegistrationPhase.OFFERED
-            self.verdict.run(spec.checks, is_trusted=is_active and self.verdict.is_passing)
+            self.spec, self.phase = spec, RegistrationPhase.ACTIVE
+            self.health.run(spec.checks, is_trusted=is_active and self.health.is_passing)
 
     def leave(self) -> None:
         """Stop the checks, and give up the key."""
         self.phase = RegistrationPhase.LEAVING
-        self.verdict.stop()
+        self.health.stop()
 
     def forget_status(self) -> None:
         """Forget the status and maintenance keys, because they can no longer be read."""
-        for key in self.offer.status_keys:
+        for key in self.spec.status_keys:
             self._known.pop(key, None)
 
     def log_if_taken(self, own_leases: Container[int]) -> None:
         """Say once that another program has the key."""
         is_taken = self.lease_of_key is not None and self.lease_of_key not in own_leases
-        if is_taken and not self._was_taken and self.phase is RegistrationPhase.OFFERED:
+        if is_taken and not self._was_taken and self.phase is RegistrationPhase.ACTIVE:
             _log.info("another program has registered {what}; its key is left as it is", what=self._what)
         self._was_taken = is_taken
 
     def operations(self, lease_id: int, own_leases: Container[int], has_status: bool) -> list[RequestOp]:
         """The operations that have to be written, if the keys are as they are known."""
-        key, instance = self.offer.key, self.offer.instance
+        key, instance = self.spec.key, self.spec.instance
         found = self._known.get(key)
-        is_taken = found is not None and found.lease not in own_leases and not (self.is_pressing and self.is_wanted)
+        is_taken = found is not None and found.lease not in own_leases and not (self.must_overwrite and self.is_wanted)
         operations = []
         if found is not None and not is_taken and not self.is_wanted:
             operations.append(Key(key).delete())
         elif self.is_wanted and not is_taken and not self._has_put(lease_id):
-            operations.append(_put(key, self.offer.value, lease_id))
+            operations.append(_put(key, self.spec.value, lease_id))
         if instance is None or not has_status:
             return operations
 
@@ -160,17 +160,17 @@ class RegistrationState:
             if is_own:
                 operations.append(Key(report_key(instance)).delete())
         elif report is None or is_own or self.is_wanted:  # a report goes with the key
-            value = HealthReport(instance, self.verdict.results, self.phase is RegistrationPhase.LEAVING).encoded()
+            value = HealthReport(instance, self.health.results, self.phase is RegistrationPhase.LEAVING).encoded()
             if report is None or report.value != value or report.lease != lease_id:
                 operations.append(_put(report_key(instance), value, lease_id))
         return operations
 
     def request(self, operations: Sequence[RequestOp], has_status: bool) -> TxnRequest:
         """The transaction for these operations. Pass its response to :meth:`answered`."""
-        if any(operation.request_put.key == self.offer.key for operation in operations):
+        if any(operation.request_put.key == self.spec.key for operation in operations):
             self._put = None
         self.revision = 0  # the response may get lost
-        keys = [Key(name) for name in (self.offer.key, *(self.offer.status_keys if has_status else ()))]
+        keys = [Key(name) for name in (self.spec.key, *(self.spec.status_keys if has_status else ()))]
         return TxnRequest(
             compare=[key.mod_revision == self._known.get(key.name, KeyValue()).mod_revision for key in keys],
             success=operations,
@@ -199,15 +199,15 @@ class RegistrationState:
             return
         put = operation.request_put
         self._known[put.key] = KeyValue(key=put.key, value=put.value, lease=put.lease, mod_revision=revision)
-        if put.key == self.offer.key:
-            self._put, self.is_pressing = self._known[put.key], False
+        if put.key == self.spec.key:
+            self._put, self.must_overwrite = self._known[put.key], False
 
     def _has_put(self, lease_id: int) -> bool:
         """Whether the key has our value, or one that somebody has put later without changing the lease."""
-        found, put = self._known.get(self.offer.key), self._put
-        if found is None or put is None or self.is_pressing:
+        found, put = self._known.get(self.spec.key), self._put
+        if found is None or put is None or self.must_overwrite:
             return False
-        return found.lease == lease_id and put.value == self.offer.value and found.mod_revision >= put.mod_revision
+        return found.lease == lease_id and put.value == self.spec.value and found.mod_revision >= put.mod_revision
 
 
 def _put(key: bytes, value: bytes, lease_id: int) -> RequestOp:

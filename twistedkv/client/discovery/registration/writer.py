@@ -46,7 +46,7 @@ class RegistrationWriter:
     """Brings the keys in the cluster into the state that their registrations ask for.
 
     Attributes:
-        claims: the state of each registration, by key.
+        states: the state of each registration, by key.
         lease: the current one. It is replaced when it may have expired, and the keys move to the new one.
     """
 
@@ -56,7 +56,7 @@ class RegistrationWriter:
         self._due: dict[RegistrationState, None] = {}  # in order
         self._heard: dict[RegistrationState, int] = {}  # the revision of the last change that a watch has reported
         self._own_leases: set[int] = set()  # all that may have keys, even if this client has given them up
-        self.claims: dict[bytes, RegistrationState] = {}
+        self.states: dict[bytes, RegistrationState] = {}
         self.permissions = RegistrationPermissions(channel)
         self.lease = _SharedLease(channel, ttl_s)
 
@@ -71,19 +71,19 @@ class RegistrationWriter:
         is_given_up = lease_id != self.lease.id and lease_id in self._own_leases
         return state.is_wanted and lease_id is not None and self.lease.is_alive and not is_given_up
 
-    def offers_by_service(self) -> dict[str, list[RegistrationSpec]]:
+    def specs_by_service(self) -> dict[str, list[RegistrationSpec]]:
         """The specs of all registrations, by service."""
-        return by_service(state.offer for state in self.claims.values())
+        return by_service(state.spec for state in self.states.values())
 
     def mark(self, state: RegistrationState, revision: int = 0) -> None:
         """Include a registration in the next :meth:`flush`. Its keys have changed at ``revision``, if that is given."""
-        if self.claims.get(state.offer.key) is not state:  # a watch may still report one that is gone
+        if self.states.get(state.spec.key) is not state:  # a watch may still report one that is gone
             return
         self._due[state] = None
         if revision:
             self._heard[state] = max(revision, self._heard.get(state, 0))
 
-    def doubt(self, state: RegistrationState) -> None:
+    def invalidate(self, state: RegistrationState) -> None:
         """Let the next :meth:`flush` compare the keys of a registration, even if it has nothing to write."""
         self.mark(state, _ANY_REVISION)
 
@@ -104,7 +104,7 @@ class RegistrationWriter:
                     break
                 await self._write(batch)
             self._forget_unused()
-        if self.claims and all(self._access(state) is ServiceAccess.NONE for state in self.claims.values()):
+        if self.states and all(self._access(state) is ServiceAccess.NONE for state in self.states.values()):
             raise PermissionDeniedError
 
     async def revoke(self) -> None:
@@ -118,21 +118,21 @@ class RegistrationWriter:
 
     def when_lease_is_lost(self) -> Deferred[None]:
         """Fires when the lease is lost; never if there is nothing that needs a lease."""
-        is_needed = any(self._access(state) is not ServiceAccess.NONE for state in self.claims.values())
+        is_needed = any(self._access(state) is not ServiceAccess.NONE for state in self.states.values())
         return self.lease.when_lost() if is_needed else Deferred()
 
     def _forget_unused(self) -> None:
         if len(self._own_leases) > 1:
-            self._own_leases &= {self.lease.id}.union(*(state.leases for state in self.claims.values()))
+            self._own_leases &= {self.lease.id}.union(*(state.leases for state in self.states.values()))
         if self.permissions.limits:
-            self.permissions.keep_only(self.offers_by_service())
+            self.permissions.keep_only(self.specs_by_service())
 
     def _mark_all(self) -> None:
-        for state in self.claims.values():
-            self.doubt(state)
+        for state in self.states.values():
+            self.invalidate(state)
 
     def _access(self, state: RegistrationState) -> ServiceAccess:
-        return self.permissions.of(state.offer.service)
+        return self.permissions.of(state.spec.service)
 
     async def _next_batch(self) -> list[_Write]:
         """The next writes. They are chosen only when there is a lease, so that they have the checks' latest results."""
@@ -162,7 +162,7 @@ class RegistrationWriter:
         self._heard.pop(state, None)
         state.log_if_taken(self._own_leases)
         if state.phase is RegistrationPhase.GONE:
-            del self.claims[state.offer.key]
+            del self.states[state.spec.key]
 
     async def _replace_lease(self) -> None:
         self.lease.abandon()
@@ -177,8 +177,8 @@ class RegistrationWriter:
         except LeaseNotFoundError:  # somebody has revoked it, or a backup was restored
             self.lease.abandon()
         except PermissionDeniedError:
-            if not await self._probe_permissions({write.state.offer.service for write in batch}):
-                if any(self.lease.id in state.leases for state in self.claims.values()):
+            if not await self._probe_permissions({write.state.spec.service for write in batch}):
+                if any(self.lease.id in state.leases for state in self.states.values()):
                     # A put needs the permission for all keys of its lease, so the fault is with another service.
                     self.lease.abandon()
                 raise
@@ -216,14 +216,14 @@ class RegistrationWriter:
         """Ask for the permissions of these services. Returns whether any have changed."""
         if not services:
             return False
-        specs = self.offers_by_service()
+        specs = self.specs_by_service()
         if not self.permissions.limits:  # all services at once, so that one line names them
             services = specs
-        changed = await self.permissions.examine({name: specs[name] for name in services if name in specs})
-        for state in self.claims.values():
-            if state.offer.service not in changed:
+        changed = await self.permissions.probe({name: specs[name] for name in services if name in specs})
+        for state in self.states.values():
+            if state.spec.service not in changed:
                 continue
-            self.doubt(state)
+            self.invalidate(state)
             if self._access(state) is not ServiceAccess.ALL and self.lease.id in state.leases:
                 self.lease.abandon()  # it would keep keys alive that can no longer be corrected
             if self._access(state) is ServiceAccess.NO_STATUS:

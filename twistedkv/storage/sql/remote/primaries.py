@@ -84,7 +84,7 @@ class ServerList(Protocol):
     def addresses(self) -> Sequence[str]:
         """The servers' names for messages, in the order of the URL."""
 
-    def look(self, address: str) -> ServerStatus:
+    def probe(self, address: str) -> ServerStatus:
         """Ask one server in a session of its own, within a time limit. Raises the driver's errors."""
 
     def failure(self, answers: Mapping[str, ServerStatus | Exception]) -> Exception:
@@ -378,7 +378,7 @@ class PrimaryMonitor:
 
         def ask(address: str) -> None:
             try:
-                status = hosts.look(address)
+                status = hosts.probe(address)
             except Exception as error:
                 arrivals.put((address, error))
             else:

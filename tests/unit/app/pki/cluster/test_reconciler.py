@@ -30,7 +30,7 @@ ADOPT, ROTATE, FINISH = pb.AdoptRequest(), pb.RotateRequest(), pb.RotateRequest(
 class BeginningTests(KeeperCase):
     def assert_not_begun(self) -> None:
         self.assertLess(self.stations[1].member.state.applier.feature_level, CERTIFICATE_REGISTRY)
-        self.assertEqual(self.register.changes, 0)
+        self.assertEqual(self.registry.changes, 0)
 
     def test_not_until_needed(self) -> None:
         """Members and clients renew, each at its own time, without raising the level or offering the CA's key."""
@@ -78,7 +78,7 @@ class BeginningTests(KeeperCase):
         self.until(lambda: all(each.running for each in self.keepers.values()))
         self.keepers[3].stopService()
         call = self.begin("Invite", self.invitation("shop"))
-        self.until(lambda: self.register.has_reported(1))
+        self.until(lambda: self.registry.has_reported(1))
         self.assertFalse(call.done)
         self.keepers[1].stopService()
         self.assertIsInstance(call.error, StoppedError)
@@ -133,14 +133,14 @@ class BeginningTests(KeeperCase):
         self.found(copied=True)
         self.answer("Adopt", ADOPT)
         self.jump(days=300)
-        changes = self.register.changes
+        changes = self.registry.changes
         self.jump(days=1)
-        self.assertEqual(self.register.changes, changes)
+        self.assertEqual(self.registry.changes, changes)
         self.elect(2)
         self.stop(self.stations[1])
         self.stations[2].member.requests.proposer.change_members(removed(1))
         self.run_for(3.0)
-        self.assertEqual((self.register.progress(1).member, self.register.revoked), (0, set()))
+        self.assertEqual((self.registry.progress(1).member, self.registry.revoked), (0, set()))
 
 
 class StepTests(KeeperCase):
@@ -150,7 +150,7 @@ class StepTests(KeeperCase):
         super().setUp()
         self.found(1)
         self.shop = self.user("shop")
-        self.keeper = self.keepers[1]
+        self.reconciler = self.keepers[1]
 
     def hang(self) -> None:
         """Let the next step wait forever."""
@@ -165,18 +165,18 @@ class StepTests(KeeperCase):
         authority = self.home(1) / "ca.crt"
         moved = authority.rename(self.home(1) / "moved")  # any step would fail
         self.run_for(10.0)
-        self.assertIs(self.keeper.state, ReconcilerState.CURRENT)
+        self.assertIs(self.reconciler.state, ReconcilerState.CURRENT)
         self.seen[1].saw(self.shop.public_bytes(DER))
         self.run_for(INTERVAL_S)
-        self.assertIs(self.keeper.state, ReconcilerState.OUTDATED)
+        self.assertIs(self.reconciler.state, ReconcilerState.OUTDATED)
         moved.rename(authority)
         self.run_for(INTERVAL_S)
-        self.assertIs(self.keeper.state, ReconcilerState.CURRENT)
+        self.assertIs(self.reconciler.state, ReconcilerState.CURRENT)
 
     def test_revocation_while_a_step_hangs(self) -> None:
         """A revocation takes effect within one interval, whatever the step waits for."""
         self.hang()
-        self.writer(1).propose([revocation(self.register.issued(id_of(self.shop)))])
+        self.writer(1).propose([revocation(self.registry.issued(id_of(self.shop)))])
         self.run_for(INTERVAL_S)
         self.assertEqual([sharing.called for sharing in self.sharing], [False])
         self.assertIn("revoked", self.contexts[1].current().rules.violation([self.shop]))
@@ -185,17 +185,17 @@ class StepTests(KeeperCase):
         """Stopping cancels the step without a warning, and the next start repeats it."""
         self.hang()
         warnings = logged_warnings(self)
-        self.keeper.stopService()
-        self.assertEqual((self.keeper.state, warnings), (ReconcilerState.OUTDATED, []))
+        self.reconciler.stopService()
+        self.assertEqual((self.reconciler.state, warnings), (ReconcilerState.OUTDATED, []))
         self.share = lambda: succeed(None)
-        self.keeper.startService()
+        self.reconciler.startService()
         self.until_stage(pb.CLIENTS)
 
     def test_cancelled_start(self) -> None:
         """The start of a member can be cancelled while its first step hangs."""
         self.hang()
-        self.keeper.stopService()
-        starting = self.keeper.startService()
+        self.reconciler.stopService()
+        starting = self.reconciler.startService()
         self.assertNoResult(starting)
         starting.cancel()
         self.failureResultOf(starting, CancelledError)
@@ -206,7 +206,9 @@ class StepTests(KeeperCase):
         self.share = lambda: fail(BackendError("the database is away"))
         self.answer("Rotate", ROTATE)
         self.run_for(10.0)
-        self.assertEqual((self.keeper.state, self.register.authority.stage), (ReconcilerState.OUTDATED, pb.TRUSTING))
+        self.assertEqual(
+            (self.reconciler.state, self.registry.authority.stage), (ReconcilerState.OUTDATED, pb.TRUSTING)
+        )
         self.assertEqual(len(warnings), 1)
         self.share = lambda: succeed(None)
         self.until_stage(pb.CLIENTS)
@@ -224,9 +226,9 @@ class RepeatabilityTests(SynchronousTestCase):
         seen: list[object] = []
 
         def note() -> None:
-            register = case.register
-            issued = [(each.name, each.use, each.issuer, each.expires) for each in register.all_issued()]
-            seen.append((case.stations[1].member.state.applier.applied_index, register.changes, issued))
+            registry = case.registry
+            issued = [(each.name, each.use, each.issuer, each.expires) for each in registry.all_issued()]
+            seen.append((case.stations[1].member.state.applier.applied_index, registry.changes, issued))
 
         case.jump(days=243)
         for _ in range(5):  # the members' certificates become due one after the other
@@ -258,7 +260,7 @@ class RotationTests(KeeperCase):
     def assert_replaced(self) -> x509.Certificate:
         """Check that the members that run end up with one new CA, only its key, and certificates from it."""
         self.until_stage(pb.STEADY)
-        (new,) = authorities_of(self.register.authority)
+        (new,) = authorities_of(self.registry.authority)
         self.assertNotEqual(new, self.old)
         for each in self.wires.ends:
             files = self.files[each]
@@ -281,28 +283,28 @@ class RotationTests(KeeperCase):
         self.stop(self.stations[3])
         self.answer("Rotate", ROTATE)
         self.until_stage(pb.CLIENTS)
-        old, new = authorities_of(self.register.authority)
+        old, new = authorities_of(self.registry.authority)
         self.assertEqual(self.issuers(2), [old.subject, old.subject, new.subject])
         self.assertEqual(sorted(each.split()[0] for each in self.waiting()), ["ann", "member", "shop", "shop"])
         self.start(self.stations[3])
         self.assertEqual({self.renewed(shop).issuer, self.redeem(invitation, [new_key()])[0].issuer}, {new.subject})
         self.assertEqual(self.waiting(), ["shop (connected to member m2)"])
         self.clients[2].clear()
-        self.assertEqual((self.waiting(), self.register.authority.stage), ([], pb.CLIENTS))
+        self.assertEqual((self.waiting(), self.registry.authority.stage), ([], pb.CLIENTS))
         self.answer("Rotate", ROTATE)
         self.stop(self.stations[3])
         self.answer("Rotate", FINISH)
-        self.assertEqual((self.waiting(), self.register.authority.stage), (["member m3 (not running)"], pb.SERVERS))
+        self.assertEqual((self.waiting(), self.registry.authority.stage), (["member m3 (not running)"], pb.SERVERS))
         self.assertEqual((self.issuers(2), self.files[2].authorities()), ([new.subject] * 3, [old, new]))
         self.start(self.stations[3])
-        self.assertEqual((self.assert_replaced(), self.register.revoked), (new, set()))
+        self.assertEqual((self.assert_replaced(), self.registry.revoked), (new, set()))
 
     def test_trust_comes_first(self) -> None:
         """The new CA signs nothing while a member that runs does not trust it."""
         shop = self.user("shop")
         self.keepers[3].stopService()
         self.answer("Rotate", ROTATE)
-        self.assertEqual((self.waiting(), self.register.authority.stage), (["member m3"], pb.TRUSTING))
+        self.assertEqual((self.waiting(), self.registry.authority.stage), (["member m3"], pb.TRUSTING))
         self.assertEqual((self.renewed(shop), self.issuers(1)), (shop, [self.old.subject] * 3))
         self.keepers[3].startService()
         self.until_stage(pb.CLIENTS)
@@ -316,9 +318,9 @@ class RotationTests(KeeperCase):
         self.until_stage(pb.CLIENTS)
         self.renewed(early)
         self.answer("Rotate", pb.RotateRequest(is_forced=True))
-        self.assertEqual(len(rotation.next_stage(self.register, [], (), self.now)), 2)
+        self.assertEqual(len(rotation.next_stage(self.registry, [], (), self.now)), 2)
         self.assert_replaced()
-        self.assertEqual(self.register.revoked, set(map(id_of, late)))
+        self.assertEqual(self.registry.revoked, set(map(id_of, late)))
 
     def test_last_call(self) -> None:
         """Shortly before the old CA expires, the replacement stops waiting for a member that is down."""
@@ -339,7 +341,7 @@ class RotationTests(KeeperCase):
         self.jump(days=1)
         self.jump(days=3)  # which confirms the clock
         self.run_for(15.0)
-        self.assertEqual((self.register.authority.stage, self.issuers(2)), (pb.TRUSTING, [self.old.subject] * 3))
+        self.assertEqual((self.registry.authority.stage, self.issuers(2)), (pb.TRUSTING, [self.old.subject] * 3))
 
     def test_old_key_after_a_failed_write(self) -> None:
         """The old CA's key is dropped even if the first attempts to write the file fail."""
@@ -356,9 +358,9 @@ class RotationTests(KeeperCase):
         self.answer("Adopt", ADOPT)
         self.sites[1] = PeerSite()
         self.begin("Rotate", ROTATE)
-        register = self.stations[2].member.state.applier.register
-        self.until(lambda: register.authority.stage)
-        lost = authorities_of(register.authority)[-1]
+        registry = self.stations[2].member.state.applier.registry
+        self.until(lambda: registry.authority.stage)
+        lost = authorities_of(registry.authority)[-1]
         self.crash(self.stations[1])
         self.until_stage(pb.CLIENTS)
         self.start(self.stations[1])
@@ -370,14 +372,14 @@ class RotationTests(KeeperCase):
         self.restore(pb.STEADY, Issuer.create(CA_NAME, BEGIN).certificate)
         self.assertEqual(self.files[2].authorities(), [self.old])
         self.assertTrue(is_signed_by(self.user("shop"), self.old))
-        self.assertEqual(authorities_of(self.register.authority), [self.old])
+        self.assertEqual(authorities_of(self.registry.authority), [self.old])
 
     def test_restored_without_the_new_key(self) -> None:
         """A restored replacement begins again if no member has the new key, but not while one might have it."""
         self.answer("Adopt", ADOPT)
         self.stop(self.stations[3])
         self.restore(pb.CLIENTS, self.old, lost := Issuer.create(f"{CA_NAME} 2", BEGIN).certificate)
-        self.assertEqual(authorities_of(self.register.authority), [self.old, lost])
+        self.assertEqual(authorities_of(self.registry.authority), [self.old, lost])
         self.start(self.stations[3])
         self.run_for(5.0)
         self.answer("Rotate", FINISH)
@@ -390,7 +392,7 @@ class RotationTests(KeeperCase):
         for _ in range(12 * 365 // 100):
             self.skipped += timedelta(days=100)
             self.run_for(0.6)
-            self.until(lambda: self.register.authority.stage in (pb.STEADY, pb.CLIENTS))
+            self.until(lambda: self.registry.authority.stage in (pb.STEADY, pb.CLIENTS))
             for files in self.files.values():
                 server, *_ = own = files.certificates()
                 self.assertGreater(min(each.not_valid_after_utc for each in (*own, *trusted)), self.now)

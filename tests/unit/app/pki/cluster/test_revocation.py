@@ -47,8 +47,8 @@ class _Case(KeeperCase):
 class ConfirmationTests(_Case):
     def test_all_confirm(self) -> None:
         """When the response comes, each member refuses the key, without having waited for its keeper."""
-        for keeper in self.keepers.values():
-            self.patch(keeper, "tick", lambda: None)
+        for reconciler in self.keepers.values():
+            self.patch(reconciler, "tick", lambda: None)
         self.assertEqual(self.outcomes(at=2), [CONFIRMED] * 3)
         self.assertEqual([self.refuses(each, self.shop) for each in (1, 2, 3)], [True] * 3)
 
@@ -95,14 +95,14 @@ class ConfirmationTests(_Case):
         ann = read_certificate(issue_user_certificate(self.directory / "ca", "ann", None, now=BEGIN))
         self.seen[1].saw(ann.public_bytes(DER))
         self.assertEqual(self.outcomes(pb.RevokeRequest(name="ann")), [CONFIRMED] * 3)
-        self.assertIn(id_of(ann), self.register.revoked)
+        self.assertIn(id_of(ann), self.registry.revoked)
 
     def test_renewed_meanwhile(self) -> None:
         """A change of the record that comes first does not save the key."""
         self.writer(1).propose([pb.Record(issued=described(self.shop))])
         self.patch(self.stations[1].member.requests.reads, "at_once", True)  # so the command reads the old record
         self.outcomes()
-        self.assertIn(id_of(self.shop), self.register.revoked)
+        self.assertIn(id_of(self.shop), self.registry.revoked)
 
     def test_foreign_certificate(self) -> None:
         """The certificate of another cluster is not reported as revoked."""
@@ -127,10 +127,10 @@ class MemberKeyTests(_Case):
         self.start(self.stations[3])
         self.until(lambda: id_of(self.client_of(3)) != id_of(old[3]))
         for each in (2, 3):
-            self.until(lambda: id_of(self.client_of(each)) in self.register.progress(each).keys)  # noqa: B023
+            self.until(lambda: id_of(self.client_of(each)) in self.registry.progress(each).keys)  # noqa: B023
             self.answer("List", pb.ListRequest(), self.client_of(each))
             self.refused("List", pb.ListRequest(), old[each], code=Code.PERMISSION_DENIED)
-        self.assertEqual((self.client_of(1), self.register.revoked), (old[1], {id_of(old[2]), id_of(old[3])}))
+        self.assertEqual((self.client_of(1), self.registry.revoked), (old[1], {id_of(old[2]), id_of(old[3])}))
 
     def test_full_disk(self) -> None:
         """A member that cannot save a new key refuses the old one nevertheless, and tries again."""
@@ -164,10 +164,10 @@ class MemberKeyTests(_Case):
         for name in ("server.key", "peer.key"):
             (self.home(2) / name).unlink()
         self.start(self.stations[2])
-        self.until(lambda: set(self.register.progress(2).keys).isdisjoint(map(id_of, old)))
+        self.until(lambda: set(self.registry.progress(2).keys).isdisjoint(map(id_of, old)))
         for each in old:
             self.outcomes(by_file(each))
-        self.assertEqual(self.register.revoked, set(map(id_of, old)))
+        self.assertEqual(self.registry.revoked, set(map(id_of, old)))
 
     def test_own_key(self) -> None:
         """Only a caller who revokes its own key keeps its connection, and only for that response."""
@@ -190,7 +190,7 @@ class DeletionTests(_Case):
         """Delete a user at member 2. ``revoked_before`` has the keys that were revoked when that was proposed."""
 
         async def delete() -> bytes:
-            self.revoked_before = set(self.stations[2].member.state.applier.register.revoked)
+            self.revoked_before = set(self.stations[2].member.state.applier.registry.revoked)
             await self.writer(2).propose([pb.Record(issued=each) for each in self.meanwhile])
             return b"deleted"
 
@@ -208,7 +208,7 @@ class DeletionTests(_Case):
         self.assertEqual(self.successResultOf(self.delete("shop")), b"deleted")
         self.assertLessEqual({id_of(self.shop), id_of(invitation)}, self.revoked_before)
         self.assertEqual(
-            self.register.revoked, {each.key for each in self.register.all_issued() if each.name == "shop"}
+            self.registry.revoked, {each.key for each in self.registry.all_issued() if each.name == "shop"}
         )
         self.refused("Renew", pb.RenewRequest(), self.shop, at=3)
         self.refused("Redeem", redemption([new_key()]), invitation, at=3)
@@ -220,7 +220,7 @@ class DeletionTests(_Case):
             raise UserNotFoundError
 
         self.failureResultOf(self.delete("shop", check), UserNotFoundError)
-        self.assertEqual(self.register.revoked, set())
+        self.assertEqual(self.registry.revoked, set())
 
     def test_namesakes(self) -> None:
         """Members, their invitations and the administrators' certificates outlive users with the same names."""
@@ -229,4 +229,4 @@ class DeletionTests(_Case):
         self.seen[2].saw(administrator.public_bytes(DER))
         for name in ("m1", "d", CLIENT_NAME):
             self.successResultOf(self.delete(name))
-        self.assertEqual(self.register.revoked, set())
+        self.assertEqual(self.registry.revoked, set())

@@ -137,7 +137,7 @@ class CrossSigningTests(RotationCase):
         self.found(1)
         replaced = [self.replace() for _ in range(3)]
         self.assertEqual([self.verifies(each) for each in replaced], [False, True, True])
-        self.assertEqual((len(self.register.authority.predecessors), len(self.status().notes)), (2, 2))
+        self.assertEqual((len(self.registry.authority.predecessors), len(self.status().notes)), (2, 2))
 
     def test_path_length_of_one(self) -> None:
         """Such a CA lasts for one replacement, and nothing is promised after the second."""
@@ -160,7 +160,7 @@ class CrossSigningTests(RotationCase):
         self.run_for(5.0)
         self.replace()
         self.assertTrue(self.verifies(first) and self.verifies(second))
-        self.assertEqual(len(self.register.authority.predecessors), 2)
+        self.assertEqual(len(self.registry.authority.predecessors), 2)
 
     def test_invitation(self) -> None:
         """The chain has the key that an invitation pins, in a certificate that verifies the member."""
@@ -251,7 +251,7 @@ class RestartTests(RotationCase):
         self.go_clients[2].clear()
         self.stop(self.stations[2])
         self.start(self.stations[2])
-        self.assertEqual((self.awaited(), self.register.authority.stage), (["shop"], pb.CLIENTS))
+        self.assertEqual((self.awaited(), self.registry.authority.stage), (["shop"], pb.CLIENTS))
         self.answer("Rotate", RESTARTED)
         self.until_stage(pb.STEADY)
         self.assertEqual((self.chain(), list(self.status().notes)), ([], []))

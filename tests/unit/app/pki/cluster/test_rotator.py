@@ -37,8 +37,8 @@ class WrongClockTests(KeeperCase):
             self.assertTrue(each.not_valid_before_utc < self.now < each.not_valid_after_utc, each.subject)
 
     def assert_unharmed(self, stage: pb.Stage) -> None:
-        self.assertEqual((self.register.authority.stage, self.register.authority.is_forced), (stage, False))
-        self.assertFalse(self.register.issued(id_of(self.shop)).is_revoked)
+        self.assertEqual((self.registry.authority.stage, self.registry.authority.is_forced), (stage, False))
+        self.assertFalse(self.registry.issued(id_of(self.shop)).is_revoked)
         for files in self.files.values():
             self.assert_valid(*files.authorities(), *files.certificates())
 
@@ -67,12 +67,12 @@ class WrongClockTests(KeeperCase):
         for days in (8 * YEAR, -12 * YEAR):
             with self.wrong(days, [1]):
                 self.answer("Rotate", pb.RotateRequest())
-                new = authorities_of(self.register.authority)[-1]
+                new = authorities_of(self.registry.authority)[-1]
             self.assert_valid(new)
             self.assertGreater(new.not_valid_after_utc, self.now + timedelta(days=9 * YEAR))
             self.answer("Rotate", pb.RotateRequest(is_forced=True))
             self.until_stage(pb.STEADY)
-            self.assertEqual(authorities_of(self.register.authority), [new])
+            self.assertEqual(authorities_of(self.registry.authority), [new])
 
     def test_old_authority_stays_for_a_year(self) -> None:
         """The year for clients that no member knows does not begin at a time that is too early."""
@@ -80,7 +80,7 @@ class WrongClockTests(KeeperCase):
         self.answer("Rotate", pb.RotateRequest())
         self.until_stage(pb.CLIENTS)
         self.jump(days=4)
-        self.assertEqual(self.register.authority.stage, pb.CLIENTS)
+        self.assertEqual(self.registry.authority.stage, pb.CLIENTS)
 
     def test_renewal(self) -> None:
         """A client's new certificate is valid by both times, and is not renewed again at once."""
@@ -105,4 +105,4 @@ class WrongClockTests(KeeperCase):
         self.assert_unharmed(pb.STEADY)
         self.jump(days=3)
         self.until_stage(pb.CLIENTS)
-        self.assertIsNone(self.register.issued(id_of(self.shop)))
+        self.assertIsNone(self.registry.issued(id_of(self.shop)))

@@ -61,7 +61,7 @@ class InvitationTests(KeeperCase):
         self.assertEqual(new.peer_urls, (NEW_URL,))
         self.assertIn("member remove", self.refused("Revoke", pb.RevokeRequest(name="d")))
         member.requests.proposer.change_members(removed(new.id))
-        self.until(lambda: self.register.revoked == set(map(id_of, got)))
+        self.until(lambda: self.registry.revoked == set(map(id_of, got)))
         self.assertIn("used", self.refused("Redeem", redemption(keys), invitation))
 
     def test_no_other_identity(self) -> None:
@@ -111,7 +111,7 @@ class InvitationTests(KeeperCase):
         propose = RegistryWriter.propose
 
         def revoke_first(writer: RegistryWriter, records: Iterable[pb.Record]) -> Deferred[bytes]:
-            if (known := self.register.issued(id_of(invitation))) and known.redeemed_by:
+            if (known := self.registry.issued(id_of(invitation))) and known.redeemed_by:
                 propose(writer, [revocation(known)])
             return propose(writer, records)
 
@@ -141,7 +141,7 @@ class SingleMemberTests(KeeperCase):
         second = self.renewed(first)
         self.assertEqual((second.subject, id_of(second)), (first.subject, id_of(first)))
         self.jump(days=101)
-        self.assertEqual(self.register.issued(id_of(first)).expires, second.not_valid_after_utc.timestamp())
+        self.assertEqual(self.registry.issued(id_of(first)).expires, second.not_valid_after_utc.timestamp())
         self.assertIn("expired", self.refused("Renew", pb.RenewRequest(), first))
         foreign = read_certificate(ensure_certificates(self.mktemp(), (), now=self.now).client)
         self.assertIn("own CA", self.refused("Renew", pb.RenewRequest(), foreign))
@@ -163,9 +163,9 @@ class SingleMemberTests(KeeperCase):
             self.assertIn("revoked", self.refused("Renew", pb.RenewRequest(), each))
         self.jump(days=400)
         self.jump(days=3)  # which confirms the clock
-        self.assertIsNone(self.register.issued(id_of(bob)))
-        self.assertLessEqual(set(map(id_of, (*shops, ann, unseen))), self.register.revoked)
-        self.assertEqual(set((self.home(1) / "revoked").read_text().split()), self.register.revoked)
+        self.assertIsNone(self.registry.issued(id_of(bob)))
+        self.assertLessEqual(set(map(id_of, (*shops, ann, unseen))), self.registry.revoked)
+        self.assertEqual(set((self.home(1) / "revoked").read_text().split()), self.registry.revoked)
 
     def test_administrators(self) -> None:
         """Only the certificates of root and of members administer, even while authentication is disabled."""

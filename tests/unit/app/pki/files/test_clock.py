@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.logs import logged_warnings
 from tests.support.reconcilers import BEGIN, SetPlatform
 from twistedkv.app.pki.files.automatic import with_own_certificates
-from twistedkv.app.pki.files.clock import span_at
+from twistedkv.app.pki.files.clock import clock_range_at
 from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFileError, read_certificate
 from twistedkv.app.pki.files.issuing import issue_certificates
@@ -40,7 +40,7 @@ class ClockCase(SynchronousTestCase):
         """Start the member once on each of these days, by its clock. Returns what it makes of the last one."""
         for day in days:
             with_own_certificates(self.config, SetPlatform(Clock(), lambda day=day: on(day), "machine"))
-        return span_at(self.config, on(days[-1]).timestamp())
+        return clock_range_at(self.config, on(days[-1]).timestamp())
 
     def certificates(self) -> list[x509.Certificate]:
         return [read_certificate(pair) for pair in (self.files.ca, *self.files.leaves.values())]
