@@ -12,6 +12,7 @@ from tests import ROOT
 
 # The layers of a package, from the lowest to the highest. A module imports from its own layer and from those before it.
 # The modules and folders of a package that are not listed are above those that are, and may import each other.
+# So may those that are joined by "+".
 ORDER = {
     "twistedkv": "errors files scheduling gocompat pb config raft storage "
     "plugins state protocols client keyspace agent server quotas admin api console app cli embed testing",
@@ -24,6 +25,9 @@ ORDER = {
     "twistedkv.client": "methods awaitable transport asyncioreactor loopthread config kv concurrency discovery",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "
     "etcdfiles snapshot core parts backup peersite member builder membership lease diagnosis tasks",
+    "twistedkv.app": "hints tree freeports data+platform+pki+repair+restore member service process",
+    "twistedkv.cli": "options command failures output terminal arguments files signals memberoptions manual "
+    "session+connections+completion+keyspace+kv+services+quotas+v2+diagnosis+admin membership curl",
     "twistedkv.app.pki": "files cluster",
     "twistedkv.app.pki.files": "clockrange signing crosssigning directory authority issuing options clock",
     "twistedkv.app.pki.cluster": "records rotation ownfiles trust peers clients owncertificates rotator reconciler "
@@ -86,7 +90,7 @@ def within(name, *packages):
 
 def rank(name, package):
     layers, layer = ORDER[package].split(), name.removeprefix(f"{package}.").partition(".")[0]
-    return layers.index(layer) if layer in layers else len(layers)
+    return next((index for index, names in enumerate(layers) if layer in names.split("+")), len(layers))
 
 
 class ProductTests(SynchronousTestCase):
