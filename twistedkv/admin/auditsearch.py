@@ -45,7 +45,7 @@ async def known_authors(
         # The user may reach the members at other addresses than those that they advertise.
         given = channel.endpoints if urls and len(channel.endpoints) > 1 else ()
         endpoints = {endpoint.text: endpoint for endpoint in (*given, *map(Endpoint.parse, urls))}
-        answers, _ = await ask_all(channel, endpoints.values(), ask, patient=False, timeout_s=_TIMEOUT_S)
+        answers, _ = await ask_all(channel, endpoints.values(), ask, wait_for_ready=False, timeout_s=_TIMEOUT_S)
         for _, answer in answers:
             if answer.header.cluster_id == first.header.cluster_id:  # an address may lead to another cluster from here
                 found.update(answer.authors)

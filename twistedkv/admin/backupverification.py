@@ -29,19 +29,19 @@ class _NewestBackup(NamedTuple):
     size_bytes: float
 
 
-async def verify_backups(channel: Channel, members: Sequence[MemberFacts], patience_s: float) -> list[Finding]:
+async def verify_backups(channel: Channel, members: Sequence[MemberFacts], wait_s: float) -> list[Finding]:
     """Have one member for each backup store verify it. There are no findings if no member makes backups.
 
     Args:
-        patience_s: see ``RehearseRequest`` in ``diagnosis.proto``; 0 waits for a new result.
+        wait_s: see ``RehearseRequest`` in ``diagnosis.proto``; 0 waits for a new result.
     """
     with_backups = [member for member in members if member.metrics.get("twistedkv_backup_interval_seconds", 0)]
     chosen = {member.endpoints[0]: member for member in choose_members(with_backups)}
     if with_backups and not chosen:
         text = f"no restore was tested, because there is no backup on {names_of(with_backups)} yet"
         return [Finding(Severity.WARNING, text, "Run this again in a minute. If the warning remains, the logs say why")]
-    request = RehearseRequest(patience_seconds=patience_s)
-    timeout_s = patience_s + _REPLY_S if patience_s else _LONGEST_S
+    request = RehearseRequest(patience_seconds=wait_s)
+    timeout_s = wait_s + _REPLY_S if wait_s else _LONGEST_S
     answers, errors = await ask_all(channel, chosen, lambda server: server.unary(methods.REHEARSE, request, timeout_s))
     findings = [
         finding for endpoint, response in answers for finding in verification_findings(chosen[endpoint], response)

@@ -267,7 +267,7 @@ async def _inspect(channel: Channel, members: Sequence[MemberFacts]) -> list[Mem
     """Have each member with a status test its links, and report the IDs of its encryption keys."""
     ids = {member.endpoints[0]: member.member_id for member in members if member.status is not None}
     answers, errors = await ask_all(
-        channel, ids, lambda server: server.unary(methods.INSPECT, InspectRequest(), _INSPECT_S), patient=False
+        channel, ids, lambda server: server.unary(methods.INSPECT, InspectRequest(), _INSPECT_S), wait_for_ready=False
     )
     found = {ids[url]: response for url, response in answers if response.header.member_id == ids[url]}
     reasons = {ids[url]: "another member responds at its client URL" for url, _ in answers if ids[url] not in found}

@@ -73,7 +73,7 @@ async def get_cluster_status(channel: Channel, timeout_s: float | None = None) -
     members = (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members  # needs no quorum
     advertised = [Endpoint.parse(url) for member in members for url in member.clientURLs]
     endpoints = {endpoint.text: endpoint for endpoint in (*channel.endpoints, *advertised)}
-    answers, errors = await ask_all(channel, endpoints.values(), get_status, patient=False, timeout_s=timeout_s)
+    answers, errors = await ask_all(channel, endpoints.values(), get_status, wait_for_ready=False, timeout_s=timeout_s)
     found: dict[int, tuple[Endpoint, pb.StatusResponse]] = {}
     shared = {url for url in advertised if advertised.count(url) > 1}
     replicas = {member.ID: member.clientURLs for member in members if is_replica(member.name, member.isLearner)}

@@ -77,7 +77,7 @@ class _Phase(Enum):
     """What a :class:`MemberService` is doing. The value tells a client why its call is refused.
 
     The phases follow each other in this order; WAITING may be skipped. Each can lead to FAILED, or back to STOPPED.
-    A database that may be corrupt, or a disk that fails to read, leads to HEALING,
+    A database that may be corrupt, or a disk that fails to read, leads to REPAIRING,
     and from there to STARTING.
     """
 
@@ -85,7 +85,7 @@ class _Phase(Enum):
     STARTING = "it is still starting"
     WAITING = "it waits as a standby, because another process serves it"
     SERVING = ""
-    HEALING = "its database cannot be read"  # while its children stop
+    REPAIRING = "its database cannot be read"  # while its children stop
     FAILED = "it has failed"  # until the next start
 
 
@@ -199,7 +199,7 @@ class MemberService(OrderedMultiService):
 
     async def _accept(self, user: str) -> IProtocol:
         """Accept a connection from this process. Raises ConnectionRefusedError with the reason if it cannot."""
-        if self._phase in (_Phase.STARTING, _Phase.WAITING, _Phase.HEALING):
+        if self._phase in (_Phase.STARTING, _Phase.WAITING, _Phase.REPAIRING):
             with suppress(Exception):  # the phase has the reason
                 await self.when_ready().addTimeout(_READY_TIMEOUT_S, self._reactor)
         if self._phase is _Phase.SERVING:
@@ -212,7 +212,7 @@ class MemberService(OrderedMultiService):
         try:
             await self._start()
         except Exception as error:
-            if self._phase is _Phase.HEALING:
+            if self._phase is _Phase.REPAIRING:
                 return  # it has stopped itself, and is about to start again
             if self.running and self._phase is not _Phase.FAILED and self._repair.may_pass(error):
                 if self._start_error.is_new(error):
@@ -228,7 +228,7 @@ class MemberService(OrderedMultiService):
             self.add("certificates", certificates := CertificatesService(self.config, self._platform))
             await self.start_children()
             await self._start_with_retries(certificates)
-        if self._phase in (_Phase.FAILED, _Phase.HEALING):
+        if self._phase in (_Phase.FAILED, _Phase.REPAIRING):
             return  # the member has stopped itself, and is about to be closed
         if self.config.makes_client_certificates and any(url.secure for url in self.config.listen_client_urls):
             explain_certificates(certificates.config)
@@ -266,7 +266,7 @@ class MemberService(OrderedMultiService):
             self._fail("the member stopped itself: {reason}", error)
 
     def _start_again_after(self, delay_s: float) -> None:
-        self._phase = _Phase.HEALING
+        self._phase = _Phase.REPAIRING
         self._scheduled_close = self._reactor.callLater(delay_s, self._closing.run, self._start_again)
 
     async def _start_again(self) -> None:
@@ -275,7 +275,7 @@ class MemberService(OrderedMultiService):
         await self._starting
         with suppress(Exception):  # it was logged
             await self.stop_children()
-        if self.running and self._phase is _Phase.HEALING:
+        if self.running and self._phase is _Phase.REPAIRING:
             self._phase = _Phase.STARTING
             self._starting = Deferred.fromCoroutine(self._try_to_start())
 

@@ -160,7 +160,7 @@ def connected(command: Callable[Concatenate[Channel, P], Coroutine[Any, Any, T]]
     return run
 
 
-def open_channel(chosen: GlobalSettings, reactor: Reactor, patient: bool = True) -> Channel:
+def open_channel(chosen: GlobalSettings, reactor: Reactor, wait_for_ready: bool = True) -> Channel:
     """A channel that is configured by the global options, or else by the profile."""
     from twistedkv.client.transport.channel import PING_INTERVAL_S, Channel
     from twistedkv.client.transport.endpoints import SettingNames
@@ -176,7 +176,7 @@ def open_channel(chosen: GlobalSettings, reactor: Reactor, patient: bool = True)
         token=target.token,
         timeout_s=chosen.command_timeout,
         connect_timeout_s=min(chosen.dial_timeout, chosen.command_timeout),
-        patient=patient,
+        wait_for_ready=wait_for_ready,
         ping_interval_s=max(chosen.keepalive_time, PING_INTERVAL_S),  # as in grpc-go; servers reject frequent pings
         ping_timeout_s=chosen.keepalive_timeout,
         find_certificates=partial(own_certificates_now, chosen) if lacks_certificates(chosen) else None,

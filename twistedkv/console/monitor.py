@@ -245,7 +245,9 @@ class ClusterMonitor:
             for member in members
             if member.status is not None and member.status.leader and not member.is_plain_learner  # these confirm reads
         ]
-        found, _ = await ask_all(self._channel, endpoints, self._measure_latency, patient=False, timeout_s=TIMEOUT_S)
+        found, _ = await ask_all(
+            self._channel, endpoints, self._measure_latency, wait_for_ready=False, timeout_s=TIMEOUT_S
+        )
         latencies = dict(found)
         samples = {}
         counters = {
@@ -274,7 +276,7 @@ class ClusterMonitor:
         """
         endpoint = server.endpoints[0]
         if endpoint not in self._connections:
-            self._connections[endpoint] = self._channel.only(endpoint, patient=False)
+            self._connections[endpoint] = self._channel.only(endpoint, wait_for_ready=False)
         connection = self._connections[endpoint]
         await connection.unary(methods.MEMBER_LIST, pb.MemberListRequest())  # connects if necessary
         began_s = connection.reactor.seconds()
@@ -293,7 +295,7 @@ async def _ask_quietly(channel: Channel) -> Sequence[MemberFacts]:
     if own is not None:
         urls[own.header.member_id] = list(channel.endpoints)
     asked = [url for group in urls.values() for url in group]
-    probes = dict((await ask_all(channel, asked, probe, patient=False, timeout_s=TIMEOUT_S))[0])
+    probes = dict((await ask_all(channel, asked, probe, wait_for_ready=False, timeout_s=TIMEOUT_S))[0])
     members = []
     for member in listed:
         status = own if own is not None and own.header.member_id == member.ID else None
@@ -316,7 +318,7 @@ async def _find_standbys(channel: Channel, members: Sequence[MemberFacts]) -> Se
     known = {member.endpoints[0] for member in members if member.status is not None}
     known |= {url for member in members if member.refuses for url in member.endpoints}
     others = [url for url in channel.selected_endpoints if url not in known] if len(channel.endpoints) > 1 else []
-    states, _ = await ask_all(channel, others, ask, patient=False, timeout_s=_STANDBY_TIMEOUT_S)
+    states, _ = await ask_all(channel, others, ask, wait_for_ready=False, timeout_s=_STANDBY_TIMEOUT_S)
     return [{"url": endpoint.text, "state": state} for endpoint, state in states if state]
 
 

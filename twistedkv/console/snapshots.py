@@ -79,7 +79,7 @@ class SnapshotDownload:
         await self._responses.aclose()
 
     async def _read(self) -> AsyncGenerator[pb.SnapshotResponse, None]:
-        answers, errors = await ask_all(self._channel, self._channel.known_endpoints, get_status, patient=False)
+        answers, errors = await ask_all(self._channel, self._channel.known_endpoints, get_status, wait_for_ready=False)
         if not answers:
             raise errors[0][1]
         async with self._channel.only(newest_of(answers)) as server:

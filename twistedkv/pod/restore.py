@@ -174,8 +174,8 @@ class PodRestore:
             archive = BackupArchive(open_store(request.place), keyring_of(config))
             target = RestoreTarget(time_ms=at_ms, last=request.index or None)
             with rebuilt(archive, target, request.series, config, no_progress) as found:
-                moment = ["--series", found.restored.series, *found.restored.moment.option.split()]
-                time_ms = found.restored.moment.time_ms
+                moment = ["--series", found.restored.series, *found.restored.point.option.split()]
+                time_ms = found.restored.point.time_ms
                 return RestoreDecision(self._values, moment, time_ms, has_authority=bool(found.authority))
         except (BackupError, ValueError) as error:
             advice = "The chart has the values restore.at, restore.index, restore.series and encryption.secret."

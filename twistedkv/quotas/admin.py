@@ -168,7 +168,7 @@ async def read_quotas(channel: Channel, *, ask_others: bool = True, timeout_s: f
 async def read_quotas_at(channel: Channel, members: Mapping[str, Endpoint], timeout_s: float | None) -> QuotaReport:
     """Like :func:`read_quotas`, for a caller that knows where the members respond, by their names."""
     names = {endpoint: name for name, endpoint in members.items()}
-    answers, errors = await ask_all(channel, names, _list, patient=False, timeout_s=timeout_s)
+    answers, errors = await ask_all(channel, names, _list, wait_for_ready=False, timeout_s=timeout_s)
     return _report({names[url]: answer for url, answer in answers}, {names[url]: error for url, error in errors})
 
 
@@ -290,7 +290,7 @@ async def _ask_others(channel: Channel, answered: Mapping[int, object], timeout_
     # The user may reach the members at other addresses than those that they advertise.
     given = channel.endpoints if urls and len(channel.endpoints) > 1 else ()
     endpoints = {endpoint.text: endpoint for endpoint in (*given, *(url for member in urls.values() for url in member))}
-    results, failures = await ask_all(channel, endpoints.values(), _list, patient=False, timeout_s=timeout_s)
+    results, failures = await ask_all(channel, endpoints.values(), _list, wait_for_ready=False, timeout_s=timeout_s)
     answers = {
         answer.header.member_id: (endpoint, answer)
         for endpoint, answer in results

@@ -77,7 +77,7 @@ def check_retention(world: Any) -> None:
         records.indexes.setdefault(backup, 0)
     for span in recovery_windows(archive):
         for snapshot in span.snapshots if span.can_be_continued else ():
-            records.indexes[snapshot.backup] = snapshot.moment.last
+            records.indexes[snapshot.backup] = snapshot.point.last
             reach[snapshot.backup] = span.end.last
     for backup, last in records.reach.items():
         if reach.get(backup, 0) < last and records.count_newer(backup) < _config(world).backup_keep.newest:
@@ -127,7 +127,7 @@ def _restore(world: Any, target: RestoreTarget) -> int:
 def _has_no_right_time(world: Any, restored: RestoredState) -> bool:
     """Whether clocks were behind both for the first snapshot and for the result. Then nothing tells the true time."""
     first = recovery_windows(_archive(world), restored.series)[0].start
-    return max(first.time_ms, restored.moment.time_ms) < EPOCH_S * 1000
+    return max(first.time_ms, restored.point.time_ms) < EPOCH_S * 1000
 
 
 def _committed_s(world: Any, revision: int) -> float:

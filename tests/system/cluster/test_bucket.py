@@ -111,5 +111,5 @@ class BucketTests(ClusterCase):
         archive.write("whole.gz", parts)
         self.assertTrue(b"".join(archive.read("whole.gz")) == b"".join(parts))
         self.assertRaises(BackupError, archive.write, "half.gz", failing())
-        self.assertEqual(archive.place.names(), ["whole.gz"])
+        self.assertEqual(archive.store.names(), ["whole.gz"])
         self.assertFalse(s3_client().list_multipart_uploads(Bucket="backups").get("Uploads"))

@@ -96,7 +96,7 @@ class FakeChannel(AbstractAsyncContextManager["FakeChannel"]):
         self.status = StatusResponse(leader=1)
         self.unreachable: set[int] = set()
 
-    def only(self, endpoint: Endpoint, patient: bool = True) -> FakeChannel:
+    def only(self, endpoint: Endpoint, wait_for_ready: bool = True) -> FakeChannel:
         server = copy(self)
         server.endpoints = [endpoint]
         return server

@@ -130,7 +130,7 @@ class SingleMemberChannel(AbstractAsyncContextManager["SingleMemberChannel"]):
         self.measured: list[SingleMemberChannel] = []  # the channels with linearizable reads
         self.closed: list[SingleMemberChannel] = []
 
-    def only(self, endpoint: Endpoint, patient: bool) -> SingleMemberChannel:
+    def only(self, endpoint: Endpoint, wait_for_ready: bool) -> SingleMemberChannel:
         return copy(self)
 
     async def unary(self, method: object, request: Any, timeout_s: float | None = None) -> object:
@@ -155,7 +155,7 @@ class PairChannel(SingleMemberChannel):
         self.error = error
         self.refused: list[object] = []
 
-    def only(self, endpoint: Endpoint, patient: bool) -> SingleMemberChannel:
+    def only(self, endpoint: Endpoint, wait_for_ready: bool) -> SingleMemberChannel:
         single = copy(self)
         single.endpoints = (endpoint,)
         return single

@@ -44,10 +44,10 @@ class DiagnosisService:
         return self.headers.now() + response.SerializeToString()
 
     async def _rehearse(self, call: Call) -> bytes:
-        patience_s = RehearseRequest.FromString(call.message).patience_seconds
-        if not 0 <= patience_s <= LIMIT_S:
+        wait_s = RehearseRequest.FromString(call.message).patience_seconds
+        if not 0 <= wait_s <= LIMIT_S:
             raise RPCError(Code.INVALID_ARGUMENT, f"twistedkv: patience_seconds must be between 0 and {LIMIT_S:g}")
         if self.verifier is None:
             raise RPCError(Code.FAILED_PRECONDITION, "twistedkv: this member has no --backup-dir")
-        response = await self.verifier.result(patience_s)
+        response = await self.verifier.result(wait_s)
         return self.headers.now() + response.SerializeToString()

@@ -49,7 +49,7 @@ class BackupSource:
     def archive(self) -> BackupArchive | None:
         """All backups in the directory or bucket; None for a single snapshot."""
         return (
-            BackupArchive(self.location.place, self.keyring) if self.location and self.location.is_whole_store else None
+            BackupArchive(self.location.store, self.keyring) if self.location and self.location.is_whole_store else None
         )
 
 
@@ -145,7 +145,7 @@ def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certi
             )
             # Members that were restored to different points in time get different cluster IDs, and so refuse each
             # other.
-            token += f"-{restored.series}-{restored.moment.last or restored.moment.time_ms}"
+            token += f"-{restored.series}-{restored.point.last or restored.point.time_ms}"
             windows = recovery_windows(archive)
         else:
             snapshot = opened.enter_context(open_snapshot(source.name, source.location, source.stream, source.keyring))

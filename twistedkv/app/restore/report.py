@@ -52,7 +52,7 @@ def restore_lines(request: RestoreRequest, result: RestoreResult) -> Iterator[st
     yield text
     yield from outcome_lines(request.source, result, is_test=False)
     highest = result.highest_revision  # a series from an earlier restore has had a bump of its own
-    if bump and result.restored is not None and result.restored.moment.revision + bump <= highest:
+    if bump and result.restored is not None and result.restored.point.revision + bump <= highest:
         yield (
             f"Warning: the backups reach revision {highest}. If your clients have got that far, they would see "
             f"revisions twice; then restore again with --bump-revision={highest + bump}."
@@ -88,8 +88,8 @@ def root_login_lines(result: RestoreResult) -> Iterator[str]:
 
 def _restore_point_lines(restored: RestoredState) -> Iterator[str]:
     """Which point in time was restored, how far that is from the requested one, and what else the store has."""
-    same = f"--series {restored.series} {restored.moment.option}"
-    yield f"The data is as of {restored.moment}, {_distance(restored)}. For other members, use: {same}"
+    same = f"--series {restored.series} {restored.point.option}"
+    yield f"The data is as of {restored.point}, {_distance(restored)}. For other members, use: {same}"
     if restored.requested_ms is not None:
         yield _what_follows(restored)
     if restored.has_clock_step:
@@ -111,7 +111,7 @@ def _what_follows(restored: RestoredState) -> str:
 
 
 def _distance(restored: RestoredState) -> str:
-    reached_s = restored.moment.time_ms / 1000
+    reached_s = restored.point.time_ms / 1000
     if restored.requested_ms is not None:
         return f"{age_text(restored.requested_ms / 1000 - reached_s)} before the requested time"
     age_s = datetime.now(UTC).timestamp() - reached_s

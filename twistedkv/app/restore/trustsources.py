@@ -62,7 +62,7 @@ def _warn_of_missing_files(sources: TrustSources, origin: SnapshotOrigin) -> Non
     """An earlier release or ``snapshot save`` has written none, or they were not copied with the snapshots."""
     if sources.snapshot.records or sources.snapshot.files:
         sources.warnings.append(
-            f"{origin.archive.place} has no file changes/{origin.series}/trust-…, so later revocations and a later CA "
+            f"{origin.archive.store} has no file changes/{origin.series}/trust-…, so later revocations and a later CA "
             "may be missing; restore from a place with the whole folder changes, or add --ca with the latest pki"
         )
 
@@ -77,7 +77,7 @@ def _add_newest_restore_point(sources: TrustSources, origin: SnapshotOrigin, con
         sources.warnings.append(f"the latest revocations and a new CA may be missing, because {error}")
         names = [backup.name for backup in archive.backups() if backup.series == origin.series]
         if names:
-            location = BackupLocation(archive.place, names[-1])
+            location = BackupLocation(archive.store, names[-1])
             with suppress(BackupError), open_snapshot(location.name, location, None, archive.keyring) as fetched:
                 sources.later.append(_in_snapshot(fetched.path, fetched.authority))
 

@@ -105,7 +105,7 @@ def move_leader(text: str) -> None:
         target = parse_hex_id(text)
 
     async def move(channel: Channel) -> tuple[int, pb.MoveLeaderResponse]:
-        answers, errors = await ask_all(channel, channel.known_endpoints, get_status, patient=False)
+        answers, errors = await ask_all(channel, channel.known_endpoints, get_status, wait_for_ready=False)
         for endpoint, status in answers:
             if status.leader == status.header.member_id:
                 async with channel.only(endpoint) as leader:

@@ -60,7 +60,7 @@ async def newest_server(channel: Channel) -> Endpoint:
     Raises:
         KVError: none of them answers.
     """
-    answers, errors = await ask_all(channel, channel.known_endpoints, get_status, patient=False)
+    answers, errors = await ask_all(channel, channel.known_endpoints, get_status, wait_for_ready=False)
     print_errors("status", errors)
     if not answers:
         raise errors[0][1]

@@ -195,8 +195,8 @@ def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, ke
             status = await get_status(server)
             return status.header, await _download(server, file)
 
-    archive = BackupArchive(location.place, keyring)
-    with temporary_snapshot(location.place, keyring) as file:  # only the complete snapshot tells its series
+    archive = BackupArchive(location.store, keyring)
+    with temporary_snapshot(location.store, keyring) as file:  # only the complete snapshot tells its series
         began_s = datetime.now(UTC).timestamp()
         header, version = run_connected(download)
         done_s = datetime.now(UTC).timestamp()
@@ -204,7 +204,7 @@ def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, ke
         downloaded = DownloadedSnapshot(file, header.member_id, header.cluster_id, began_s, done_s)
         with file_errors(ExitStatus.INTERRUPTED):
             backup = save_to_store(archive, downloaded, location.name)
-    _show_saved(f"{location.place}/{backup.name}", version)
+    _show_saved(f"{location.store}/{backup.name}", version)
     if keep is not None:
         try:
             archive.prune(backup, keep)
@@ -499,8 +499,8 @@ def snapshot_input(name: str, keyring: Keyring | None, series: str = "") -> Iter
 
     location = _locate(name, wants_store=bool(series))
     if location is not None and location.is_whole_store:
-        location = newest_location(location.place, series)
-        click.echo(f"Reading {location.place}/{location.name}", err=True)
+        location = newest_location(location.store, series)
+        click.echo(f"Reading {location.store}/{location.name}", err=True)
     elif series:
         raise CommandError(f"--series requires a directory or s3://BUCKET/PREFIX, not {name}", ExitStatus.BAD_ARGUMENTS)
     with open_snapshot(name, location, _stream(name), keyring) as fetched:

@@ -132,7 +132,7 @@ class _Login:
         """Connect, and return the members."""
         while True:
             user, self._chosen.user = self._chosen.user, ""  # first find out whether authentication is enabled
-            channel = open_channel(self._chosen, reactor, patient=False)
+            channel = open_channel(self._chosen, reactor, wait_for_ready=False)
             self._chosen.user = user
             try:
                 await self._log_in(channel)

@@ -93,7 +93,7 @@ async def _check_all(channel: Channel, production: bool) -> list[Finding]:
     if endpoint is not None:
         facts = replace(facts, has_v2_keys=await has_v2_keys(channel, endpoint))
     findings = [*await diagnose_with_health(channel, facts), *await compare_data(channel, facts.members)]
-    findings += await verify_backups(channel, facts.members, patience_s=0 if production else VERIFY_WAIT_S)
+    findings += await verify_backups(channel, facts.members, wait_s=0 if production else VERIFY_WAIT_S)
     if production:
         findings += check_production(facts, has_users=await _has_users(channel))
     return findings

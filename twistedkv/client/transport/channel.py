@@ -84,7 +84,7 @@ class Channel:
         token: identifies the user instead of a password.
         timeout_s: default for calls.
         connect_timeout_s: how long to try to connect before a call fails.
-        patient: whether to keep trying to connect for that long, because a server may be restarting.
+        wait_for_ready: whether to keep trying to connect for that long, because a server may be restarting.
         ping_interval_s: time without data during a call before the server is pinged.
         ping_timeout_s: time for its answer before the connection counts as lost.
         find_certificates: called once, when a server accepts a connection: a server that was just starting may have
@@ -105,7 +105,7 @@ class Channel:
         token: str = "",
         timeout_s: float = TIMEOUT_S,
         connect_timeout_s: float = CONNECT_TIMEOUT_S,
-        patient: bool = True,
+        wait_for_ready: bool = True,
         ping_interval_s: float = PING_INTERVAL_S,
         ping_timeout_s: float = PING_TIMEOUT_S,
         find_certificates: FindCertificates | None = None,
@@ -120,7 +120,7 @@ class Channel:
         self.reactor = reactor = steady(reactor)
         self.timeout_s = timeout_s
         self.connect_timeout_s = connect_timeout_s
-        self.patient = patient
+        self.wait_for_ready = wait_for_ready
         self.pings_s = (ping_interval_s, ping_timeout_s)
         self.context = context or ClientContext(tls or TLSConfig(), reactor, verify=verify)
         self.http_context = self._new_http_context(tls or TLSConfig(), verify)
@@ -152,10 +152,10 @@ class Channel:
         """For an operation on each server: the given ``endpoints``, unless auto-sync has seen their removal."""
         return self.endpoints if self._members is None else self._members.without_removed(self.endpoints)
 
-    def only(self, endpoint: Endpoint, patient: bool = True) -> Channel:
+    def only(self, endpoint: Endpoint, wait_for_ready: bool = True) -> Channel:
         """A channel to one server with the same certificates and user. Close it separately, or use ``async with``."""
         single = copy(self)
-        single.patient = patient
+        single.wait_for_ready = wait_for_ready
         single.endpoints = (endpoint,)
         single._links = [_ServerLink(single, endpoint)]
         single._current = 0
@@ -377,7 +377,7 @@ class Channel:
     def _is_lasting(self, error: KVError) -> bool:
         """Whether the same server would soon give the same error again."""
         if isinstance(error, ConnectError):
-            return error.permanent or not self.patient
+            return error.permanent or not self.wait_for_ready
         return isinstance(error, WRONG_SERVER)
 
     async def _metadata(self, client: GrpcClient) -> Metadata:

@@ -20,20 +20,20 @@ async def ask_all(
     channel: Channel,
     endpoints: Iterable[Endpoint],
     ask: Callable[[Channel], Awaitable[T]],
-    patient: bool = True,
+    wait_for_ready: bool = True,
     timeout_s: float | None = None,
 ) -> tuple[Answers[T], Answers[KVError]]:
     """Call ``ask`` for several servers concurrently. Returns the results and the errors, in the order of endpoints.
 
     Args:
-        patient: see :class:`~twistedkv.client.transport.channel.Channel`.
+        wait_for_ready: see :class:`~twistedkv.client.transport.channel.Channel`.
         timeout_s: for everything together; None: each step has its own timeout.
     """
     from twisted.internet.defer import Deferred, DeferredList  # slow to import
     from twisted.python.failure import Failure
 
     async def ask_one(endpoint: Endpoint) -> T:
-        async with channel.only(endpoint, patient) as server:
+        async with channel.only(endpoint, wait_for_ready) as server:
             return await ask(server)
 
     def give_up(result: object, timeout_s: float) -> T:

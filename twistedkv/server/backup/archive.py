@@ -65,8 +65,8 @@ class BackupArchive:
         certificates: the directory with the CA that encrypted snapshots include.
     """
 
-    def __init__(self, place: BackupStore, keyring: Keyring | None, certificates: Path | None = None) -> None:
-        self.place = place
+    def __init__(self, store: BackupStore, keyring: Keyring | None, certificates: Path | None = None) -> None:
+        self.store = store
         self.keyring = keyring
         self._certificates = certificates
 
@@ -86,7 +86,7 @@ class BackupArchive:
             if Backup.named(name) is not None:
                 authority = self._own_authority()
             parts = sealed_stream(self.keyring, parts, authority or {})
-        self.place.write(name, parts, reread)
+        self.store.write(name, parts, reread)
 
     def read(self, name: str, authority: dict[str, str] | None = None) -> Iterator[bytes]:
         """Return the content of an object, decrypted and decompressed. Corruption may show only after the last part.
@@ -94,8 +94,8 @@ class BackupArchive:
         Args:
             authority: gets the files of the CA, if the object has them.
         """
-        path = f"{self.place}/{name}"
-        parts = opened_stream(self.keyring, self.place.read(name), path, {} if authority is None else authority)
+        path = f"{self.store}/{name}"
+        parts = opened_stream(self.keyring, self.store.read(name), path, {} if authority is None else authority)
         if name.endswith(COMPRESSED):
             parts = _decompressed(parts)
         try:
@@ -135,11 +135,11 @@ class BackupArchive:
         Args:
             parts: the database and its SHA-256.
         """
-        backup = taken.as_backup(is_compressed=self.place.wants_compression)
+        backup = taken.as_backup(is_compressed=self.store.wants_compression)
         self.write(backup.name, parts)
         if taken.series:
             base = BaseSnapshot(last=taken.last, time_ms=int(taken.done_s * 1000), snapshot=backup.name)
-            self.place.write(folder_of(taken.series) + base.name, (), reread=False)
+            self.store.write(folder_of(taken.series) + base.name, (), reread=False)
         return backup
 
     def backups(self) -> list[Backup]:
@@ -148,9 +148,9 @@ class BackupArchive:
         Both endings count, because the backup store may be a copy of one of another kind.
         """
         found = [
-            backup for backup in map(Backup.named, self.place.names()) if backup is not None and backup.is_complete
+            backup for backup in map(Backup.named, self.store.names()) if backup is not None and backup.is_complete
         ]
-        found.sort(key=lambda backup: backup.is_compressed == self.place.wants_compression)  # the original wins
+        found.sort(key=lambda backup: backup.is_compressed == self.store.wants_compression)  # the original wins
         return sorted({backup.plain_name: backup for backup in found}.values())
 
     def changes(self, series: str) -> SeriesListing:
@@ -167,12 +167,12 @@ class BackupArchive:
 
     def _snapshots(self) -> list[Backup]:
         """The snapshots that may be deleted, also the incomplete ones."""
-        found = [backup for backup in map(Backup.named, self.place.names()) if backup is not None]
+        found = [backup for backup in map(Backup.named, self.store.names()) if backup is not None]
         # A snapshot with the other ending is a copy that somebody has packed or unpacked.
-        return sorted(backup for backup in found if backup.is_compressed == self.place.wants_compression)
+        return sorted(backup for backup in found if backup.is_compressed == self.store.wants_compression)
 
     def _changes(self, series: str, after: str) -> SeriesListing:
-        listed = self.place.names(folder_of(series), after) if series else []
+        listed = self.store.names(folder_of(series), after) if series else []
         names = [name for name in listed if not name.endswith(INCOMPLETE)]
         bases = [base for base in map(BaseSnapshot.named, names) if base is not None]
         segments = [segment for segment in map(LogSegment.named, names) if segment is not None]
@@ -185,19 +185,19 @@ class BackupArchive:
         for backup in self._snapshots():
             is_own = backup.member == f"{member_id:x}" and backup.series == series
             if is_own and not backup.is_complete:
-                self.place.delete(backup.name)
+                self.store.delete(backup.name)
 
     def prune(self, newest: Backup, keep: RetentionPolicy) -> None:
         """Delete what the series of ``newest`` no longer needs. Raises the first error after all else is done."""
         snapshots = self._snapshots()
         folder = folder_of(newest.series)
-        names = self.place.names(folder) if newest.series else []
+        names = self.store.names(folder) if newest.series else []
         selection = select_snapshots(snapshots, bases_in(names), newest, keep)
         surplus = selection.surplus + [folder + name for name in surplus_changes(names, newest, selection)]
         errors = []
         for name in surplus:
             try:
-                self.place.delete(name)
+                self.store.delete(name)
             except BackupError as error:
                 errors.append(error)
             if len(errors) > len(snapshots):  # the backup store is down, and thousands of attempts would take hours

@@ -157,7 +157,7 @@ class AutoBackup(PeriodicTask, Collector):
             _log.error(
                 "the automatic backup to {place} has not finished after {minutes:.0f} min; if its file does not grow, "
                 "check that the file system responds",
-                place=str(self.archive.place),
+                place=str(self.archive.store),
                 minutes=HANGS_S / 60,
             )
 
@@ -281,7 +281,7 @@ class AutoBackup(PeriodicTask, Collector):
         _log.info(
             "wrote a backup of revision {revision} to {path}, {size} bytes",
             revision=stored.backup.revision,
-            path=f"{self.archive.place}/{stored.backup.name}",
+            path=f"{self.archive.store}/{stored.backup.name}",
             size=stored.size_bytes,
         )
         try:
@@ -343,7 +343,7 @@ class AutoBackup(PeriodicTask, Collector):
         for backup in reversed(backups):
             if self._interval_of(backup.taken_s) > self._interval_of(now_s):  # a clock was wrong, or is wrong now
                 continue
-            size_bytes = self.archive.place.size(backup.name)
+            size_bytes = self.archive.store.size(backup.name)
             if size_bytes is not None:  # otherwise another member has just deleted it
                 return _Stored(backup, size_bytes)
         return None
@@ -352,7 +352,7 @@ class AutoBackup(PeriodicTask, Collector):
         with suppress(BackupError):  # backups can still be written, and pruning reports the file when it is a day old
             self.archive.delete_incomplete(self.cluster.member_id, series)
         if other_series:
-            _log.info(_OTHER_SERIES, directory=str(self.archive.place), count=other_series, series=series)
+            _log.info(_OTHER_SERIES, directory=str(self.archive.store), count=other_series, series=series)
 
     def _ends_with_gap(self, series: str) -> bool:
         """Whether the newest changes have no snapshot to start from."""
@@ -366,12 +366,12 @@ class AutoBackup(PeriodicTask, Collector):
             size_bytes: of the database. The same number of bytes must stay free after the copy.
         """
         needed_bytes = 2 * size_bytes
-        place = self.archive.place
-        if isinstance(place, DirectoryStore):
-            with explained(place.path):
-                if shutil.disk_usage(place.path).free < size_bytes:
+        store = self.archive.store
+        if isinstance(store, DirectoryStore):
+            with explained(store.path):
+                if shutil.disk_usage(store.path).free < size_bytes:
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-                if place.path.stat().st_dev == self.data_dir.stat().st_dev:
+                if store.path.stat().st_dev == self.data_dir.stat().st_dev:
                     needed_bytes += size_bytes
         with explained(self.data_dir):
             if shutil.disk_usage(self.data_dir).free < needed_bytes:
@@ -379,7 +379,7 @@ class AutoBackup(PeriodicTask, Collector):
 
     def _write(self, copy: StateCopy, taken: PendingSnapshot) -> _Stored:
         backup = self.archive.add(taken, self._with_checksum(copy))
-        return _Stored(backup, self.archive.place.size(backup.name) or 0)
+        return _Stored(backup, self.archive.store.size(backup.name) or 0)
 
     def _with_checksum(self, copy: StateCopy) -> Iterator[bytes]:
         """The parts of the copy, and then their SHA-256."""

@@ -14,7 +14,7 @@ from twistedkv.server.backup.store import BackupError, BackupStore, DirectorySto
 class BackupLocation(NamedTuple):
     """A whole backup store, or a single snapshot in a bucket."""
 
-    place: BackupStore
+    store: BackupStore
     name: str = ""  # of the single snapshot
 
     @property
@@ -48,8 +48,8 @@ def _resolve(whole: BackupLocation, single: BackupLocation, *, wants_store: bool
     The URL means what the bucket has under that name. If the bucket has both or neither, ``wants_store`` decides.
     """
     try:
-        has_object = single.place.size(single.name) is not None
-        has_backups = bool(BackupArchive(whole.place, keyring=None).backups())  # listing them needs no key
+        has_object = single.store.size(single.name) is not None
+        has_backups = bool(BackupArchive(whole.store, keyring=None).backups())  # listing them needs no key
     except BackupError:
         if wants_store:
             raise

@@ -33,9 +33,9 @@ class DownloadedSnapshot(NamedTuple):
     done_s: float
 
 
-def temporary_snapshot(place: BackupStore | None, keyring: Keyring | None) -> IO[bytes]:
-    """A file for a download that cannot go straight to its destination; in ``place`` if that is a directory."""
-    directory = place.path if isinstance(place, DirectoryStore) else None
+def temporary_snapshot(store: BackupStore | None, keyring: Keyring | None) -> IO[bytes]:
+    """A file for a download that cannot go straight to its destination; in ``store`` if that is a directory."""
+    directory = store.path if isinstance(store, DirectoryStore) else None
     return temporary_file(is_encrypted=keyring is not None, directory=directory)
 
 
@@ -76,7 +76,7 @@ def open_snapshot(
 ) -> Iterator[FetchedSnapshot]:
     """The plain content of the snapshot at ``location``, or else in ``stream``, or else in the file ``name``."""
     if location is not None:
-        archive = BackupArchive(location.place, keyring)
+        archive = BackupArchive(location.store, keyring)
         with archive.fetched(location.name, no_progress) as fetched, _database_errors(fetched.path):
             yield fetched
         return

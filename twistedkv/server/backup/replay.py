@@ -50,7 +50,7 @@ class RestoredState(NamedTuple):
     """The state that a restore has reached."""
 
     series: str
-    moment: RestorePoint  # its time is that of the last change, or of the snapshot
+    point: RestorePoint  # its time is that of the last change, or of the snapshot
     requested_ms: int | None  # the target, if that was a time
     next_ms: int | None  # this and the following are as in RestorePlan
     is_vague: bool
@@ -87,7 +87,7 @@ def rebuilt(
         fetched = snapshot.enter_context(archive.fetched(plan.snapshot.backup.name, progress))
         file = snapshot.enter_context(_verified(archive, plan, fetched.path, progress))
         if not plan.segments:
-            yield RebuiltSnapshot(fetched.path, fetched.authority, _restored(plan, target, plan.snapshot.moment))
+            yield RebuiltSnapshot(fetched.path, fetched.authority, _restored(plan, target, plan.snapshot.point))
             return
 
         size_bytes = file.size_bytes
@@ -118,7 +118,7 @@ def rebuilt(
 def _restored(plan: RestorePlan, target: RestoreTarget, reached: RestorePoint) -> RestoredState:
     return RestoredState(
         series=plan.series,
-        moment=reached if plan.time_ms is None else reached._replace(time_ms=plan.time_ms),
+        point=reached if plan.time_ms is None else reached._replace(time_ms=plan.time_ms),
         requested_ms=target.time_ms,
         next_ms=plan.next_ms,
         is_vague=plan.is_vague,
@@ -130,7 +130,7 @@ def _restored(plan: RestorePlan, target: RestoreTarget, reached: RestorePoint) -
 @contextmanager
 def _verified(archive: BackupArchive, plan: RestorePlan, path: Path, progress: OnProgress) -> Iterator[EtcdFile]:
     """Open the snapshot of a plan, which was fetched to ``path``."""
-    last = plan.snapshot.moment.last
+    last = plan.snapshot.point.last
     with ExitStack() as opened:
         try:
             verify_checksum(path, progress)
@@ -139,7 +139,7 @@ def _verified(archive: BackupArchive, plan: RestorePlan, path: Path, progress: O
                 raise SnapshotDamagedError("its content does not fit its name")
         except SnapshotDamagedError as error:
             advice = "move it away to start from the snapshot before it"
-            raise BackupError(f"{archive.place}/{plan.snapshot.backup.name} is damaged ({error}); {advice}") from error
+            raise BackupError(f"{archive.store}/{plan.snapshot.backup.name} is damaged ({error}); {advice}") from error
         yield file
 
 
@@ -154,18 +154,18 @@ def _apply_segments(
     """Bring a database with the snapshot of the plan to the target. The progress counts segments."""
     options: dict[str, Any] = read_segment(archive, plan.series, plan.segments[0]).options
     config = replace(config, value_cache_bytes=_CACHE_BYTES, **options)
-    replay = _Replay(backend, config, plan.snapshot.moment, plan.target)
+    replay = _Replay(backend, config, plan.snapshot.point, plan.target)
     for done, segment in enumerate(plan.segments, 1):
         try:
             replay.apply(segment, read_segment(archive, plan.series, segment).changes)
         except (ValueError, MustStopError) as error:
-            name = f"{archive.place}/{folder_of(plan.series)}{segment.name}"
+            name = f"{archive.store}/{folder_of(plan.series)}{segment.name}"
             raise BackupError(f"cannot apply {name}: {error}") from error
         except BackupError as error:
-            raise BackupError(f"{error}; {replay.moment.option} restores {replay.moment}") from error
+            raise BackupError(f"{error}; {replay.point.option} restores {replay.point}") from error
         progress(done, len(plan.segments))
     replay.flush()
-    return replay.moment
+    return replay.point
 
 
 class _Replay:
@@ -181,7 +181,7 @@ class _Replay:
         self._applier = self._offline.applier
 
     @property
-    def moment(self) -> RestorePoint:
+    def point(self) -> RestorePoint:
         """The restore point that was reached."""
         return RestorePoint(self._applier.applied_index, self._applier.store.revision, self._clock.time_ms)
 

@@ -78,7 +78,7 @@ class SeriesHistory(NamedTuple):
         """The earliest time at which the series is known to have existed, even if those backups were deleted."""
         times = [link.time_ms for link in self.links]
         for window in self.windows:
-            times += [snapshot.moment.time_ms for snapshot in window.snapshots]
+            times += [snapshot.point.time_ms for snapshot in window.snapshots]
             times += [segment.time_ms for segment in window.segments]
         return min(times)
 
@@ -123,9 +123,9 @@ def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> R
     """
     histories = _histories(archive, series)
     target = _with_printed_time(target, histories)
-    history = _choose_history(str(archive.place), histories, target)
+    history = _choose_history(str(archive.store), histories, target)
     if target.time_ms is None:
-        plan = _plan_for_position(str(archive.place), history, target)
+        plan = _plan_for_position(str(archive.store), history, target)
     else:
         plan = _plan_for_time(archive, history, target.time_ms)
     return plan._replace(others=tuple(other for other in histories if other is not history))
@@ -133,7 +133,7 @@ def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> R
 
 def newest_snapshot(archive: BackupArchive, series: str = "") -> Backup:
     """The snapshot that is last in the log of the series that :func:`choose` takes. Raises as that function does."""
-    history = _choose_history(str(archive.place), _histories(archive, series), RestoreTarget())
+    history = _choose_history(str(archive.store), _histories(archive, series), RestoreTarget())
     restorable = [window for window in history.windows if window.snapshots]
     return restorable[-1].snapshots[-1].backup
 
@@ -153,7 +153,7 @@ def _histories(archive: BackupArchive, series: str) -> list[SeriesHistory]:
             links = [link for link in read_links(archive, name) if link.parent in grouped]
             histories.append(SeriesHistory(name, windows, links))
     if not histories:
-        raise BackupError(f"{archive.place} has no snapshot" + (f" of the series {series}" if series else ""))
+        raise BackupError(f"{archive.store} has no snapshot" + (f" of the series {series}" if series else ""))
     return sorted(histories, key=lambda history: history.end.time_ms)
 
 
@@ -212,10 +212,10 @@ def _plan_for_position(location: str, history: SeriesHistory, target: RestoreTar
 
 
 def _plan(window: RecoveryWindow, target: RestoreTarget, time_ms: int | None) -> RestorePlan:
-    usable = [snapshot for snapshot in window.snapshots if target.can_start_from(snapshot.moment)]
+    usable = [snapshot for snapshot in window.snapshots if target.can_start_from(snapshot.point)]
     snapshot = usable[-1] if usable else window.snapshots[0]
     segments = []
-    reached = snapshot.moment
+    reached = snapshot.point
     for segment in covering(window.segments, reached.last):
         if not target.is_after(reached):
             break
@@ -256,7 +256,7 @@ class _Mark(NamedTuple):
 
 
 def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int) -> RestorePlan:
-    location = str(archive.place)
+    location = str(archive.store)
     marks = [mark for window in history.windows for mark in _marks_of(archive, window, time_ms)]
     runs = _runs(marks)
     fitting = _fitting(runs, time_ms)
@@ -290,7 +290,7 @@ def _marks_of(archive: BackupArchive, window: RecoveryWindow, time_ms: int) -> l
     if not window.snapshots:
         return [_end_of(window, segment) for segment in window.segments]
     start = window.snapshots[0]
-    marks = [_Mark(window, start.moment.last, start.moment.time_ms, int(start.backup.taken_s * 1000))]
+    marks = [_Mark(window, start.point.last, start.point.time_ms, int(start.backup.taken_s * 1000))]
     for number, segment in enumerate(window.segments):
         before = marks[-1]
         after = window.segments[min(number + 1, len(window.segments) - 1)]
@@ -370,7 +370,7 @@ def _following(marks: list[_Mark], mark: _Mark) -> _Mark | None:
 
 def _snapshot_times(mark: _Mark) -> list[int]:
     """The times of the snapshots that show that the cluster was still at this position."""
-    return [snapshot.moment.time_ms for snapshot in mark.window.snapshots if snapshot.moment.last == mark.last]
+    return [snapshot.point.time_ms for snapshot in mark.window.snapshots if snapshot.point.last == mark.last]
 
 
 def _is_in_gap(history: SeriesHistory, mark: _Mark, time_ms: int) -> bool:

@@ -117,26 +117,26 @@ def read_segment(archive: BackupArchive, series: str, segment: LogSegment) -> Se
     try:
         head = json.loads(line)
         if head["format"] != _FORMAT:
-            raise BackupError(f"{archive.place}/{name} was written by a later release of twistedkv; use that one")
+            raise BackupError(f"{archive.store}/{name} was written by a later release of twistedkv; use that one")
         data_bytes = sum(size for _time, _term, _kind, size in _RECORD.iter_unpack(records))
         if head["name"] != name or records_bytes + data_bytes != len(body):
             raise ValueError("its content does not fit its name")
         options = {option: int(head["options"][option]) for option in _OPTIONS}
     except (ValueError, KeyError, TypeError, struct.error) as error:
-        raise BackupError(f"{archive.place}/{name} is damaged: {error}") from error
+        raise BackupError(f"{archive.store}/{name} is damaged: {error}") from error
     return SegmentContent(options, _decoded(segment.first, records, body))
 
 
 def read_links(archive: BackupArchive, series: str) -> list[SeriesLink]:
     """The links of a series, oldest first."""
-    found = map(SeriesLink.named, archive.place.names(folder_of(series), after=BEFORE_BASES))
+    found = map(SeriesLink.named, archive.store.names(folder_of(series), after=BEFORE_BASES))
     return sorted((link for link in found if link is not None), key=lambda link: link.time_ms)
 
 
 def write_link(archive: BackupArchive, series: str, link: SeriesLink) -> None:
     """Store a link between two series, unless an existing link already covers it."""
     if not any(known.parent == link.parent and known.last >= link.last for known in read_links(archive, series)):
-        archive.place.write(folder_of(series) + link.name, (), reread=False)
+        archive.store.write(folder_of(series) + link.name, (), reread=False)
 
 
 def _encoded(head: str, batches: Sequence[AppliedBatch]) -> Iterator[bytes]:

@@ -117,7 +117,7 @@ class LogShipper(PeriodicTask, Collector):
         if self._is_due() or self.is_failing or self._compared_series != self.applier.series:
             await self._ship()
         if self.is_failing:
-            _log.info("the changes reach {place} again", place=str(self.archive.place))
+            _log.info("the changes reach {place} again", place=str(self.archive.store))
 
     def failed(self, error: BaseException) -> None:
         self._failures += 1
@@ -189,8 +189,8 @@ class LogShipper(PeriodicTask, Collector):
             series = self.applier.series
             stored = await self.worker.run(self.archive.segments, series, reaching=self.backlog.oldest.first - 1)
             if await self._has_other_history(stored):
-                place = str(self.archive.place)
-                _log.warn("{place} has changes that this cluster lacks; starting a new series", place=place)
+                store = str(self.archive.store)
+                _log.warn("{place} has changes that this cluster lacks; starting a new series", place=store)
                 await self.begin_series()
                 continue
             self._compared_series = series

@@ -98,7 +98,7 @@ def pki_files(directory: Path) -> dict[str, str]:
 
 def trust_files(archive: BackupArchive, series: str) -> list[TrustFile]:
     """The trust files of a series, oldest first. Earlier releases have written none."""
-    matches = map(_NAME.fullmatch, archive.place.names(folder_of(series), after=_PREFIX))
+    matches = map(_NAME.fullmatch, archive.store.names(folder_of(series), after=_PREFIX))
     return sorted(TrustFile(int(match["index"]), int(match["member"], 16), series) for match in matches if match)
 
 
@@ -118,7 +118,7 @@ def read_trust(archive: BackupArchive, file: TrustFile) -> TrustCopy:
     Raises:
         BackupError: the file cannot be read, or is corrupt.
     """
-    path = f"{archive.place}/{file.name}"
+    path = f"{archive.store}/{file.name}"
     secret: dict[str, str] = {}
     checksum, _, text = b"".join(archive.read(file.name, secret)).partition(b"\n")
     try:
@@ -237,7 +237,7 @@ class TrustBackup(PeriodicTask):
     async def _is_gone(self) -> bool:
         if self._written is None or self.clock.seconds() < self._seen_s + RECHECK_S:
             return False
-        if await self.worker.run(self.archive.place.size, self._written.name) is None:
+        if await self.worker.run(self.archive.store.size, self._written.name) is None:
             return True
         self._seen_s = self.clock.seconds()
         return False
@@ -262,4 +262,4 @@ class TrustBackup(PeriodicTask):
         """Delete the earlier files of this member and of removed ones. Another member may have a key that we lack."""
         for older in trust_files(self.archive, file.series):
             if older.last < file.last and older.member not in other_members:
-                self.archive.place.delete(older.name)
+                self.archive.store.delete(older.name)

@@ -76,7 +76,7 @@ class RestoreTarget(NamedTuple):
 class WindowSnapshot(NamedTuple):
     """A snapshot in a recovery window, with its restore point."""
 
-    moment: RestorePoint
+    point: RestorePoint
     backup: Backup
 
 
@@ -90,14 +90,14 @@ class RecoveryWindow(NamedTuple):
     @property
     def start(self) -> RestorePoint:
         """The first restore point."""
-        return self.snapshots[0].moment if self.snapshots else RestorePoint.after(self.segments[0])
+        return self.snapshots[0].point if self.snapshots else RestorePoint.after(self.segments[0])
 
     @property
     def end(self) -> RestorePoint:
         """The last restore point, with the last time at which the cluster is known to have had that state."""
         ends = []
         if self.snapshots:
-            ends.append(self.snapshots[-1].moment)
+            ends.append(self.snapshots[-1].point)
         if self.segments:
             ends.append(RestorePoint.after(self.segments[-1]))
         return max(ends)
@@ -156,7 +156,7 @@ def _windows_of_series(series: str, backups: list[Backup], changes: SeriesListin
     windows = _joined(series, with_base, changes.segments)
     reached = windows[-1].end.last if windows else 0
     for snapshot in without_base:
-        if not any(_rank(window.start) <= _rank(snapshot.moment) <= _rank(window.end) for window in windows):
+        if not any(_rank(window.start) <= _rank(snapshot.point) <= _rank(window.end) for window in windows):
             windows.append(RecoveryWindow(series, [snapshot], []))
     windows = _in_order(windows)
 
@@ -185,8 +185,8 @@ def _joined(series: str, snapshots: list[WindowSnapshot], segments: list[LogSegm
     """A window for each group of snapshots that the segments connect."""
     windows: list[RecoveryWindow] = []
     for snapshot in sorted(snapshots):
-        if windows and snapshot.moment.last <= windows[-1].end.last:
+        if windows and snapshot.point.last <= windows[-1].end.last:
             windows[-1].snapshots.append(snapshot)
         else:
-            windows.append(RecoveryWindow(series, [snapshot], covering(segments, snapshot.moment.last)))
+            windows.append(RecoveryWindow(series, [snapshot], covering(segments, snapshot.point.last)))
     return windows

@@ -88,17 +88,17 @@ class BackupVerifier(Service):
         self._current.cancel()
         self.worker.stop()
 
-    async def result(self, patience_s: float) -> RehearseResponse:
+    async def result(self, wait_s: float) -> RehearseResponse:
         """Begin a verification or join the current one, and wait; see ``RehearseRequest`` in ``diagnosis.proto``.
 
         Raises:
             StoppedError: the member stops.
         """
         before = self._last
-        if self.running and not self._has_result_for(patience_s):
+        if self.running and not self._has_result_for(wait_s):
             ended = self._callers.add()
-            if patience_s:
-                ended.addTimeout(patience_s, self.clock)
+            if wait_s:
+                ended.addTimeout(wait_s, self.clock)
             if not self._is_verifying:
                 self._current = Deferred.fromCoroutine(self._verify())
             with suppress(TimeoutError):
@@ -113,11 +113,11 @@ class BackupVerifier(Service):
             is_running=self._is_verifying,
         )
 
-    def _has_result_for(self, patience_s: float) -> bool:
+    def _has_result_for(self, wait_s: float) -> bool:
         """Whether the last verification is recent, and a new one would take longer than the caller waits."""
-        if self._last is None or not patience_s:
+        if self._last is None or not wait_s:
             return False
-        return self._last.took_seconds > patience_s and self.clock.seconds() - self._ended_s < RECENT_S
+        return self._last.took_seconds > wait_s and self.clock.seconds() - self._ended_s < RECENT_S
 
     async def _verify(self) -> None:
         self._is_verifying = True

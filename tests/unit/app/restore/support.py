@@ -12,15 +12,15 @@ SERIES = "00112233aabbccdd"
 
 
 class BackedUpCase(WiredCase):
-    """``place`` has a snapshot without keys, and then one put at ``revision``. Both are encrypted with ``OLD``."""
+    """``store`` has a snapshot without keys, and then one put at ``revision``. Both are encrypted with ``OLD``."""
 
     def setUp(self):
         super().setUp()
         self.clock.advance(1_699_999_200)
         (self.only,) = self.cluster(1, backup_dir="s3://backups", heartbeat_interval="5000", election_timeout="50000")
         self.done(self.leader().propose(level_entry(2, SERIES)))
-        self.place = MemoryPlace()
-        tasks = tasks_of(self.only, self.place)
+        self.store = MemoryPlace()
+        tasks = tasks_of(self.only, self.store)
         for task in (tasks.shipping, tasks.backup):
             task.archive.keyring = keyring(OLD)
             task.startService()
@@ -32,4 +32,4 @@ class BackedUpCase(WiredCase):
             task.stopService()
 
     def named(self, kind):
-        return sorted(name for name in self.place.objects if kind.named(name.rpartition("/")[2]))
+        return sorted(name for name in self.store.objects if kind.named(name.rpartition("/")[2]))

@@ -23,7 +23,7 @@ from twistedkv.server.snapshot.load import load_state
 class PointInTimeTests(BackedUpCase):
     def setUp(self):
         super().setUp()
-        self.source = BackupSource(name="memory", location=BackupLocation(self.place), keyring=keyring(OLD))
+        self.source = BackupSource(name="memory", location=BackupLocation(self.store), keyring=keyring(OLD))
         self.data = Path(self.mktemp()).absolute()
         self.request = RestoreRequest(self.source, {"data-dir": str(self.data)})
 
@@ -33,7 +33,7 @@ class PointInTimeTests(BackedUpCase):
         for stream in ("stdout", "stderr"):
             self.patch(sys, stream, output)
         result = restore(replace(self.request, bump_revision=100))
-        self.assertEqual((result.restored.series, result.restored.moment.revision), (SERIES, self.revision))
+        self.assertEqual((result.restored.series, result.restored.point.revision), (SERIES, self.revision))
         with locked_database(result.config, keyring(OLD)) as backend:
             store = load_state(backend, result.config).store
             self.assertEqual((store.revision, len(store.index)), (self.revision + 100, 1))
@@ -41,7 +41,7 @@ class PointInTimeTests(BackedUpCase):
 
     def test_errors(self):
         """A used data directory and a damaged backup raise their own errors, and the latter leaves no files."""
-        self.place.objects[self.named(LogSegment)[-1]] = b"damaged"
+        self.store.objects[self.named(LogSegment)[-1]] = b"damaged"
         self.assertRaises(BackupError, verify, self.source)
         self.assertRaises(BackupError, restore, self.request)
         self.assertFalse(self.data.exists())
@@ -61,15 +61,15 @@ class PointInTimeTests(BackedUpCase):
 
     def test_verify_while_backups_are_deleted(self):
         """A snapshot that a member deletes during the test is no failure."""
-        place, later, read = self.place, self.place.objects, self.place.read
-        place.objects = {name.replace("twistedkv-2023", "twistedkv-2022"): content for name, content in later.items()}
+        store, later, read = self.store, self.store.objects, self.store.read
+        store.objects = {name.replace("twistedkv-2023", "twistedkv-2022"): content for name, content in later.items()}
         (earlier,) = self.named(Backup)
 
         def read_after_deletion(name):
             if name == earlier:
-                place.objects = later
+                store.objects = later
             return read(name)
 
-        place.read = read_after_deletion
+        store.read = read_after_deletion
         self.assertEqual(verify(self.source).revision, self.revision)
-        self.assertNotIn(earlier, place.objects)
+        self.assertNotIn(earlier, store.objects)

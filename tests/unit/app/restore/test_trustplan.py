@@ -59,8 +59,8 @@ class RestoreCase(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.directory = Path(self.mktemp()).absolute()
-        self.place, self.data = self.directory / "backups", self.directory / "data"
-        self.place.mkdir(parents=True)
+        self.store, self.data = self.directory / "backups", self.directory / "data"
+        self.store.mkdir(parents=True)
         self.pki = CertificateFiles.at(self.data / "pki")
         self.keyring = keyring(OLD) if self.is_encrypted else None
         self.keys = [write_keys(self.directory / "keys", OLD)] if self.is_encrypted else []
@@ -83,14 +83,14 @@ class RestoreCase(SynchronousTestCase):
         contents = buckets()
         contents[b"cluster"] = {**contents[b"cluster"], **{key_of(each): each.SerializeToString() for each in records}}
         backup = PendingSnapshot(time_s, time_s, revision, 0, 9, 9, series).as_backup(is_compressed=False)
-        BackupArchive(DirectoryStore(self.place), self.keyring, self.member).write(backup.name, [saved(contents)])
-        return self.place / backup.name
+        BackupArchive(DirectoryStore(self.store), self.keyring, self.member).write(backup.name, [saved(contents)])
+        return self.store / backup.name
 
     def add_trust(self, pki: Path, *records: Record, last: int = 50, series: str = SERIES) -> Path:
         file = TrustFile(last, 9, series)
         copy = TrustCopy({key_of(each): each for each in records}, pki_files(pki), CERTIFICATE_REGISTRY)
-        write_trust(BackupArchive(DirectoryStore(self.place), self.keyring), file, copy)
-        return self.place / file.name
+        write_trust(BackupArchive(DirectoryStore(self.store), self.keyring), file, copy)
+        return self.store / file.name
 
     def replace_authority(self, series: str = SERIES) -> Path:
         """The cluster replaces its CA and revokes the thief. Returns a member's directory from after that."""
@@ -102,7 +102,7 @@ class RestoreCase(SynchronousTestCase):
 
     def restore(self, *options: str, source: Path | None = None) -> Result:
         series = [] if source else [f"--series={SERIES}"]
-        arguments = [str(source or self.place), f"--data-dir={self.data}", *series, *self.keys, *options]
+        arguments = [str(source or self.store), f"--data-dir={self.data}", *series, *self.keys, *options]
         return CliRunner().invoke(main, ["snapshot", "restore", *arguments])
 
     def restored(self, *options: str, source: Path | None = None) -> CertificateRegistry:
@@ -168,7 +168,7 @@ class EncryptedTests(RestoreCase):
         (self.member / "cross.crt").write_text("cross")
         files = pki_files(self.member) | {"../outside.crt": "no"}
         write_trust(
-            BackupArchive(DirectoryStore(self.place), self.keyring), TrustFile(50, 9, SERIES), TrustCopy({}, files)
+            BackupArchive(DirectoryStore(self.store), self.keyring), TrustFile(50, 9, SERIES), TrustCopy({}, files)
         )
         self.restored()
         self.assertEqual((self.data / "pki" / "cross.crt").read_text(), "cross")
@@ -232,11 +232,11 @@ class EncryptedTests(RestoreCase):
         """A rehearsal takes the next file if a member deletes the one that was listed."""
         listed, read = self.add_trust(self.member, authority(self.old), last=40), DirectoryStore.read
 
-        def replace_and_read(place: DirectoryStore, name: str) -> object:
+        def replace_and_read(store: DirectoryStore, name: str) -> object:
             if name.endswith(listed.name):
                 listed.unlink()
                 self.replace_authority()
-            return read(place, name)
+            return read(store, name)
 
         self.patch(DirectoryStore, "read", replace_and_read)
         self.assert_trusts(self.restored(), self.new)
@@ -316,14 +316,14 @@ class EncryptedTests(RestoreCase):
         """It has the options that the member needs."""
         self.restored("--name=a", "--address=192.0.2.1")
         (line,) = [each for each in self.said.splitlines() if each.startswith("  twistedkv ")]
-        expected = {"--name=a", "--address=192.0.2.1", f"--data-dir={self.data}", f"--backup-dir={self.place}"}
+        expected = {"--name=a", "--address=192.0.2.1", f"--data-dir={self.data}", f"--backup-dir={self.store}"}
         self.assertEqual(set(shlex.split(line)[1:]), {*expected, *self.keys})
 
     def test_verify(self) -> None:
         """It reports on the data and the CA, and leaves no file. Damage fails it."""
         self.patch(tempfile, "tempdir", str(self.directory))
         self.replace_authority()
-        command = ["snapshot", "verify", str(self.place), *self.keys]
+        command = ["snapshot", "verify", str(self.store), *self.keys]
         before = self.all_files()
         result = CliRunner().invoke(main, command)
         self.assertEqual((result.exit_code, self.all_files()), (0, before))
@@ -334,7 +334,7 @@ class EncryptedTests(RestoreCase):
 
     def test_verify_max_age(self) -> None:
         """Backups that can be restored fail it if the newest one is too old."""
-        command = ["snapshot", "verify", str(self.place), *self.keys, "--max-age=2h"]
+        command = ["snapshot", "verify", str(self.store), *self.keys, "--max-age=2h"]
         self.assertIn("--max-age", str(CliRunner().invoke(main, command).exception))
         self.add_snapshot(SERIES, authority(self.old), time_s=int(real_now().timestamp()) - 3600, revision=8)
         self.assertEqual(CliRunner().invoke(main, command).exit_code, 0)
@@ -360,7 +360,7 @@ class EncryptedTests(RestoreCase):
             self.patch(memberdata, "create_wal", interrupt)
             for result in (
                 self.restore(),
-                CliRunner().invoke(main, ["snapshot", "verify", str(self.place), *self.keys]),
+                CliRunner().invoke(main, ["snapshot", "verify", str(self.store), *self.keys]),
             ):
                 self.assertIsInstance(result.exception, SignalError)
                 self.assertEqual((result.exception.number, self.all_files()), (number, before))
@@ -373,7 +373,7 @@ class PlainTests(RestoreCase):
     def test_without_the_authority(self) -> None:
         """The place lacks the key, and the command says what it needs. The revocations are restored all the same."""
         self.replace_authority()
-        self.assertEqual(files_with(self.place, b"PRIVATE KEY"), [])
+        self.assertEqual(files_with(self.store, b"PRIVATE KEY"), [])
         self.assertEqual(self.restored().revoked, {THIEF})
         self.assertRegex(self.said, f"Warning: .*{id_of(self.new.certificate)[:8]}.*--ca")
         self.assertFalse((self.data / "pki").exists())

@@ -18,7 +18,7 @@ from twistedkv.server.backup.trust import TrustCopy, TrustFile, write_trust
 
 class VerifyNewestTests(BackedUpCase):
     def restored(self, *keys):
-        return verify_newest(self.place, keyring(*keys), SERIES)
+        return verify_newest(self.store, keyring(*keys), SERIES)
 
     def test_newest_moment(self):
         """The changes after the snapshot are restored, too."""
@@ -33,7 +33,7 @@ class VerifyNewestTests(BackedUpCase):
     def test_damaged_trust(self):
         """A restore would refuse it."""
         file = TrustFile(50, 9, SERIES)
-        self.place.write(file.name, [b"damaged"])
+        self.store.write(file.name, [b"damaged"])
         result = self.restored(OLD)
         self.assertEqual(result.outcome, Rehearsal.FAILED)
         self.assertIn(file.name, result.reason)
@@ -41,7 +41,7 @@ class VerifyNewestTests(BackedUpCase):
     def test_damage(self):
         """The reason names the damaged snapshot or piece."""
         for name in (self.named(LogSegment)[-1], self.named(Backup)[-1]):
-            self.place.objects[name] = self.place.objects[name][:-9]
+            self.store.objects[name] = self.store.objects[name][:-9]
             result = self.restored(OLD)
             self.assertEqual(result.outcome, Rehearsal.FAILED)
             self.assertIn(name, result.reason)
@@ -52,7 +52,7 @@ class VerifyNewestTests(BackedUpCase):
         key = key_pem(expired.key).decode()
         for text, reason in ((expired.certificate.public_bytes(PEM).decode(), "has expired"), ("?", "cannot be used")):
             copy = TrustCopy({}, {"ca.crt": text, "ca.key": key})
-            write_trust(BackupArchive(self.place, keyring(OLD)), TrustFile(50, 9, SERIES), copy)
+            write_trust(BackupArchive(self.store, keyring(OLD)), TrustFile(50, 9, SERIES), copy)
             result = self.restored(OLD)
             self.assertEqual(result.outcome, Rehearsal.FAILED)
             self.assertIn(reason, result.reason)

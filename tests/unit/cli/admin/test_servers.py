@@ -25,7 +25,7 @@ class FakeChannel(AbstractAsyncContextManager["FakeChannel"]):
         self._endpoint = endpoint
         self.known_endpoints = [Endpoint.parse(name) for name in answers]
 
-    def only(self, endpoint: Endpoint, patient: bool = True) -> FakeChannel:
+    def only(self, endpoint: Endpoint, wait_for_ready: bool = True) -> FakeChannel:
         return FakeChannel(self._answers, endpoint)
 
     async def unary(self, method: Any, request: Any) -> StatusResponse:

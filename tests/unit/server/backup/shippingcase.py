@@ -45,8 +45,8 @@ class ShippingCase(WiredCase):
     def setUp(self) -> None:
         super().setUp()
         self.clock.advance(1_699_999_200)  # the beginning of an hour
-        self.place = Path(self.mktemp()).absolute()
-        self.place.mkdir()
+        self.store = Path(self.mktemp()).absolute()
+        self.store.mkdir()
         self.tasks: dict[int, tuple[LogShipper, AutoBackup]] = {}
         self.threads: dict[int, HeldWorker] = {}
         self.random = Random(1)
@@ -54,11 +54,11 @@ class ShippingCase(WiredCase):
 
     def started(self, size: int = 3, **options: str) -> Station:
         """Start a cluster, and return its leader when there is a snapshot."""
-        self.cluster(size, backup_dir=str(self.place), **OPTIONS, **options)
+        self.cluster(size, backup_dir=str(self.store), **OPTIONS, **options)
         self.done(self.leader().propose(level_entry(2, self.random.randbytes(8).hex())))
         for station in self.running():
             self.ship(station)
-        self.until(lambda: list(self.place.glob("*.db")))
+        self.until(lambda: list(self.store.glob("*.db")))
         self.run_for(1.0)
         return self.leader()
 
@@ -94,10 +94,10 @@ class ShippingCase(WiredCase):
         return text
 
     def tkv(self, command: str, *options: str) -> Result:
-        return CliRunner().invoke(main, ("snapshot", command, str(self.place), *options), input=self.answers)
+        return CliRunner().invoke(main, ("snapshot", command, str(self.store), *options), input=self.answers)
 
     def restore(self, *options: str) -> Result:
-        self.data = Path(tempfile.mkdtemp(dir=self.place.parent))
+        self.data = Path(tempfile.mkdtemp(dir=self.store.parent))
         return self.tkv("restore", "--data-dir", str(self.data), *options)
 
     def restored(self, *options: str) -> dict[str, object]:
@@ -116,7 +116,7 @@ class ShippingCase(WiredCase):
         return json.loads(self.tkv("list", "-w", "json").stdout)
 
     def segments(self) -> list[Path]:
-        return sorted(self.place.glob("changes/*/0*.gz"))
+        return sorted(self.store.glob("changes/*/0*.gz"))
 
     def put(self, count: int = 1, wait_s: float = 0.0) -> None:
         for _ in range(count):

@@ -45,10 +45,10 @@ class MemoryPlace:
         return self.objects
 
 
-def tasks_of(station: Station, place: BackupStore | None = None) -> DataTasks:
+def tasks_of(station: Station, store: BackupStore | None = None) -> DataTasks:
     """The tasks of a running member, not started yet. Each has a HeldWorker. The default place is ``--backup-dir``."""
     return data_tasks(
         station.member,
         new_worker=lambda _: HeldWorker(),
-        new_store=lambda config: place or open_store(config.backup_dir),
+        new_store=lambda config: store or open_store(config.backup_dir),
     )

@@ -113,11 +113,11 @@ class ArchiveTests(SynchronousTestCase):
     def test_the_place_decides_on_compression(self) -> None:
         """Its name does not."""
         for wants_compression, ending, unpack in ((True, ".db.gz", gzip.decompress), (False, ".db", bytes)):
-            place = MemoryPlace(wants_compression)
-            self.archive = BackupArchive(place, None)
+            store = MemoryPlace(wants_compression)
+            self.archive = BackupArchive(store, None)
             name = self.write(NOW_S)
             self.assertTrue(name.endswith(ending), name)
-            self.assertEqual(unpack(place.objects[name]), b"data")
+            self.assertEqual(unpack(store.objects[name]), b"data")
             self.assertEqual([each.name for each in self.archive.backups()], [name])
 
     def test_files_that_a_crash_has_left(self) -> None:

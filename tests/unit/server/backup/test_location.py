@@ -17,13 +17,13 @@ from twistedkv.server.backup.store import BackupError
 class LocationTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.places: dict[str, MemoryPlace] = {}
-        self.patch(location, "S3Store", self.place)
+        self.patch(location, "S3Store", self.store)
 
-    def place(self, url: str) -> MemoryPlace:
+    def store(self, url: str) -> MemoryPlace:
         return self.places.setdefault(url.rstrip("/"), MemoryPlace())
 
     def add_backup(self, url: str) -> None:
-        BackupArchive(self.place(url), None).add(PendingSnapshot(0, 0, 1, 1, 1, 1, ""), [b"data"])
+        BackupArchive(self.store(url), None).add(PendingSnapshot(0, 0, 1, 1, 1, 1, ""), [b"data"])
 
     def meanings(self, url: str) -> list[str]:
         """The name of the single snapshot, or an empty one for a place: without and with an option such as --at."""
@@ -38,8 +38,8 @@ class LocationTests(SynchronousTestCase):
 
     def test_urls_that_are_always_places(self) -> None:
         """The bucket is not asked, and an object with the same name does not matter."""
-        self.place("s3://b").objects.update({"kv": b"", "etcd.db": b""})
-        self.place("s3://b").is_down = True
+        self.store("s3://b").objects.update({"kv": b"", "etcd.db": b""})
+        self.store("s3://b").is_down = True
         for url in ("s3://b", "s3://b/kv", "s3://b/etcd.db/", "s3://bucket.db"):
             self.assertEqual(self.meanings(url), ["", ""], url)
 
@@ -48,23 +48,23 @@ class LocationTests(SynchronousTestCase):
         for url in ("s3://b/etcd.db", "s3://b/a/etcd.gz"):
             self.add_backup(url)
             self.assertEqual(self.meanings(url), ["", ""], url)
-            self.assertIs(locate(url, wants_store=False).place, self.place(url))
+            self.assertIs(locate(url, wants_store=False).store, self.store(url))
 
     def test_an_object(self) -> None:
         """It is a single snapshot, also for a command that needs a place, which then refuses it."""
-        self.place("s3://b/a").objects["etcd.db"] = b""
+        self.store("s3://b/a").objects["etcd.db"] = b""
         self.assertEqual(self.meanings("s3://b/a/etcd.db"), ["etcd.db", "etcd.db"])
-        self.assertIs(locate("s3://b/a/etcd.db", wants_store=False).place, self.place("s3://b/a"))
+        self.assertIs(locate("s3://b/a/etcd.db", wants_store=False).store, self.store("s3://b/a"))
 
     def test_neither_or_both(self) -> None:
         """The options of the command decide."""
         self.assertEqual(self.meanings("s3://b/etcd.db"), ["etcd.db", ""])
         self.add_backup("s3://b/etcd.db")
-        self.place("s3://b").objects["etcd.db"] = b""
+        self.store("s3://b").objects["etcd.db"] = b""
         self.assertEqual(self.meanings("s3://b/etcd.db"), ["etcd.db", ""])
 
     def test_a_bucket_that_cannot_be_listed(self) -> None:
         """A single snapshot needs no listing. A command that needs a place gets the reason."""
-        self.place("s3://b").is_down = True
+        self.store("s3://b").is_down = True
         self.assertEqual(locate("s3://b/etcd.db", wants_store=False).name, "etcd.db")
         self.assertRaises(BackupError, locate, "s3://b/etcd.db", wants_store=True)

@@ -13,14 +13,14 @@ class OutageTests(ShippingCase):
         leader = self.started(1)
         self.put(1, 11.0)
         state = self.state()
-        away = self.place.rename(self.place.with_name("away"))
+        away = self.store.rename(self.store.with_name("away"))
         for _ in range(5):
             self.put(5, 10.0)
         lost = self.now()
         waiting, failures = (each.samples[0].value for each in self.tasks[leader.member_id][0].collect())
         self.assertTrue(waiting > 50 and failures > 1, (waiting, failures))
         self.run_for(5.0)
-        away.rename(self.place)
+        away.rename(self.store)
         self.run_for(5.0)
         self.put(1, 11.0)
         self.assertEqual(self.restored(), self.state())
@@ -31,7 +31,7 @@ class OutageTests(ShippingCase):
     def outage_with_crashes(self, count: int) -> tuple[str, dict[str, object]]:
         """Crash members in turn while the place is away. Returns a moment that their logs have lost, and its state."""
         self.started()
-        away = self.place.rename(self.place.with_name("away"))
+        away = self.store.rename(self.store.with_name("away"))
         self.put(5)
         time, state = self.now(), self.state()
         self.put(50, 1.0)
@@ -39,7 +39,7 @@ class OutageTests(ShippingCase):
             self.crash(station)
             self.restart(station)
             self.put(1, 1.0)
-        away.rename(self.place)
+        away.rename(self.store)
         self.run_for(15.0)
         self.assertEqual(self.restored(), self.state())
         return time, state

@@ -30,12 +30,12 @@ BEGAN_MS = 1_699_999_200_000
 
 class ReleasedTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.place = MemoryPlace(wants_compression=False)
+        self.store = MemoryPlace(wants_compression=False)
         with tarfile.open(Path(__file__).parent / "testdata" / "27f6853e.tar.xz") as tar:
             for each in tar:
                 if each.isfile():
-                    self.place.objects[each.name.removeprefix("./")] = tar.extractfile(each).read()
-        self.archive = BackupArchive(self.place, None)
+                    self.store.objects[each.name.removeprefix("./")] = tar.extractfile(each).read()
+        self.archive = BackupArchive(self.store, None)
 
     def restored(self, target: RestoreTarget) -> tuple[list[bytes], bool]:
         """The values of the key so far, and whether the moment is vague."""
@@ -63,11 +63,11 @@ class ReleasedTests(SynchronousTestCase):
             ]
             write_segment(BackupArchive(ours, None), batches, series=SERIES, member_id=1, options=content.options)
             name = folder_of(SERIES) + piece.name
-            self.assertEqual(gzip.decompress(ours.objects[name]), gzip.decompress(self.place.objects[name]))
+            self.assertEqual(gzip.decompress(ours.objects[name]), gzip.decompress(self.store.objects[name]))
 
     def test_snapshots_are_named_alike(self) -> None:
         """So are their bases."""
         ours = MemoryPlace(wants_compression=False)
         began_s = BEGAN_MS / 1000
         BackupArchive(ours, None).add(PendingSnapshot(began_s, began_s + 0.0205, 1, 3, 1, 9, SERIES), [])
-        self.assertEqual(set(ours.objects), {name for name in self.place.objects if name.endswith(".db")})
+        self.assertEqual(set(ours.objects), {name for name in self.store.objects if name.endswith(".db")})

@@ -29,8 +29,8 @@ class ChoiceCase(SynchronousTestCase):
     """Times are in seconds after START_S. Each entry makes a revision, so its index is that revision."""
 
     def setUp(self) -> None:
-        self.place = MemoryPlace()
-        self.archive = BackupArchive(self.place, None)
+        self.store = MemoryPlace()
+        self.archive = BackupArchive(self.store, None)
         self.last = dict.fromkeys((A, B, C), 1)
         self.clusters = {A: 1, B: 2, C: 3}
 
@@ -110,9 +110,9 @@ class TimeTests(ChoiceCase):
         self.snapshot(0)
         for second in range(10, 200, 10):
             self.piece(second, second + 5)
-        for name in self.place.objects:
+        for name in self.store.objects:
             if "-r21-" not in name:
-                self.place.objects[name] = b"damaged"
+                self.store.objects[name] = b"damaged"
         self.assertEqual(self.index_at(102), 20)
 
     @settings(max_examples=100, deadline=None)
@@ -206,9 +206,9 @@ class CopyTests(ChoiceCase):
         """Snapshots are found with both endings, also if they were unpacked, and only once if both exist."""
         name = self.snapshot(0)
         self.piece(10)
-        self.place.wants_compression = False
+        self.store.wants_compression = False
         self.assertEqual(choose(self.archive, RestoreTarget()).snapshot.backup.name, name)
-        self.place.objects[name.removesuffix(".gz")] = b""
+        self.store.objects[name.removesuffix(".gz")] = b""
         plan = choose(self.archive, RestoreTarget())
         self.assertEqual((plan.snapshot.backup.name + ".gz", len(plan.segments)), (name, 1))
         self.assertEqual(len(self.archive.backups()), 1)

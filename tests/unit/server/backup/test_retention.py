@@ -26,7 +26,7 @@ class WrongClockTests(SynchronousTestCase):
         """Write a change and a snapshot, and return their index."""
         self.last += 1
         time_s, last = START_S + second, self.last
-        self.archive.place.write(folder_of(SERIES) + LogSegment(last, last, last, time_s * 1000, 0, 1).name, [])
+        self.archive.store.write(folder_of(SERIES) + LogSegment(last, last, last, time_s * 1000, 0, 1).name, [])
         self.archive.prune(self.archive.add(PendingSnapshot(time_s, time_s, last, last, 1, 1, SERIES), []), self.keep)
         return last
 

@@ -45,9 +45,9 @@ class ShippingTests(ShippingCase):
                 self.leader()
                 self.restart(leader)
             if number == 3:
-                away = self.place.rename(self.place.with_name("away"))
+                away = self.store.rename(self.store.with_name("away"))
             if number == 6:
-                away.rename(self.place)
+                away.rename(self.store)
             self.run_for(7.0)
         self.run_for(4.0)
         self.assertEqual(len(self.spans()), 1, self.spans())
@@ -104,7 +104,7 @@ class ShippingTests(ShippingCase):
         self.assertEqual([len(each["snapshots"]) for each in self.spans()], [1, 0])
         self.assertEqual(self.restored("--at", time), state)
         self.assertIn("begin later", self.refused("--at", "2001-01-01"))
-        (snapshot,) = self.place.glob("*.db")
+        (snapshot,) = self.store.glob("*.db")
         snapshot.write_bytes(snapshot.read_bytes()[:-1] + b"?")
         self.assertIn(f"{snapshot.name} is damaged", self.refused("--at", time))
 
@@ -142,24 +142,24 @@ class ShippingTests(ShippingCase):
     def test_separate_directories(self) -> None:
         """Members that do not share a directory each ship all changes."""
         founders = [founder(each) for each in (1, 2, 3)]
-        places = [self.place / str(each.id) for each in founders]
-        for each, place in zip(founders, places, strict=True):
-            place.mkdir()
-            self.start(self.station(each.id, founders, backup_dir=str(place), **OPTIONS))
+        places = [self.store / str(each.id) for each in founders]
+        for each, store in zip(founders, places, strict=True):
+            store.mkdir()
+            self.start(self.station(each.id, founders, backup_dir=str(store), **OPTIONS))
         self.done(self.leader().propose(level_entry(2, "f" * 16)))
         for station in self.running():
             self.ship(station)
         self.put(1, 15.0)
         self.put(1, 14.0)
-        for place in places:
-            self.place = place
+        for store in places:
+            self.store = store
             self.assertEqual(self.restored(), self.state())
 
     def test_the_cluster_version(self) -> None:
         """It decides on transactions that read a future revision, although snapshots hide it from etcd."""
         for version, revision in (("3.6.0", 2), ("3.7.0", 1)):
             self.directory = Path(self.mktemp()) / version
-            (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+            (alone,) = self.cluster(1, backup_dir=str(self.store), **OPTIONS)
             self.done(self.leader().propose(InternalRaftRequest(cluster_version_set={"ver": version})))
             self.ship(alone)
             self.run_for(1.0)
@@ -181,7 +181,7 @@ class ShippingTests(ShippingCase):
         self.run_for(5.0)
         for name, count in (("behind", 0), ("ahead", 4)):
             self.directory = Path(self.mktemp()) / name
-            (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+            (alone,) = self.cluster(1, backup_dir=str(self.store), **OPTIONS)
             applier = self.leader().member.state.applier
             self.done(alone.propose(level_entry(1, old["series"])))
             self.put(count)
@@ -214,7 +214,7 @@ class ShippingTests(ShippingCase):
         self.run_for(61.0)
         self.done(leader.propose(level_entry(2, "f" * 16)), leader.put(b"k"))
         backup.worker.release()
-        self.until(lambda: list(self.place.glob(f"*{'f' * 16}.db")))
+        self.until(lambda: list(self.store.glob(f"*{'f' * 16}.db")))
         self.assertEqual(self.restored(), self.state())
 
     def test_an_empty_member_in_the_same_place(self) -> None:
@@ -224,7 +224,7 @@ class ShippingTests(ShippingCase):
         state, (old,) = self.state(), self.spans()
         self.stop(self.leader())
         self.directory = Path(self.mktemp())
-        self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+        self.cluster(1, backup_dir=str(self.store), **OPTIONS)
         self.done(self.leader().propose(level_entry(2, "f" * 16)))
         self.ship(self.leader())
         self.run_for(2.0)
@@ -247,7 +247,7 @@ class ShippingTests(ShippingCase):
             key = META_PARENT + old["series"].encode()
             last = backend.records(Bucket.META)[key]
         self.directory = Path(self.mktemp())
-        (alone,) = self.cluster(1, backup_dir=str(self.place), **OPTIONS)
+        (alone,) = self.cluster(1, backup_dir=str(self.store), **OPTIONS)
         alone.member.state.applier.store.record(Bucket.META, key, last)
         self.done(self.leader().propose(level_entry(2, "f" * 16)))
         state = self.state()
@@ -290,7 +290,7 @@ class ShippingTests(ShippingCase):
         self.stop(self.leader())
         self.run_for(25.0)
         self.directory = Path(self.mktemp())
-        (alone,) = self.cluster(1, backup_dir=str(self.place), backup_every="20s", **OPTIONS)
+        (alone,) = self.cluster(1, backup_dir=str(self.store), backup_every="20s", **OPTIONS)
         self.done(self.leader().propose(level_entry(2, old["series"])))
         self.put(2)
         backup = tasks_of(alone).backup  # it is quicker than the shipper
@@ -324,7 +324,7 @@ class ShippingTests(ShippingCase):
         """They have no base, so they do not take the place of those from which changes can be restored."""
         self.started(1, backup_every="2m")
         self.put(1, 11.0)
-        for base in self.place.glob("changes/*/base-*"):
+        for base in self.store.glob("changes/*/base-*"):
             base.unlink()
         self.run_for(7.0)
         self.put(1, 11.0)
@@ -335,7 +335,7 @@ class ShippingTests(ShippingCase):
         self.started(1, backup_every="20s", backup_keep="2")
         for _ in range(12):
             self.put(1, 11.0)
-        self.assertLessEqual(len(list(self.place.glob("changes/*/*"))), 2 + 5)
+        self.assertLessEqual(len(list(self.store.glob("changes/*/*"))), 2 + 5)
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
 
 
@@ -346,11 +346,11 @@ class MemoryPlaceTests(WiredCase):
         super().setUp()
         self.patch(backlog, "MAX_BYTES", 20_000)
         self.patch(shipper, "SEGMENT_BYTES", 4_000)
-        self.place = MemoryPlace()
-        self.archive = BackupArchive(self.place, None)
+        self.store = MemoryPlace()
+        self.archive = BackupArchive(self.store, None)
         self.cluster(1, backup_dir="unused", **OPTIONS)
         self.alone = self.leader()
-        tasks = tasks_of(self.alone, self.place)
+        tasks = tasks_of(self.alone, self.store)
         self.shipper, self.backup = tasks.shipping, tasks.backup
         self.shipper.startService()
         self.backup.startService()
@@ -373,7 +373,7 @@ class MemoryPlaceTests(WiredCase):
     def assert_restores(self, index: int) -> None:
         backend = MemoryBackend()
         restored = restore_moment(self.archive, RestoreTarget(last=index), backend, self.alone.member.config)
-        self.assertEqual((restored.moment.last, state_in(backend)), (index, self.states[index]))
+        self.assertEqual((restored.point.last, state_in(backend)), (index, self.states[index]))
 
     def test_a_series_that_ends_before_it_began(self) -> None:
         """After the clock was set back, the newest moment is still that of the last snapshot."""
@@ -384,7 +384,7 @@ class MemoryPlaceTests(WiredCase):
             )
         piece = LogSegment(last=6, first=6, revision=6, time_ms=1000_000, checksum=0, member=1)
         archive.write(folder_of(series) + piece.name, [])
-        self.assertEqual(choose(archive, RestoreTarget()).snapshot.moment.last, 6)
+        self.assertEqual(choose(archive, RestoreTarget()).snapshot.point.last, 6)
 
     def test_a_burst(self) -> None:
         """More than the limit between two checks leaves no gap, as long as the place keeps up."""
@@ -414,13 +414,13 @@ class MemoryPlaceTests(WiredCase):
 
     def test_a_place_that_fails(self) -> None:
         """A large backlog causes no attempt after each batch, and the outage is logged once."""
-        self.place.is_down = True
+        self.store.is_down = True
         with capturedLogs() as events:
             self.put(10)
             self.run_for(2 * shipper.RETRY_S + 1.5)
         _, failures = (each.samples[0].value for each in self.shipper.collect())
         errors = [each for each in events if each["log_level"] is LogLevel.error]
         self.assertEqual((failures, len(errors)), (3, 1))
-        self.place.is_down = False
+        self.store.is_down = False
         self.run_for(11.0)
         self.assert_restores(max(self.states))

@@ -22,12 +22,12 @@ SOON_S = 2 * trust.CHECK_S
 class TrustBackupTests(WiredCase):
     def setUp(self) -> None:
         super().setUp()
-        self.place = MemoryPlace()
+        self.store = MemoryPlace()
         self.cluster(1, backup_dir="unused")
         self.alone = self.leader()
         self.done(self.alone.propose(level_entry(CERTIFICATE_REGISTRY, SERIES)))
-        self.task = tasks_of(self.alone, self.place).trust
-        self.archive = self.task.archive = BackupArchive(self.place, keyring(OLD))
+        self.task = tasks_of(self.alone, self.store).trust
+        self.archive = self.task.archive = BackupArchive(self.store, keyring(OLD))
         self.pki = self.task.directory = Path(self.mktemp())
         self.pki.mkdir()
         self.task.startService()
@@ -58,24 +58,24 @@ class TrustBackupTests(WiredCase):
         self.assertEqual(self.revoked(), {"thief"})
 
     def test_nothing_is_written_without_a_change(self) -> None:
-        before = dict(self.place.objects)
+        before = dict(self.store.objects)
         self.done(self.alone.put(b"key", b"value"))
         self.run_for(SOON_S)
-        self.assertEqual(self.place.objects, before)
+        self.assertEqual(self.store.objects, before)
 
     def test_new_encryption_key(self) -> None:
         """The new key alone opens the file."""
         self.archive.keyring.adopt(keyring(NEW))
         self.run_for(SOON_S)
-        self.archive = BackupArchive(self.place, keyring(NEW))
+        self.archive = BackupArchive(self.store, keyring(NEW))
         self.assertEqual(self.revoked(), set())
 
     def test_place_that_is_down(self) -> None:
         """The change is written when the place is back."""
-        self.place.is_down = True
+        self.store.is_down = True
         self.revoke("thief")
         self.run_for(SOON_S)
-        self.place.is_down = False
+        self.store.is_down = False
         self.run_for(trust.RETRY_S + SOON_S)
         self.assertEqual(self.revoked(), {"thief"})
 
@@ -85,7 +85,7 @@ class TrustBackupTests(WiredCase):
         def refuse(name: str) -> None:
             raise BackupError(f"{name} is locked")
 
-        refusal = self.patch(self.place, "delete", refuse)
+        refusal = self.patch(self.store, "delete", refuse)
         self.revoke("thief")
         for _ in range(3):
             self.run_for(trust.RETRY_S + SOON_S)
@@ -98,7 +98,7 @@ class TrustBackupTests(WiredCase):
     def test_file_that_was_deleted(self) -> None:
         """It is written again."""
         self.patch(trust, "RECHECK_S", SOON_S)
-        self.place.objects.clear()
+        self.store.objects.clear()
         self.run_for(2 * SOON_S)
         self.assertEqual(self.revoked(), set())
 

@@ -46,12 +46,12 @@ class SchedulingTests(WiredCase):
         self.trials.append(job)
         return Rehearsal(outcome=Rehearsal.RESTORED, revision=len(self.trials))
 
-    def ask(self, patience_s):
-        return Deferred.fromCoroutine(self.service.result(patience_s))
+    def ask(self, wait_s):
+        return Deferred.fromCoroutine(self.service.result(wait_s))
 
-    def finished(self, patience_s, after_s=0):
+    def finished(self, wait_s, after_s=0):
         """The response to a call for which a trial ends after this time."""
-        call = self.ask(patience_s)
+        call = self.ask(wait_s)
         self.run_for(after_s)
         self.thread.step()
         return self.successResultOf(call)
