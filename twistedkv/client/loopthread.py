@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing, suppress
 from datetime import timedelta
 from selectors import DefaultSelector
 from threading import Event, RLock, Thread, current_thread
-from typing import ClassVar, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 
@@ -142,6 +142,20 @@ class LoopThread:
         for descriptor in (*registered, inherited._selector.fileno()):
             os.dup2(null, descriptor, inheritable=False)
         os.close(null)
+
+
+def run_blocking(work: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
+    """Call ``work`` with a reactor, and wait for its result. Any thread may do so."""
+    shared = LoopThread.current()
+    if shared._thread is not current_thread():
+        return shared.run(lambda: Deferred.fromCoroutine(work(shared.reactor)))
+
+    async def on_own_loop() -> T:  # the shared thread cannot wait for itself
+        with closing(LoopReactor()) as reactor:
+            return await Deferred.fromCoroutine(work(reactor)).asFuture(asyncio.get_running_loop())
+
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(asyncio.run, on_own_loop()).result()
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no fork

@@ -25,6 +25,7 @@ import grpc
 from twisted.internet import reactor  # noqa: TID251 - that of trial
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
+from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import TestCase
 
 from tests import ROOT
@@ -208,6 +209,7 @@ class HttpTests(ProbeCase):
             (303, "http://127.0.0.1:{port}/b", "/b"),
             (303, "http://localhost:{port}/b", "/b"),
             (307, "http://web.example/b", "/b"),
+            (302, "/b?" + "c" * 20_000, "/b?" + "c" * 20_000),
             (308, "//web.example:{port}/ü b", "/%C3%BC%20b"),
         ):
             await self.fails("503", self.redirecting(location, status, b"HTTP/1.1 503 No\r\n\r\n"), headers=headers)
@@ -246,6 +248,30 @@ class HttpTests(ProbeCase):
         self.patch(socket, "getaddrinfo", lambda *_, **__: found)
         health = self.follow(Check(f"http://web.example:{port}", interval_s=0.02, timeout_s=0.2))
         await self.until(lambda: health.result.is_passing)
+
+    @deferred
+    async def test_case_of_headers(self) -> None:
+        """Their names are sent as they were given."""
+        await self.first(f"http://{self.answering()}", headers={"X-API-KEY": "a", "x_lower": "b"})
+        self.assertIn(b"\r\nX-API-KEY: a\r\nx_lower: b\r\n", self.requests[0])
+
+    @deferred
+    async def test_tls_failure_is_logged_once(self) -> None:
+        """The TLS layer adds no line of its own to each failed check."""
+        events: list[Any] = []
+        globalLogPublisher.addObserver(events.append)
+        self.addCleanup(globalLogPublisher.removeObserver, events.append)
+        await self.fails("http://", f"https://{self.answering()}", verify=False)
+        self.assertEqual([event["log_level"].name for event in events if "tls" in event["log_namespace"]], [])
+
+    def test_run_on_the_thread_of_blocking_clients(self) -> None:
+        """A coroutine that a blocking client runs may call ``Check.run``, which otherwise waits for that thread."""
+        program = (
+            "import sys; from twistedkv.client import Check; from twistedkv.client.loopthread import LoopThread\n"
+            "print(LoopThread.current().run(lambda: [Check(target).run() for target in sys.argv[1:]]))"
+        )
+        command = [sys.executable, "-c", program, f"http://{self.answering()}", "true"]
+        self.assertEqual(subprocess.check_output(command, cwd=ROOT, timeout=HANG_S), b"[True, True]\n")
 
     def test_asyncio(self) -> None:
         """Checks also run on asyncio's loop."""

@@ -241,8 +241,10 @@ class TLSTransport(DirectTransport):
         handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S,
         poller: Poller | None = None,
         http1_refusal: bytes = b"",
+        error_log: Logger = _log,
     ) -> None:
         super().__init__(inner, clock, on_closed, poller)
+        self._error_log = error_log
         self._http1_refusal = http1_refusal
         self._wrap = wrap
         self._limiter = limiter
@@ -286,7 +288,7 @@ class TLSTransport(DirectTransport):
         except ssl.SSLWantReadError:
             self._flush()
         except ssl.SSLError as error:
-            _log.info("TLS handshake with {peer} failed: {error}", peer=self.getPeer(), error=error)
+            self._error_log.info("TLS handshake with {peer} failed: {error}", peer=self.getPeer(), error=error)
             self._handshake_over()
             self._refuse(error)
             if isinstance(error, RevokedKeyError) and self._http1_refusal:
@@ -372,7 +374,7 @@ class TLSTransport(DirectTransport):
     def _ended(self, end: ssl.SSLError) -> None:
         """The peer has closed its side, or has sent invalid TLS."""
         if not isinstance(end, ssl.SSLZeroReturnError):
-            _log.info("TLS error from {peer}: {error}", peer=self.getPeer(), error=end)
+            self._error_log.info("TLS error from {peer}: {error}", peer=self.getPeer(), error=end)
             self._broken = end
         if self._producer is None or self._broken is not None:
             self._finish()
@@ -456,6 +458,7 @@ async def open_connection(
     wrap: Wrap | None,
     timeout_s: float,
     on_closed: Callable[[DirectTransport], None] | None = None,
+    error_log: Logger = _log,
 ) -> None:
     """Connect ``inner``, first with TCP, then with TLS if there is ``wrap``. Cancelling closes the connection."""
     ready: Deferred[None] = succeed(None) if wrap is None else Deferred()
@@ -464,7 +467,7 @@ async def open_connection(
         if wrap is None:
             return DirectTransport(inner, reactor, on_closed)
         limiter = HandshakeLimiter()  # not shared: there is no limit for outgoing connections
-        return TLSTransport(inner, reactor, wrap, limiter, on_closed, ready, timeout_s)
+        return TLSTransport(inner, reactor, wrap, limiter, on_closed, ready, timeout_s, error_log=error_log)
 
     transport: Any = await endpoint.connect(ProtocolFactory(build))
     try:

@@ -6,16 +6,13 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
-from typing import TYPE_CHECKING, cast
-
-from twisted.internet.defer import Deferred
+from typing import TYPE_CHECKING
 
 from twistedkv.client.discovery.checks.commandprobe import CommandProbe
 from twistedkv.client.discovery.checks.outcomes import lookup_error
 from twistedkv.client.discovery.checks.targets import CheckTarget, is_url, parse_target
 from twistedkv.client.discovery.hostcache import look_up_blocking
 from twistedkv.scheduling.durations import in_seconds
-from twistedkv.scheduling.reactor import Reactor
 
 if TYPE_CHECKING:
     from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
@@ -98,16 +95,14 @@ class Check:
 
     def run(self) -> object:
         """Check once, and return False or raise an error if that fails. Blocks."""
-        from twistedkv.client.loopthread import LoopThread
+        from twistedkv.client.loopthread import run_blocking
 
         probe = new_probe(self)
         if callable(probe):
             return probe()
-        thread = LoopThread.current()
-        reactor = cast(Reactor, thread.reactor)
         if isinstance(probe, CommandProbe):
             try:
-                thread.run(lambda: Deferred.fromCoroutine(probe.run(reactor, self.timeout_s)))
+                run_blocking(lambda reactor: probe.run(reactor, self.timeout_s))
             finally:
                 probe.wait_until_killed()
             return True
@@ -115,7 +110,7 @@ class Check:
             addresses = look_up_blocking(probe.target.host)
         except OSError as error:
             raise lookup_error(probe.target.host, error) from error
-        thread.run(lambda: Deferred.fromCoroutine(probe.run(reactor, addresses, self.timeout_s)))
+        run_blocking(lambda reactor: probe.run(reactor, addresses, self.timeout_s))
         return True
 
 

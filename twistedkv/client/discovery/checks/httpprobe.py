@@ -7,7 +7,7 @@ It uses the protocol of Twisted's ``Agent`` directly, because it chooses the add
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from string import punctuation
 from typing import Any, Final
@@ -34,9 +34,10 @@ _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _DEFAULT_HEADERS: Final = {"user-agent": "twistedkv", "accept": "*/*", "accept-encoding": "identity"}
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.\d +([1-9]\d\d)(?![^ \r\n])[^\r\n]*")
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
-_USED_HEADERS: Final = [
-    re.compile(pattern, re.IGNORECASE)
-    for pattern in (rb"\nlocation:[^\r\n]*", rb"\ncontent-length:[ \t]*\d{1,18}", rb"\ntransfer-encoding:[ \t]*chunked")
+_LOCATION: Final = re.compile(rb"(?i)\nlocation:([^\r\n]*)")  # may be longer than the lines that Twisted accepts
+_FRAMING: Final = [
+    re.compile(rb"(?i)\ncontent-length:[ \t]*\d{1,18}"),
+    re.compile(rb"(?i)\ntransfer-encoding:[ \t]*chunked"),
 ]
 _SWITCHING_PROTOCOLS: Final = 101  # the only 1xx after which no other response follows
 
@@ -45,7 +46,7 @@ class HttpExchange(HTTP11ClientProtocol):
     """Sends one GET, and receives the beginning of its response.
 
     Health endpoints are often a few lines of code that follow HTTP loosely, and Twisted refuses a response with one
-    invalid header. So it gets only the final status and the headers that a check uses.
+    invalid header. So it gets only the final status and the headers that delimit the body.
 
     Attributes:
         status: 0 until the head of the final response is complete.
@@ -104,14 +105,14 @@ class HttpExchange(HTTP11ClientProtocol):
                 raise FailedError("the response has no valid status")
             if int(line[1]) >= 200 or int(line[1]) == _SWITCHING_PROTOCOLS:
                 self.status, self.status_line = int(line[1]), line[0].decode(errors="replace").rstrip()
-                headers = b"".join(found[0] for pattern in _USED_HEADERS if (found := pattern.search(head)))
+                if self.status in _REDIRECTS and (location := _LOCATION.search(head)):
+                    self.location = quote(location[1].strip(), safe=punctuation)
+                headers = b"".join(found[0] for pattern in _FRAMING if (found := pattern.search(head)))
                 return b"HTTP/1.1 %b%b\n\n%b" % (line[1], headers, rest[0])
             self._head = rest[0].lstrip(b"\r\n")
         raise FailedError("the answer is not HTTP/1; check the port, and whether it needs https:// or grpc://")
 
     def _take_response(self, response: Any) -> None:
-        if self.status in _REDIRECTS:
-            self.location = quote(response.headers.getRawHeaders(b"location", [b""])[0], safe=punctuation)
         # More is read than is shown, because a server logs an error if it is left with unread data.
         response.deliverBody(_BodyReader(self.body, self._end))
 
@@ -130,6 +131,17 @@ class _BodyReader(Protocol):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._on_end()
+
+
+class _VerbatimHeaders(Headers):
+    """Request headers whose names are sent as they were given, because some health endpoints compare their case."""
+
+    def __init__(self, headers: Mapping[str, str]) -> None:
+        super().__init__({name: [value] for name, value in headers.items()})
+        self._names = {name.lower().encode(): name.encode() for name in headers}
+
+    def getAllRawHeaders(self) -> Iterator[tuple[bytes, Any]]:
+        return ((self._names[name.lower()], values) for name, values in super().getAllRawHeaders())
 
 
 class HttpProbe(TcpProbe):
@@ -232,4 +244,4 @@ def _request(target: CheckTarget) -> Request:
     defaults = {name.title(): value for name, value in _DEFAULT_HEADERS.items() if name not in given}
     headers = {"Host": target.authority, **defaults, **target.headers}
     uri = (target.path or "/") + (f"?{target.query}" if target.query else "")
-    return Request(b"GET", uri.encode(), Headers({name: [value] for name, value in headers.items()}), None)
+    return Request(b"GET", uri.encode(), _VerbatimHeaders(headers), None)

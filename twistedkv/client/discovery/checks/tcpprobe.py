@@ -15,6 +15,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectError, ConnectingCancelledError, ConnectionDone, ConnectionLost
 from twisted.internet.protocol import Protocol
+from twisted.logger import Logger, LogPublisher
 from twisted.python.failure import Failure
 
 from twistedkv.client.discovery.checks.outcomes import FailedError, OutputSanitizer
@@ -27,6 +28,7 @@ from twistedkv.scheduling.reactor import Reactor
 
 MAX_ANSWER_BYTES: Final = 64 * 1024
 
+_NO_LOG: Final = Logger(observer=LogPublisher())  # a failed check is logged once, by its monitor
 _NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # by the version of OpenSSL
 _NO_SUCH_NETWORK: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.ENETUNREACH)
 _CLOSED_BY_SERVER: Final = (errno.ECONNRESET, errno.EPIPE)  # after it has accepted the connection
@@ -67,7 +69,7 @@ class TcpProbe:
                 if wrap is None:  # open_connection writes at once, and can lose an answer that precedes the request
                     await endpoint.connect(ProtocolFactory(lambda: protocol))
                 else:
-                    await open_connection(protocol, reactor, endpoint, wrap, LONGEST_S)
+                    await open_connection(protocol, reactor, endpoint, wrap, LONGEST_S, error_log=_NO_LOG)
             except ConnectingCancelledError:
                 self._first += 1
                 raise
