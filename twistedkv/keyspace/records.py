@@ -20,7 +20,7 @@ from twistedkv.keyspace.formats import RecordError, Warn
 from twistedkv.keyspace.syntax import ParsedItem, members, read_entries
 from twistedkv.pb.kv_pb2 import KeyValue
 
-__all__ = ["ExportFormat", "RecordError", "json_format", "read_records", "yaml_format"]
+__all__ = ["ExportFormat", "Format", "RecordError", "json_format", "read_records", "yaml_format"]
 
 _KEY_FIELDS: Final = {"key", "key_base64"}
 _VALUE_FIELDS: Final = {"value", "value_base64"}
@@ -36,6 +36,9 @@ class ExportFormat:
     between: str
     end: str
     write: Callable[[KeyValue], str]
+
+
+Format = ExportFormat  # its former name
 
 
 def json_format() -> ExportFormat:

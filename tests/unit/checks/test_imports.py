@@ -36,11 +36,13 @@ _FORMER = {
     "tap": ("app.tap", "Options", "makeService"),
 }
 
-# The exports of the packages that have moved since release 0.15.
+# The exports that have moved or were renamed since release 0.15.
 _FORMER_EXPORTS = {
     "cli.programs": "KILL_AFTER_S STOP_SIGNALS Program SignalInbox find_program reaping_orphans run_program run_until "
     "signal_group_option",
     "cli.services.templates": "Find Functions Read Template",
+    "keyspace.records": "Format",
+    "storage.wal.files": "Recovered",
     "client.concurrency.checks": "Check Health in_thread",
     "client.concurrency.registration": "Checks Offer Registration Registrations",
 }

@@ -54,7 +54,9 @@ from twistedkv.storage.wal.format import (
     length_without_zeros,
 )
 
-__all__ = ["WAL", "DamagedEndError", "DiskFullError", "RecoveredLog", "WALDamagedError", "WALError", "WALFailedError"]
+__all__ = ["WAL", "DamagedEndError", "DiskFullError", "Recovered", "WALDamagedError", "WALError", "WALFailedError"]
+
+Recovered = RecoveredLog  # its former name
 
 SEGMENT_BYTES = 64 * 1024 * 1024  # etcd server/storage/wal/wal.go, SegmentSizeBytes
 ZEROS_BYTES = 256 * 1024  # written at a time, for the next records
