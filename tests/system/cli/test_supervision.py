@@ -46,7 +46,7 @@ from twistedkv.scheduling.commands import run_command
 def check():
     return {run_command(["sh", "-c", "true & exit 3"], timeout_s=600).returncode for _ in range(30)}
 async def work():
-    with supervisor.SignalInbox(reactor):
+    with supervisor.SignalForwarder(reactor):
         print("statuses", await threads.deferToThread(check))
 session.run_reactor(work, reactor)
 """
@@ -55,7 +55,7 @@ from twisted.internet import reactor
 from twistedkv.agent import supervisor
 from twistedkv.cli import session
 async def work():
-    with supervisor.SignalInbox(reactor) as signals:
+    with supervisor.SignalForwarder(reactor) as signals:
         print("ready", flush=True)
         await signals.until_stop(None, on_hangup=lambda: print("reloaded", flush=True))
 session.run_reactor(work, reactor)
