@@ -54,7 +54,16 @@ from twistedkv.storage.wal.format import (
     length_without_zeros,
 )
 
-__all__ = ["WAL", "DamagedEndError", "DiskFullError", "Recovered", "WALDamagedError", "WALError", "WALFailedError"]
+__all__ = [
+    "WAL",
+    "DamagedEndError",
+    "DiskFullError",
+    "Recovered",
+    "RecoveredLog",
+    "WALDamagedError",
+    "WALError",
+    "WALFailedError",
+]
 
 Recovered = RecoveredLog  # its former name
 
