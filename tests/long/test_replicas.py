@@ -10,7 +10,7 @@ from random import Random
 from tests.long import scaled
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.load.chaos import OPTIONS, Chaos
-from tests.support.released.program import EarlierProcess, LastReleaseProcess
+from tests.support.released.program import EarlierProcess, SecondReleaseProcess
 from tests.support.replicas import ReplicaCase
 from tests.support.servers.cluster import Make, until
 from tests.support.servers.processes import (
@@ -151,9 +151,9 @@ class OtherClusterTests(ReplicaCase, CommandCase):
         """See :meth:`check_replica_of`."""
         self.check_replica_of(EarlierProcess)
 
-    def test_last_release(self) -> None:
+    def test_second_release(self) -> None:
         """See :meth:`check_replica_of`."""
-        self.check_replica_of(LastReleaseProcess)
+        self.check_replica_of(SecondReleaseProcess)
 
     def test_two_replicas_of_etcd(self) -> None:
         """The second replica learns from a snapshot of etcd that the first is one. etcd stops asking our leader to

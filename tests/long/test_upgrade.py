@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-import json
-from typing import Any
-from urllib.request import Request, urlopen
-
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.load.observers import WatchObserver
 from tests.support.load.writing import Writer, missing
-from tests.support.released.program import EarlierProcess, LastReleaseProcess
+from tests.support.released.make import put_v2, request_v2
+from tests.support.released.program import (
+    EarlierProcess,
+    FourthReleaseProcess,
+    SecondReleaseProcess,
+    ThirdReleaseProcess,
+)
 from tests.support.servers.processes import HANG_S, ServerProcess
 
 
@@ -30,10 +32,10 @@ class UpgradeTests(CommandCase):
         self.addCleanup(writer.finish)
         v2_keys = {}
         for member in members:
-            self.set_v2(member, f"before-{member.name}")
+            put_v2(member, f"before-{member.name}", "value=x")
             assert isinstance(member, EarlierProcess)
             member.upgrade()
-            self.set_v2(member, f"after-{member.name}")
+            put_v2(member, f"after-{member.name}", "value=x")
             v2_keys |= {f"/before-{member.name}": "x", f"/after-{member.name}": "x"}
             cluster.wait_until_equal()
             self.assertEqual([self.v2_keys(each) for each in members], [v2_keys] * 3)
@@ -66,22 +68,18 @@ class UpgradeTests(CommandCase):
         self.server = new
         self.assertEqual(self.tkv("get", "key"), "key\nvalue\n")
 
-    def set_v2(self, member: ServerProcess, name: str) -> None:
-        """Set a key of the v2 API."""
-        self.request_v2(member, f"/v2/keys/{name}", b"value=x")
-
     def v2_keys(self, member: ServerProcess) -> dict[str, str]:
         """All keys of the v2 API, after everything that was acknowledged."""
-        answer = self.request_v2(member, "/v2/keys/?quorum=true")
-        return {node["key"]: node["value"] for node in answer["node"]["nodes"]}
-
-    def request_v2(self, member: ServerProcess, path: str, form: bytes | None = None) -> Any:
-        """Make a request, and return the parsed response."""
-        assert member.tls is not None
-        request = Request(f"{member.endpoint}{path}", form, method="GET" if form is None else "PUT")
-        with urlopen(request, timeout=HANG_S, context=member.tls.client_context("http/1.1")) as response:
-            return json.load(response)
+        return {node["key"]: node["value"] for node in request_v2(member, "?quorum=true")["node"]["nodes"]}
 
 
-class LastReleaseUpgradeTests(UpgradeTests):
-    earlier = LastReleaseProcess
+class SecondReleaseUpgradeTests(UpgradeTests):
+    earlier = SecondReleaseProcess
+
+
+class ThirdReleaseUpgradeTests(UpgradeTests):
+    earlier = ThirdReleaseProcess
+
+
+class FourthReleaseUpgradeTests(UpgradeTests):
+    earlier = FourthReleaseProcess

@@ -7,6 +7,7 @@ database and some only in the log, which the tests rely on.
 
 from __future__ import annotations
 
+import json
 import sqlite3
 import subprocess
 import sys
@@ -14,6 +15,7 @@ import tarfile
 import tempfile
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 from urllib.request import Request, urlopen
 
 from google.protobuf.message import Message
@@ -37,11 +39,22 @@ class CheckedClient(GrpcioClient):
             raise SystemExit(f"{type(request).__name__}: {reply.text}")
         return reply
 
+    def ask(self, request: Message) -> Any:
+        """Like :meth:`call`, but return the response."""
+        return self.call(request).message
+
 
 def put_v2(server: ServerProcess, path: str, form: str) -> None:
     """Set a key of the v2 API."""
-    with urlopen(Request(f"{server.endpoint}/v2/keys/{path}", form.encode(), method="PUT")) as response:
-        response.read()
+    request_v2(server, path, form.encode())
+
+
+def request_v2(server: ServerProcess, path: str, form: bytes | None = None) -> Any:
+    """Get a path below ``/v2/keys/``, or put a form there, and return the parsed response."""
+    request = Request(f"{server.endpoint}/v2/keys/{path}", form, method="GET" if form is None else "PUT")
+    context = server.tls.client_context("http/1.1") if server.tls else None
+    with urlopen(request, timeout=TIMEOUT_S, context=context) as response:
+        return json.load(response)
 
 
 def fill_database(server: ServerProcess, client: CheckedClient) -> None:

@@ -1,4 +1,4 @@
-"""The servers of earlier releases, installed once from this repository's history and kept outside the checkout.
+"""The programs of earlier releases, installed once from this repository's history and kept outside the checkout.
 
 ``make test-long`` installs them before the tests run (``python -m tests.support.released.program``); the tests only
 use the result. Each has the dependencies that it declares.
@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Final
@@ -17,7 +19,7 @@ from tests.support.cache import build_once, cached
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.warm import WarmProcess
 
-COMMITS: Final = {"0.1.0": "7b2782e", "0.1.1": "ac89dbc"}  # of each release
+COMMITS: Final = {"0.1.0": "7b2782e", "0.1.1": "ac89dbc", "0.8.0": "27f6853e", "0.15.0": "ac89e85f"}  # of each release
 _INSTALL_TIMEOUT_S: Final = 900
 
 
@@ -39,12 +41,9 @@ class EarlierProcess(TwistedkvProcess):
     def _launch(self, output: BinaryIO, errors: BinaryIO) -> subprocess.Popen[bytes] | WarmProcess:
         if self.is_upgraded:
             return super()._launch(output, errors)
-        packages = _directory(self.release)
-        if not packages.exists():
-            raise FileNotFoundError(f"twistedkv {self.release} is not installed: run `python -m {__name__}`")
+        packages = _installed(self.release)
         return subprocess.Popen(
-            # -S: without the packages of this environment
-            [sys.executable, "-S", "-c", "from twisted.scripts.twistd import run; run()", *self._arguments()],
+            [*_command("twisted.scripts.twistd"), *self._arguments()],
             stdout=output,
             stderr=errors,
             stdin=subprocess.DEVNULL,
@@ -53,10 +52,56 @@ class EarlierProcess(TwistedkvProcess):
         )
 
 
-class LastReleaseProcess(EarlierProcess):
-    """A member that runs the last release until :meth:`upgrade`."""
+class SecondReleaseProcess(EarlierProcess):
+    """A member that runs 0.1.1 until :meth:`upgrade`."""
 
     release = "0.1.1"
+
+
+class ThirdReleaseProcess(EarlierProcess):
+    """A member that runs 0.8.0 until :meth:`upgrade`. It has encryption, changes in backups, and revocations."""
+
+    release = "0.8.0"
+
+
+class FourthReleaseProcess(EarlierProcess):
+    """A member that runs 0.15.0 until :meth:`upgrade`. Its backups also have trust files."""
+
+    release = "0.15.0"
+
+
+@dataclass(frozen=True, slots=True)
+class EarlierTkv:
+    """The ``tkv`` of an earlier release, for :func:`tests.support.clients.programs.run`."""
+
+    release: str
+
+    def start(
+        self, arguments: Sequence[str], environment: Mapping[str, str], directory: Path, streams: Sequence[int]
+    ) -> subprocess.Popen[bytes]:
+        """Start it with these file descriptors as standard input, standard output and standard error."""
+        stdin, stdout, stderr = streams
+        return subprocess.Popen(
+            [*_command("twistedkv.cli.main"), *arguments],
+            stdout=stdout,
+            stderr=stderr,
+            stdin=stdin,
+            env={**environment, "PYTHONPATH": str(_installed(self.release))},
+            cwd=directory,
+        )
+
+
+def _command(module: str) -> list[str]:
+    """The command that calls ``run`` of a module, without the packages of this environment."""
+    return [sys.executable, "-S", "-c", f"from {module} import run; run()"]
+
+
+def _installed(release: str) -> Path:
+    """The directory of the packages of a release, which must exist."""
+    packages = _directory(release)
+    if not packages.exists():
+        raise FileNotFoundError(f"twistedkv {release} is not installed: run `python -m {__name__}`")
+    return packages
 
 
 def _install(release: str, directory: Path) -> None:
