@@ -1,0 +1,242 @@
+"""What the programs of earlier releases have stored opens whole: data directories, snapshots and automatic backups.
+
+This data has private keys, so each test runs the earlier release to create it.
+"""
+
+from __future__ import annotations
+
+import shutil
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
+
+from tests.long.managedcase import ManagedCase, Member, files_in
+from tests.support.clients.programs import run
+from tests.support.encryption import OLD, write_keys
+from tests.support.released.make import CheckedClient, fill_database, fill_log, put_v2, request_v2, saved_keys
+from tests.support.released.program import EarlierProcess, EarlierTkv, FourthReleaseProcess, ThirdReleaseProcess
+from tests.support.servers.cluster import until
+from tests.support.servers.processes import HANG_S, TLSFiles
+from twistedkv.pb import rpc_pb2 as pb
+
+_ATTEMPTS = 5  # to kill a member before it saves its changes, which it does within a second
+
+
+class EarlierMember(Member, EarlierProcess):
+    """A member with its own certificates that runs an earlier release until it is upgraded."""
+
+
+class ThirdReleaseTests(ManagedCase):
+    """Begins with a running member of the earlier release that has data, and has authentication enabled. The users
+    root, alice and thief have a certificate each."""
+
+    release = ThirdReleaseProcess.release
+    is_encrypted = False
+    has_trust_files = False
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.key = [write_keys(self.path("keys"), OLD)] if self.is_encrypted else []
+        self.backups = self.path("backups")
+        old = self.make("old", "--bcrypt-cost=4", *self.key, kind=EarlierMember)
+        assert isinstance(old, EarlierMember)
+        self.old, old.release = old, self.release
+        old.start()
+        self.admin_files = old.pki
+        fill_database(old, self.connect(old))
+        for user in ("root", "alice", "thief"):
+            token = self.earlier_admin("user", "invite", user).split()[-1]
+            self.earlier_tkv("login", token, f"--directory={self.path(user)}", f"--profile={user}")
+        self.connect(old).call(pb.AuthEnableRequest())
+        self.admin_files = self.path("root")
+        self.saved_ca = f"--ca={shutil.copytree(old.pki, self.path('saved-pki'))}"  # knows of no revocation
+
+    def test_data_directory(self) -> None:
+        """The member was killed while its log was ahead of its database."""
+        old = self.old
+        self.revoke_thief()
+        killed = self.kill_with_unsaved_changes()
+        old.start()  # only now, because a hash makes the member save its database
+        expected = self.contents(old)
+        old.kill9()
+        shutil.rmtree(old.data)
+        killed.rename(old.data)
+        old.upgrade()
+        self.check(old, expected)
+        self.check_users(old)
+
+    def test_snapshot_file(self) -> None:
+        """The earlier ``tkv`` has saved the file."""
+        self.revoke_thief()
+        fill_log(self.old, self.connect(self.old))
+        expected = self.contents(self.old)
+        self.earlier_admin("snapshot", "save", "saved.db", *self.key)
+        self.check_users(self.check_restore(expected, ["saved.db", self.saved_ca, *self.key]))
+
+    def test_automatic_backups(self) -> None:
+        """The latest point and an earlier one can be restored, both with the latest revocations. That is still so when
+        the upgraded member has continued the backups, and then its own changes can be restored, too."""
+        old = self.old
+        self.backups.mkdir()
+        old.options += (f"--backup-dir={self.backups}",)
+        old.restart()
+        until("there is a snapshot", lambda: any(self.backups.glob("*.db")), HANG_S)
+        revision = self.write("after-the-snapshot")
+        earlier = self.contents(old)
+        moment = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=1)  # --at counts whole seconds
+        until("that time has passed", lambda: datetime.now(UTC) > moment + timedelta(milliseconds=1))
+        fill_log(old, self.connect(old))
+        latest = self.contents(old)
+        self.back_up_revocation()
+        old.kill9()
+        source = [str(self.backups), *(self.key or [self.saved_ca])]  # encrypted backups have the CA
+        self.check_users(self.check_restore(latest, source))
+        self.check_restore(earlier, [*source, f"--rev={revision}"])
+
+        series = list(self.backups.glob("changes/*"))
+        self.kill_all()
+        old.upgrade()
+        self.write("after-the-upgrade")
+        continued = self.contents(old)
+        self.wait_for_changes()
+        old.kill9()
+        self.assertEqual(list(self.backups.glob("changes/*")), series)
+        self.check_users(self.check_restore(continued, source))
+        self.check_restore(earlier, [*source, f"--at={moment.isoformat()}"])
+
+    # --- writing -------------------------------------------------------------------------------------
+
+    def earlier_tkv(self, *arguments: str) -> str:
+        """Run a command of the earlier release that must succeed, and return its output."""
+        ended = run(EarlierTkv(self.release), arguments, self.environment(), self.home)
+        self.assertEqual(ended.status, 0, f"{arguments}: {ended.stderr.decode()}")
+        return ended.stdout.decode()
+
+    def earlier_admin(self, *arguments: str) -> str:
+        """Run a command of the earlier release as the administrator of the old member."""
+        return self.earlier_tkv(f"--endpoints={self.old.endpoint}", *files_in(self.admin_files), *arguments)
+
+    def connect(self, member: Member, files: Path | None = None) -> CheckedClient:
+        """Connect with the certificate in a directory, by default the administrator's. v2 requests then use it, too."""
+        files = files or self.admin_files
+        pair = (files / "client.crt", files / "client.key")
+        member.tls = TLSFiles(files / "ca.crt", *pair, *pair)
+        client = CheckedClient(member)
+        self.addCleanup(client.close)
+        return client
+
+    def write(self, key: str) -> int:
+        """Set a key in the v2 API and then in the v3 API of the old member, and return the revision."""
+        client = self.connect(self.old)
+        put_v2(self.old, key, "value=x")
+        return client.ask(pb.PutRequest(key=key.encode(), value=b"x")).header.revision
+
+    def kill_with_unsaved_changes(self) -> Path:
+        """Kill the old member while it has changes only in its log, and return a copy of its data directory."""
+        for attempt in range(_ATTEMPTS):
+            key = f"unsaved-{attempt}"
+            self.old.restart()
+            fill_log(self.old, self.connect(self.old))
+            self.write(key)
+            self.old.kill9()
+            killed = shutil.copytree(self.old.data, self.path(key))  # before SQLite recovers the database for us
+            if key.encode() not in saved_keys(self.old.directory, None):
+                return killed
+        raise self.failureException("the member has saved everything each time")
+
+    def revoke_thief(self) -> None:
+        """Revoke a certificate with the earlier release."""
+        self.earlier_admin("certs", "revoke", "thief")
+
+    def back_up_revocation(self) -> None:
+        """Revoke a certificate, and wait until the backups have that and all earlier changes. If the release has trust
+        files, do not wait for the change with the revocation, so that a restore depends on the trust file."""
+        if self.has_trust_files:
+            self.wait_for_changes()
+            until("there is a trust file", lambda: bool(self.trust_files()), HANG_S)
+            before = self.trust_files()
+            self.revoke_thief()
+            until("there is a new trust file", lambda: bool(self.trust_files() - before), HANG_S)
+        else:
+            self.revoke_thief()
+            self.wait_for_changes()
+
+    def trust_files(self) -> set[Path]:
+        """The complete trust files in the backups."""
+        return {each for each in self.backups.glob("changes/*/trust-*") if not each.suffix}
+
+    def wait_for_changes(self) -> None:
+        """Wait until all changes of the old member are in the backups."""
+        assert self.old.tls is not None
+        context = self.old.tls.client_context("http/1.1")
+
+        def has_written_all() -> bool:
+            with urlopen(f"{self.old.endpoint}/metrics", timeout=HANG_S, context=context) as response:
+                return b"\ntwistedkv_backup_changes_waiting_seconds 0\n" in response.read()
+
+        until("all changes are in the backups", has_written_all, HANG_S)
+
+    # --- checking ------------------------------------------------------------------------------------
+
+    def contents(self, member: Member) -> dict[str, Any]:
+        """Everything that a member has, as read with the certificate that the earlier release issued to root."""
+        ask = self.connect(member).ask
+        hashed = ask(pb.HashKVRequest())
+        revisions = range(hashed.compact_revision, hashed.header.revision + 1)
+        leases = [ask(pb.LeaseTimeToLiveRequest(ID=each.ID, keys=True)) for each in ask(pb.LeaseLeasesRequest()).leases]
+        users, roles = ask(pb.AuthUserListRequest()).users, ask(pb.AuthRoleListRequest()).roles
+        return {
+            "hash": hashed.hash,
+            "history": {
+                revision: list(ask(pb.RangeRequest(key=b"\0", range_end=b"\0", revision=revision)).kvs)
+                for revision in revisions
+            },
+            "leases": {lease.ID: (lease.grantedTTL, sorted(lease.keys)) for lease in leases},
+            "authentication": ask(pb.AuthStatusRequest()).enabled,
+            "users": {user: list(ask(pb.AuthUserGetRequest(name=user)).roles) for user in users},
+            "roles": {role: list(ask(pb.AuthRoleGetRequest(role=role)).perm) for role in roles},
+            "v2": request_v2(member, "?recursive=true&sorted=true"),
+        }
+
+    def check(self, member: Member, expected: dict[str, Any]) -> None:
+        """Check that the only running member has these contents, and refuses the revoked certificate."""
+        self.assertEqual(self.contents(member), expected)
+        self.check_refused(self.path("thief"), "revoked")
+
+    def check_restore(self, expected: dict[str, Any], source: list[str]) -> Member:
+        """Verify and restore a backup, and check the new member, which then is the only one that runs."""
+        self.kill_all()
+        self.tkv("snapshot", "verify", *source)
+        new = self.make(f"restored-{len(self.members)}", *self.key)
+        places = (f"--name={new.name}", f"--data-dir={new.data}", f"--initial-advertise-peer-urls={new.peer_url}")
+        self.tkv("snapshot", "restore", *source, *places)
+        new.start()
+        self.check(new, expected)
+        return new
+
+    def kill_all(self) -> None:
+        """Kill the members that run, so that commands go to the next one that starts."""
+        for member in self.members:
+            member.kill9()
+
+    def check_users(self, member: Member) -> None:
+        """Check that alice has her certificate, her password and her permissions, and that root can write."""
+        alice = self.path("alice")
+        self.assertEqual(self.ask(alice, "get", "history"), "history\n4\n")
+        self.assertIn("permission denied", self.ask(alice, "get", "late", status=1))
+        self.connect(member, alice).call(pb.AuthenticateRequest(name="alice", password="wonder"))
+        self.connect(member).call(pb.PutRequest(key=b"next"))
+
+
+class EncryptedThirdReleaseTests(ThirdReleaseTests):
+    is_encrypted = True
+
+
+class FourthReleaseTests(ThirdReleaseTests):
+    release = FourthReleaseProcess.release
+    has_trust_files = True
+
+
+class EncryptedFourthReleaseTests(FourthReleaseTests):
+    is_encrypted = True
