@@ -8,9 +8,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib import metadata
 
-import twistedkv
 from bench.load import Result
 from tests.support.etcd import V3_7
+from twistedkv.config.version import described_version
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ def machine() -> str:
     """The versions and the machine that a benchmark has used."""
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
     return (
-        f"etcd {V3_7}, twistedkv {twistedkv.__version__}, Python {platform.python_version()}, "
+        f"etcd {V3_7}, twistedkv {described_version()}, Python {platform.python_version()}, "
         f"Twisted {metadata.version('twisted')}; {os.cpu_count()} cores, {memory:.0f} GiB"
     )
 

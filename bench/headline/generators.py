@@ -40,6 +40,7 @@ class Load:
     method: Method
     connections: int
     streams: int  # requests in flight on each connection
+    per_second: int | None = None  # on each connection, for h2load only; None: as many as possible
 
     @property
     def name(self) -> str:
@@ -104,6 +105,7 @@ class H2load:
             f"--duration={round(seconds * 1000)}ms",
             f"--clients={load.connections}",
             f"--max-concurrent-streams={load.streams}",
+            *([f"--rps={load.per_second}"] if load.per_second else []),
             f"--data={body}",
             "--header=content-type: application/grpc",
             "--header=te: trailers",

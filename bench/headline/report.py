@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from html import escape
 from statistics import median
@@ -19,6 +19,12 @@ class Ratio:
     median: float
     lowest: float
     highest: float
+
+    @classmethod
+    def of(cls, baseline: Iterable[float], candidate: Iterable[float]) -> Ratio:
+        """The candidate's figures as multiples of the baseline's figures with the same position."""
+        ratios = [ours / theirs for theirs, ours in zip(baseline, candidate, strict=True)]
+        return cls(median(ratios), min(ratios), max(ratios))
 
     def __str__(self) -> str:
         return f"{self.median:.2f} ({self.lowest:.2f} to {self.highest:.2f})"
@@ -40,8 +46,7 @@ class Pairs:
 
     def ratio(self, figure: Callable[[Run], float]) -> Ratio:
         """A figure of the candidate as a multiple of the baseline's."""
-        ratios = [figure(ours) / figure(theirs) for theirs, ours in zip(self.baseline, self.candidate, strict=True)]
-        return Ratio(median(ratios), min(ratios), max(ratios))
+        return Ratio.of(map(figure, self.baseline), map(figure, self.candidate))
 
     def medians(self, figure: Callable[[Run], float | None], style: str) -> str:
         """A figure of the baseline and of the candidate, or a dash if the generator does not report it."""

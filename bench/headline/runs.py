@@ -89,10 +89,9 @@ class Run:
 
 def run(row: Row, server: Server, seconds: float) -> Run:
     """Put a new cluster under load for at least so many seconds."""
-    with _cluster(row, server) as cluster:
+    with started_cluster(row, server) as cluster:
         leader = cluster.leader()
         try:
-            _put(leader)
             rate = None
             for _ in range(_WARM_UPS):
                 rate = row.generator.send(leader, row.load, min(seconds, _WARM_UP_S), rate).rate
@@ -106,7 +105,8 @@ def run(row: Row, server: Server, seconds: float) -> Run:
 
 
 @contextmanager
-def _cluster(row: Row, server: Server) -> Iterator[ClusterOfProcesses]:
+def started_cluster(row: Row, server: Server) -> Iterator[ClusterOfProcesses]:
+    """A new cluster that has the key which the generators read."""
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(scratch)
         cluster = ClusterOfProcesses(directory, [server.kind] * row.members, [_QUOTA, *server.options(directory)])
@@ -114,6 +114,7 @@ def _cluster(row: Row, server: Server) -> Iterator[ClusterOfProcesses]:
             member.demands_certificate = row.generator.has_certificate
         try:
             cluster.start()
+            _put(cluster.leader())
             yield cluster
         finally:
             cluster.kill_all()
@@ -123,11 +124,11 @@ def _measure(row: Row, cluster: ClusterOfProcesses, seconds: float, rate: float 
     leader, writes = cluster.leader(), row.load.method is Method.PUT
     revision = _put(leader)
     _wait_until_idle(cluster.members, writes=writes)
-    servers_before_s, generator_before_s = _cpu_s(cluster.members), _children_cpu_s()
+    servers_before_s, generator_before_s = total_cpu_s(cluster.members), _children_cpu_s()
     sent = row.generator.send(leader, row.load, seconds, rate)
     generator_s = _children_cpu_s() - generator_before_s
     _wait_until_idle(cluster.members, writes=writes)
-    servers_s = _cpu_s(cluster.members) - servers_before_s
+    servers_s = total_cpu_s(cluster.members) - servers_before_s
     written = _put(leader) - revision - 1
     if writes and written < sent.requests:
         raise LoadFailed(f"{row.generator.name} counted {sent.requests:,} puts, but the server only {written:,}")
@@ -157,14 +158,15 @@ def _wait_until_idle(members: Sequence[ServerProcess], *, writes: bool) -> None:
     earliest_s = began_s + (DELAY_S if writes else 0)
     while time.monotonic() < began_s + HANG_S:
         is_late_enough = time.monotonic() >= earliest_s
-        before_s = _cpu_s(members)
+        before_s = total_cpu_s(members)
         pause.wait(_IDLE_WINDOW_S)
-        if is_late_enough and _cpu_s(members) - before_s < _IDLE_SHARE * _IDLE_WINDOW_S * len(members):
+        if is_late_enough and total_cpu_s(members) - before_s < _IDLE_SHARE * _IDLE_WINDOW_S * len(members):
             return
     raise LoadFailed(f"the members are still busy {HANG_S:.0f} s after the load")
 
 
-def _cpu_s(members: Sequence[ServerProcess]) -> float:
+def total_cpu_s(members: Sequence[ServerProcess]) -> float:
+    """The CPU time that the members have used together."""
     return sum(cpu_s(member.pid) for member in members)
 
 

@@ -1,0 +1,84 @@
+"""``python -m bench.lightload``: the CPU time of three members that are idle, or serve a few reads a second.
+
+Most clusters spend most of their time like this. One client sends linearizable reads to the leader at a fixed rate.
+Each run starts a new cluster, and the two runs of a pair follow each other, as in :mod:`bench.headline`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from statistics import median
+from threading import Event
+from typing import Final
+
+from bench.headline.generators import H2load, Load, LoadFailed, Method
+from bench.headline.report import Ratio
+from bench.headline.runs import SERVERS, Row, Server, started_cluster, total_cpu_s
+from bench.report import machine, markdown
+from tests.support.servers.cluster import ClusterOfProcesses
+
+RATES: Final = (200, 10, 0)  # reads per second; a cluster is idle last, when the work of its start is over
+
+_MEMBERS: Final = 3
+_WARM_UP_S: Final = 2.0
+_LEAST_SHARE: Final = 0.9  # of the reads must be answered, or a slow server would look cheap
+
+Shares = Mapping[int, float]  # of one core, for all members together, by the rate
+
+
+def run(server: Server, seconds: float) -> Shares:
+    """Serve each rate for so many seconds on a new cluster."""
+    with started_cluster(Row(H2load(), _reads(RATES[0]), _MEMBERS), server) as cluster:
+        _measure(cluster, RATES[0], _WARM_UP_S)
+        return {rate: _measure(cluster, rate, seconds) for rate in RATES}
+
+
+def _reads(rate: int) -> Load:
+    return Load(Method.RANGE, connections=1, streams=1, per_second=rate)
+
+
+def _measure(cluster: ClusterOfProcesses, rate: int, seconds: float) -> float:
+    leader = cluster.leader()
+    began_s, before_s = time.monotonic(), total_cpu_s(cluster.members)
+    if rate:
+        sent = H2load().send(leader, _reads(rate), seconds, None)
+        if sent.rate < _LEAST_SHARE * rate:
+            raise LoadFailed(f"only {sent.rate:.0f} of {rate} reads a second were answered")
+    else:
+        Event().wait(seconds)
+    return (total_cpu_s(cluster.members) - before_s) / (time.monotonic() - began_s)
+
+
+def table(baseline: Sequence[Shares], candidate: Sequence[Shares]) -> str:
+    """A row for each rate. Two runs with the same position are a pair."""
+    rows = [("reads per second", "share of a core", "ratio of CPU")]
+    for rate in RATES:
+        theirs, ours = [shares[rate] for shares in baseline], [shares[rate] for shares in candidate]
+        rows.append((str(rate), f"{median(theirs):.2%} / {median(ours):.2%}", str(Ratio.of(theirs, ours))))
+    return markdown(list(zip(*rows, strict=True)))
+
+
+def main(arguments: list[str]) -> int:
+    """Run the measurements and print the table; the exit status."""
+    parser = argparse.ArgumentParser(prog="python -m bench.lightload", description=__doc__)
+    parser.add_argument("--seconds", type=float, default=10.0, help="at each rate in each run")
+    parser.add_argument("--pairs", type=int, default=3, help="of runs")
+    chosen = parser.parse_args(arguments)
+    if chosen.seconds < 1 or chosen.pairs < 1:
+        parser.error("--seconds and --pairs must be at least 1")
+    runs: dict[str, list[Shares]] = {"etcd": [], "twistedkv": []}
+    for turn in range(chosen.pairs):
+        for name in reversed(runs) if turn % 2 else runs:
+            runs[name].append(run(SERVERS[name], chosen.seconds))
+    sys.stdout.write(
+        f"{table(runs['etcd'], runs['twistedkv'])}\n\nEach cell has etcd / twistedkv, as the median of {chosen.pairs} "
+        f"runs of {chosen.seconds:g} s. {machine()}.\n"
+    )
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
