@@ -185,8 +185,9 @@ def record_http1(peer: CallPeer) -> Any:
 class FakeGrpc:
     """Has the interface of ``GrpcServerConnection``, but echoes its input.
 
-    Some words in the input have an effect: ``hold`` opens a call that :meth:`answer` ends, ``wait`` asks for a pause,
-    ``quit`` for a close, and ``crash`` raises an exception, which the real class never does.
+    Some words in the input have an effect: ``hold`` opens a call that :meth:`answer` ends, ``expired`` is a deadline
+    that has passed, ``wait`` asks for a pause, ``quit`` for a close, and ``crash`` raises an exception, which the real
+    class never does.
     """
 
     request_bytes = blocked_bytes = sent_bytes = 0
@@ -197,6 +198,7 @@ class FakeGrpc:
         self.held = False
         self.owes_ack = False
         self.idle = True
+        self.next_deadline_s = inf
         self.due_s: float | None = inf  # what keep_alive returns
         self.received = b""
         self.log: list[str] = []
@@ -212,6 +214,8 @@ class FakeGrpc:
         self._output += data
         if b"hold" in data:
             self.idle = False
+        if b"expired" in data:
+            self.next_deadline_s = now_s
         if b"wait" in data:
             self.held = True
         if b"ping" in data:

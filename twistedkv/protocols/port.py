@@ -113,7 +113,7 @@ class AcceptedConnection(Protocol):
             if self.sender.client != self._contention.last:
                 self._contention.note(self.sender.client)
             if not grpc.idle:
-                self._timers.watch_deadlines()
+                self._timers.watch_deadline(grpc.next_deadline_s)
                 if grpc.request_bytes > UNCOUNTED_BYTES:
                     self._port.request_memory.count(self)
             if grpc.owes_ack:
@@ -176,6 +176,7 @@ class AcceptedConnection(Protocol):
         grpc.resume(self._seconds())
         grpc.send_owed_ack()
         self._write_batch.mark(self)
+        self._timers.watch_deadline(grpc.next_deadline_s)
         if grpc.held:
             self._timers.hold(self)
         else:
@@ -268,13 +269,11 @@ class AcceptedConnection(Protocol):
 
     # --- timeouts and closing ----------------------------------------------------------------------------------------
 
-    def expire(self, now_s: float) -> bool:
-        """Check the deadlines of calls and of closing; returns whether to check again."""
-        grpc = self._grpc
-        if grpc is None or (grpc.idle and not self._port.stopping):
-            return False
-        grpc.expire(now_s)
-        return self._port.stopping or not grpc.idle
+    def expire(self, now_s: float) -> float:
+        """Check the deadlines of calls and of closing; returns when to check again."""
+        assert self._grpc is not None
+        self._grpc.expire(now_s)
+        return self._grpc.next_deadline_s
 
     def send_owed_ack(self) -> None:
         """Answer a ping that no output has followed."""
@@ -301,6 +300,7 @@ class AcceptedConnection(Protocol):
         """Close when all open calls have ended."""
         if self._grpc is not None:
             self._grpc.go_away()
+            self._timers.watch_deadline(self._grpc.next_deadline_s)
             self._write_batch.mark(self)
         elif self._http1 is not None:
             self._http1.go_away()
@@ -482,7 +482,6 @@ class HTTPPort:
     def _drain(self, timeout_s: float) -> None:
         self._state = TRANSITIONS[self._state][PortState.DRAINING]
         self._deadline = self.reactor.callLater(timeout_s, self._abort_connections)
-        self.timers.watch_deadlines()
         with self.write_batch:
             for transport, connection in list(self._open.items()):
                 if connection.connected:

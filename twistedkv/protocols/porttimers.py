@@ -14,7 +14,7 @@ from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.sockets.sweep import AbortableConnection, sweep
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 
-TICK_S: Final = 0.05  # how often deadlines are checked
+TICK_S: Final = 0.05  # minimum time until deadlines are checked, so a call may end this much too late
 ACK_DELAY_S: Final = 0.02  # how long the answer to a ping for the bandwidth waits for other output, at most
 KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
 
@@ -22,8 +22,8 @@ KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
 class TimedConnection(AbortableConnection, Protocol):
     """The methods of a connection that the timers of its port call."""
 
-    def expire(self, now_s: float) -> bool:
-        """Check the deadlines of calls and of closing; returns whether to check again."""
+    def expire(self, now_s: float) -> float:
+        """Check the deadlines of calls and of closing; returns when to check again."""
 
     def resume(self) -> None:
         """Process the data that was held back."""
@@ -49,6 +49,7 @@ class PortTimers:
         self._held: dict[TimedConnection, None] = {}  # not read until the next window
         self._owing: dict[TimedConnection, None] = {}  # may owe the answer to a ping
         self._ticking: IDelayedCall | None = None
+        self._tick_s = inf  # when that timer fires
         self._acking: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
         self._keepalive: IDelayedCall | None = None
@@ -63,10 +64,16 @@ class PortTimers:
         self._held.pop(connection, None)
         self._owing.pop(connection, None)
 
-    def watch_deadlines(self) -> None:
-        """Check deadlines regularly while calls are open."""
-        if self._ticking is None:
-            self._ticking = self._clock.callLater(TICK_S, self._tick)
+    def watch_deadline(self, due_s: float) -> None:
+        """Check deadlines at ``due_s``, unless an earlier check is scheduled."""
+        if due_s >= self._tick_s:
+            return
+        now_s = self._clock.seconds()
+        wait_s = max(due_s - now_s, TICK_S)
+        if now_s + wait_s < self._tick_s:
+            if self._ticking is not None:
+                self._ticking.cancel()
+            self._ticking, self._tick_s = self._clock.callLater(wait_s, self._tick), now_s + wait_s
 
     def hold(self, connection: TimedConnection) -> None:
         """Let a client that sends too many control frames wait.
@@ -99,17 +106,15 @@ class PortTimers:
             if timer is not None:
                 timer.cancel()
         self._ticking = self._keepalive = self._resuming = self._acking = None
+        self._tick_s = inf
 
     def _tick(self) -> None:
-        self._ticking = None
+        self._ticking, self._tick_s = None, inf
         now_s = self._clock.seconds()
-
-        def expire(connection: TimedConnection) -> None:
-            if connection.expire(now_s):
-                self.watch_deadlines()
-
+        dues_s: list[float] = []
         with self._write_batch:
-            sweep(self.connections, expire)
+            sweep(self.connections, lambda connection: dues_s.append(connection.expire(now_s)))
+        self.watch_deadline(min(dues_s, default=inf))
 
     def _resume_held(self) -> None:
         self._resuming = None

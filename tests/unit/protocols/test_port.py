@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import replace
+from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -319,7 +320,7 @@ class GrpcTests(PortCase):
 
     def test_error_at_a_deadline(self) -> None:
         """If one connection fails when its deadlines are checked, those of the others are still checked."""
-        other = self.break_first_of_two("expire", b"hold")
+        other = self.break_first_of_two("expire", b"hold expired")
         self.assert_only_first_is_closed(TICK_S)
         self.reactor.advance(TICK_S)
         self.assertEqual(len(other.log), 2)
@@ -405,16 +406,45 @@ class GrpcTests(PortCase):
         self.assertEqual(len(self.flushLoggedErrors(RuntimeError)), 1)
         self.assertEqual((len(self.client.lost), grpc.log[-1]), (1, "lost"))
 
-    def test_deadlines_are_looked_at_while_calls_are_open(self) -> None:
-        """Deadlines are only checked while calls are open."""
-        wire, grpc = self.open()
-        self.assertEqual(self.reactor.getDelayedCalls(), [])
+    def timers(self) -> list[float]:
+        return [call.getTime() for call in self.reactor.getDelayedCalls()]
+
+    def test_call_without_a_deadline(self) -> None:
+        """An open call without a deadline, such as a watch, needs no timer."""
+        wire, _ = self.open()
         self.say(wire, b"hold")
-        self.reactor.pump([TICK_S] * 3)
-        self.assertEqual(grpc.log.count("expire 0.10"), 1)
-        grpc.answer(b"done")
-        self.reactor.pump([TICK_S] * 2)
-        self.assertEqual(self.reactor.getDelayedCalls(), [])
+        self.assertEqual(self.timers(), [])
+
+    def test_deadlines(self) -> None:
+        """One timer waits for the earliest deadline, but at least for ``TICK_S``, and then for the next one."""
+        wire, grpc = self.open()
+        for deadline_s, timer_s in ((5.0, 5.0), (7.0, 5.0), (2.0, 2.0), (TICK_S / 2, TICK_S)):
+            grpc.next_deadline_s = deadline_s
+            self.say(wire, b"hold")
+            self.assertEqual(self.timers(), [timer_s])
+        grpc.next_deadline_s = 2.0
+        self.reactor.advance(TICK_S)
+        self.assertEqual(self.timers(), [2.0])
+        grpc.next_deadline_s = inf
+        self.reactor.advance(2.0 - TICK_S)
+        self.assertEqual([line for line in grpc.log if "expire" in line], ["expire 0.05", "expire 2.00"])
+        self.assertEqual(self.timers(), [])
+
+    def test_deadline_of_a_call_that_was_held_back(self) -> None:
+        """A call may begin only when its connection is read again."""
+        wire, grpc = self.open()
+        self.say(wire, b"wait")
+        grpc.next_deadline_s = 9.0
+        self.reactor.advance(WINDOW_S)
+        self.assertEqual(self.timers(), [9.0])
+
+    def test_deadline_of_closing(self) -> None:
+        """A client that is asked to reconnect may never send anything again."""
+        wire, grpc = self.open()
+        self.say(wire, b"hold")
+        grpc.next_deadline_s = -inf
+        self.port.replace_protocols(self.port.grpc_factory, self.port.http1_factory)
+        self.assertEqual(self.timers(), [TICK_S])
 
     def test_lost_connection_cancels(self) -> None:
         """gRPC is notified once when the connection is lost."""

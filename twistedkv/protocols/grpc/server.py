@@ -101,6 +101,11 @@ class GrpcServerConnection(CallConnection):
         else:
             call.interrupt(StoppedError())
 
+    @property
+    def next_deadline_s(self) -> float:
+        """The earliest time at which :meth:`expire` may have something to do; ``inf`` if it has nothing."""
+        return -inf if self._draining else self._soonest_s
+
     def expire(self, now_s: float) -> None:
         """End calls whose deadline has passed."""
         super().expire(now_s)

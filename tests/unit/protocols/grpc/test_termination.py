@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.grpcpeers import (
@@ -76,6 +78,22 @@ class EndTests(SynchronousTestCase):
         client.pump()
         self.assertEqual(client.answers[slower].status[0], 0)  # it had ended by itself
         self.assertEqual(len(client.service.cancelled), 1)
+
+    def test_next_deadline(self) -> None:
+        """The connection tells when it has to be checked: at the earliest deadline, and at once while it closes."""
+        client = H2Client()
+        client.open(WATCH)
+        client.pump()
+        self.assertEqual(client.server.next_deadline_s, inf)
+        for timeout in ("5S", "2S"):
+            client.send(LATER, b"", grpc_timeout=timeout)
+        client.pump()
+        for after_s in (2, 5):
+            self.assertEqual(client.server.next_deadline_s, client.now_s + after_s)
+            client.server.expire(client.now_s + after_s)
+        self.assertEqual(client.server.next_deadline_s, inf)
+        client.server.go_away()
+        self.assertLessEqual(client.server.next_deadline_s, client.now_s)
 
     def test_deadline_of_a_stream(self) -> None:
         """An open stream ends at its deadline, with trailers after its messages."""
