@@ -16,6 +16,7 @@ import os
 import signal
 from _thread import interrupt_main
 from collections.abc import Callable
+from functools import cache
 from threading import Thread, current_thread, main_thread
 from types import FrameType
 from typing import Final
@@ -45,16 +46,19 @@ class KernelTimer:
             raise OSError(f"timerfd_create is not available: {error}") from error
         self._itimerspec = ctypes.c_long * 4
         self._cleared = self._itimerspec()
+        self._setting = cache(self._new_setting)  # the timer is set for each turn, always to the same values
         self._descriptor: int = create(_CLOCK_MONOTONIC, os.O_CLOEXEC)
         if self._descriptor < 0:
             raise OSError("timerfd_create has failed")
 
     def set(self, delay_s: float, interval_s: float) -> None:
         """Expire after ``delay_s``, and then every ``interval_s``."""
+        self._set_time(self._descriptor, 0, self._setting(delay_s, interval_s), None)
+
+    def _new_setting(self, delay_s: float, interval_s: float) -> object:
         delay_ns = max(int(delay_s * _NS_PER_S), 1)  # 0 would clear the timer
         interval_ns = int(interval_s * _NS_PER_S)
-        setting = self._itimerspec(*divmod(interval_ns, _NS_PER_S), *divmod(delay_ns, _NS_PER_S))
-        self._set_time(self._descriptor, 0, setting, None)
+        return self._itimerspec(*divmod(interval_ns, _NS_PER_S), *divmod(delay_ns, _NS_PER_S))
 
     def clear(self) -> None:
         """Do not expire."""

@@ -96,7 +96,7 @@ class RaftDriver:
         self.watchdog.log_transfer()
         has_requests = self.reads.waiting or self.proposals.has_pending or self._forwarded.held
         if has_requests or self.node.has_ready() or self._busy:
-            self.life.wake()
+            self.life.drive_now()
 
     # --- the loop ----------------------------------------------------------------------------------
 
