@@ -1,11 +1,17 @@
 # docker build --tag twistedkv --file contrib/Dockerfile .
-FROM python:3.11-slim AS build
+#
+# Both stages need the same Python and the same release of Debian, because the compiled modules depend on its libc.
+# Only the first has a C compiler.
+FROM python:3.14-trixie AS build
 COPY . /source
-RUN pip wheel --no-deps --wheel-dir /wheels /source
+RUN HATCH_BUILD_HOOKS_ENABLE=1 pip wheel --no-deps --wheel-dir /wheels /source
 
-FROM python:3.11-slim
+FROM python:3.14-slim-trixie
 COPY --from=build /wheels /wheels
-RUN pip install --no-cache-dir "$(echo /wheels/*.whl)[mysql,postgres,s3]" \
+# A read-only container cannot cache bytecode. pip writes it for the packages; the base has none for the standard library.
+RUN pip install --no-cache-dir --only-binary :all: "$(echo /wheels/*.whl)[mysql,postgres,s3]" \
+    && python -m compileall -q -x /site-packages/ "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')" \
+    && twistedkv --version | grep --fixed-strings '(compiled)' \
     && useradd --uid 1000 --home-dir /var/lib/twistedkv --create-home twistedkv
 
 USER 1000

@@ -8,6 +8,7 @@ import shlex
 import signal
 import socket
 import subprocess
+import tomllib
 from configparser import ConfigParser
 from pathlib import Path
 
@@ -86,12 +87,20 @@ class LastingTests(SynchronousTestCase):
         self.assertIn("StartLimitIntervalSec=0", (_CONTRIB / "twistedkv.service").read_text().splitlines())
 
     def test_build_context(self) -> None:
-        """Only listed files go into the build: those of the package, but no data directory."""
+        """Only listed files go into the build: those of the package and its build hook, but no data directory."""
         first, *rules = (line for line in (ROOT / ".dockerignore").read_text().splitlines() if line[:1] != "#")
         allowed = {rule[1:] for rule in rules if rule.startswith("!")}
         self.assertEqual(first, "*")
         self.assertLessEqual({"LICENSE", "README.md", "docs", "man", "pyproject.toml", "tap", "twistedkv"}, allowed)
         self.assertEqual(allowed & {"certs", "data", "data-cluster"}, set())
+        wheel = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]
+        self.assertIn(wheel["hooks"]["custom"]["path"], allowed)
+
+    def test_stages(self) -> None:
+        """The modules are compiled for the Python and the libc that run them, so both tags name the same releases."""
+        build, final = re.findall(r"(?m)^FROM (\S+)", (_CONTRIB / "Dockerfile").read_text())
+        self.assertRegex(final, r"^python:3\.\d+-slim-[a-z]+$")
+        self.assertEqual(build, final.replace("-slim", ""))
 
 
 class SystemdTests(SynchronousTestCase):
