@@ -36,6 +36,9 @@ COMPONENT_TESTS := \
 	$(addprefix tests.mysql.,test_contract test_member) \
 	tests.console.test_tree
 
+# For `make dist`.
+BUILD := build/dist/bin/python -m build --quiet --outdir=dist --dependency-constraints-txt=constraints/dev.txt
+
 # What `make compiled` runs.
 TARGETS := test
 
@@ -115,7 +118,7 @@ test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' API server and controll
 	$(PY) -m tests.kubernetes.programs
 	$(TRIAL) tests.kubernetes
 
-test-install: .venv/.dev ## Install the package into new virtual environments and start it there.
+test-install: .venv/.dev dist ## Install the package into new virtual environments and start it there.
 	$(TRIAL) -j 3 tests.install
 	@grep -h ' used Python ' _trial_temp*/*/out.log || true
 
@@ -214,12 +217,21 @@ generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/conf
 	$(PY) -m tools.openapi > twistedkv/api/rest/openapi.json.new
 	mv twistedkv/api/rest/openapi.json.new twistedkv/api/rest/openapi.json
 
+# This target has an environment of its own, so that PYTHON also counts if .venv exists.
+dist: | .venv/.pip ## Build the source archive, the plain wheel and the compiled wheel for PYTHON in dist/. Needs gcc.
+	rm -rf dist
+	"$(PYTHON)" -m venv --clear --without-pip build/dist
+	$(PIP) --python build/dist/bin/python install --constraint=constraints/dev.txt --group dist
+	$(BUILD) --sdist
+	env -u HATCH_BUILD_HOOKS_ENABLE $(BUILD) --wheel dist/*.tar.gz
+	HATCH_BUILD_HOOKS_ENABLE=1 $(BUILD) --wheel dist/*.tar.gz
+
 # This target has an environment of its own, because .venv cannot be installed while the constraints are outdated.
 lock: ## Pin the newest version of each Python package in constraints/, for all supported versions of Python.
 	"$(PYTHON)" -m venv build/lock
 	build/lock/bin/pip --quiet install --upgrade pip
 	build/lock/bin/pip --quiet install --group lock
-	$(COMPILE) --output-file=constraints/dev.txt --extra=dev --group=build pyproject.toml
+	$(COMPILE) --output-file=constraints/dev.txt --extra=dev --group=build --group=dist pyproject.toml
 	$(COMPILE) --output-file=constraints/protoc.txt --group=protoc
 	$(COMPILE) --output-file=constraints/docs.txt --group=docs
 

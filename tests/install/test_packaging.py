@@ -13,28 +13,15 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from twisted.trial.unittest import SynchronousTestCase
-
 import twistedkv
 from tests import ROOT
 from tests.support.documentation import DocumentationCase
+from tests.support.installing import InstallCase, interpreters
 from tests.support.pluginpage import copy_plugin
 from tools.lowest import CONSTRAINTS, DECLARED, PROJECT
 
 _PACKAGES = "venv/lib/*/site-packages"
 _RUN_TWISTD = "from twisted.scripts.twistd import run; run()"
-
-
-def interpreters(*more: Path) -> dict[tuple[int, ...], str]:
-    """The Pythons on this machine that can create virtual environments, by version: (3, 11)."""
-    named = [path for minor in range(11, 40) if (path := shutil.which(f"python3.{minor}"))]
-    found = {}
-    for path in more or (*Path.home().glob(".pyenv/versions/*/bin/python3"), *named, sys.executable):
-        ask = "import ensurepip, sys; print(*sys.version_info[:2])"
-        done = subprocess.run([path, "-c", ask], capture_output=True, text=True, check=False)
-        if done.returncode == 0:  # what pyenv puts in the PATH may be nothing but a message
-            found[tuple(map(int, done.stdout.split()))] = str(path)
-    return found
 
 
 @cache
@@ -46,32 +33,6 @@ def built_wheel() -> str:
     subprocess.run(build, cwd=directory.name, check=True)
     (wheel,) = Path(directory.name).glob("*.whl")
     return str(wheel)
-
-
-class InstallCase(SynchronousTestCase):
-    """Installs into new environments, in a directory whose name has a space in it."""
-
-    def setUp(self) -> None:
-        self.directory = Path(self.mktemp()).absolute() / "with space"
-        self.directory.mkdir(parents=True)
-
-    def make_environment(self, interpreter: str) -> None:
-        """Create an empty environment, for which :meth:`pip` installs."""
-        self.run_in(interpreter, "-m", "venv", "--clear", "--without-pip", "venv")
-        self.python = str(self.directory / "venv" / "bin" / "python")
-
-    def run_in(self, *command: str) -> str:
-        clean = {name: text for name, text in os.environ.items() if name not in ("PYTHONPATH", "VIRTUAL_ENV")}
-        result = subprocess.run(
-            command, cwd=self.directory, env=clean, capture_output=True, text=True, timeout=300, check=False
-        )
-        self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
-        return result.stdout + result.stderr
-
-    def pip(self, *arguments: str) -> str:
-        """Use the pip of this environment for the new one, because it takes seconds to install another."""
-        command = (sys.executable, "-m", "pip", "--python", self.python, "--disable-pip-version-check")
-        return self.run_in(*command, *arguments)
 
 
 class InstallTests(InstallCase):

@@ -1,0 +1,43 @@
+"""The packages of ``make dist`` have the files of the project, and no others."""
+
+from __future__ import annotations
+
+import subprocess
+import tarfile
+from zipfile import ZipFile
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import ROOT
+from tests.support.dist import COMPILED_WHEEL, PLAIN_WHEEL, SOURCE_ARCHIVE, built
+
+
+def tracked(*paths: str) -> set[str]:
+    """The files that git tracks at these paths."""
+    listing = subprocess.check_output(("git", "ls-files", "-z", "--", *paths), cwd=ROOT, text=True)
+    return set(listing.split("\0")[:-1])
+
+
+def files_of(wheel: str) -> set[str]:
+    """The files in a wheel of ``dist/``."""
+    with ZipFile(built(wheel)) as archive:
+        return set(archive.namelist())
+
+
+class ContentsTests(SynchronousTestCase):
+    def test_source_archive(self) -> None:
+        """It has what git tracks, except the CI script. So it has no keys, data or caches of the checkout."""
+        with tarfile.open(built(SOURCE_ARCHIVE)) as archive:
+            files = {name.partition("/")[2] for name in archive.getnames()}
+        self.assertEqual(files ^ tracked(":!.ci"), {"PKG-INFO"})
+
+    def test_plain_wheel(self) -> None:
+        """Its package has the tracked files and the pages of the manual."""
+        manual = {f"twistedkv/cli/manual/{page}" for page in tracked("docs", ":!docs/images")}
+        package = {name for name in files_of(PLAIN_WHEEL) if name.startswith("twistedkv/")}
+        self.assertEqual(package ^ (tracked("twistedkv") | manual), set())
+
+    def test_compiled_wheel(self) -> None:
+        """It has the files of the plain wheel, and libraries."""
+        sources = {name for name in files_of(COMPILED_WHEEL) if not name.endswith(".so")}
+        self.assertEqual(sources ^ files_of(PLAIN_WHEEL), set())
