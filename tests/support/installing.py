@@ -18,7 +18,8 @@ def interpreters(*more: Path) -> dict[tuple[int, ...], str]:
     found = {}
     for path in more or (*Path.home().glob(".pyenv/versions/*/bin/python3"), *named, sys.executable):
         ask = "import ensurepip, sys; print(*sys.version_info[:2])"
-        done = subprocess.run([path, "-c", ask], capture_output=True, text=True, check=False)
+        # -E, because trial's workers have the standard library of their own Python in PYTHONPATH.
+        done = subprocess.run([path, "-E", "-c", ask], capture_output=True, text=True, check=False)
         if done.returncode == 0:  # what pyenv puts in the PATH may be nothing but a message
             found[tuple(map(int, done.stdout.split()))] = str(path)
     return found
