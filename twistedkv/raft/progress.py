@@ -118,9 +118,9 @@ class Progress:
 
     def maybe_decrease(self, rejected: int, hint: int) -> bool:
         """Continue after ``hint``, because an append after ``rejected`` was rejected. False for a stale rejection."""
+        if rejected <= self.match:
+            return False  # or the member has lost its log; the same append would be sent and rejected without a pause
         if self.state is ProgressState.REPLICATE:
-            if rejected <= self.match:
-                return False
             self.next = self.match + 1
             self.sent_commit = min(self.sent_commit, self.next - 1)
             return True

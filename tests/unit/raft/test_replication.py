@@ -50,6 +50,20 @@ class ProbeTests(SynchronousTestCase):
         node.step(Message(MessageType.APPEND_RESPONSE, 1, 2, term=1, index=1, reject=True, reject_hint=0))
         self.assertEqual((node.progress[2].match, sent_in(settle(node))), (2, []))
 
+    def test_member_that_rejects_what_it_has_acknowledged(self) -> None:
+        """A member that has lost its state rejects each append. The next attempt waits for a heartbeat."""
+        node = leader(1, 2, 3)
+        node.propose([b"a"])
+        settle(node)
+        acknowledge(node, 2, 2)
+        node.report_unreachable(2)
+        node.propose([b"b"])
+        settle(node)
+        node.step(Message(MessageType.APPEND_RESPONSE, 1, 2, term=1, index=2, reject=True, reject_hint=0))
+        self.assertEqual(sent_in(settle(node)), [])
+        node.step(Message(MessageType.HEARTBEAT_RESPONSE, 1, 2, term=1))
+        self.assertEqual([(sent.type, sent.index) for sent in sent_in(settle(node))], [(MessageType.APPEND, 2)])
+
 
 class SnapshotTests(SynchronousTestCase):
     """Raft §7; etcd raft.go, maybeSendSnapshot and MsgSnapStatus."""
