@@ -266,7 +266,7 @@ def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int)
     restorable = [mark for mark in fitting if not _is_in_gap(history, mark, time_ms)]
     if not restorable:
         raise _gap(location, history, fitting[-1].window)
-    may_begin_later = marks[0].earliest_ms > time_ms + SKEW_MS
+    may_begin_later = _last_before(runs[0], time_ms) is None  # then only a clock that was set back has a match
     if len(fitting) > 1 or may_begin_later:
         reason = (
             f"a member's clock was wrong, so the backups in {location} do not tell the state at {time_text(time_ms)}"

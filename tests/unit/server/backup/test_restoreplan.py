@@ -81,6 +81,7 @@ class TimeTests(ChoiceCase):
         self.assertEqual(self.choices_at(7), [2, 5])
         self.assertEqual(self.choices_at(50), [3, 5])
         self.assertEqual(self.choices_at(-50), [5])
+        self.assertEqual(self.choices_at(-1), [5])  # just before the first snapshot
         self.assertEqual(self.index_at(105), 6)
 
     def test_snapshots_with_wrong_dates(self) -> None:
