@@ -171,8 +171,11 @@ ten-million: .venv/.dev ## Start a member with ten million keys on each storage,
 takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million keys, in less than a minute.
 	$(PY) -m bench.takeover
 
-bench: .venv/.dev etcd ## Compare a member with etcd on this machine, also under Kubernetes, and the storages with each other. Needs h2load and valgrind.
+bench-headline: .venv/.dev etcd ## Measure the rates and CPU times of docs/performance.md, and draw its chart, in under 30 minutes. Needs h2load.
 	$(PY) -m bench.headline --chart=docs/images/performance.svg
+	$(PY) -m bench.lightload
+
+bench: bench-headline ## Compare a member with etcd on this machine, also under Kubernetes, and the storages with each other. Needs h2load and valgrind.
 	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
 		--generators=h2load --loads=put-10x20 --members=1 --seconds=10 --pairs=5 || exit; done
 	$(PY) -m bench

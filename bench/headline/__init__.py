@@ -1,1 +1,1 @@
-"""The headline figures: long runs, with load generators that are not ours."""
+"""The headline figures: runs with load generators that are not ours."""

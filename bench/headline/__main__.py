@@ -57,7 +57,7 @@ def main(arguments: list[str]) -> int:
     _add_list(parser, "--members", _MEMBERS)
     parser.add_argument("--baseline", choices=SERVERS, default="etcd")
     parser.add_argument("--candidate", choices=SERVERS, default="twistedkv")
-    parser.add_argument("--seconds", type=float, default=20.0, help="of load in each run, at least")
+    parser.add_argument("--seconds", type=float, default=7.0, help="of load in each run, at least")
     parser.add_argument("--pairs", type=int, default=3, help="of runs for each row")
     parser.add_argument("--chart", type=Path, help="draw the ratios into this SVG file")
     chosen = parser.parse_args(arguments)
@@ -74,7 +74,7 @@ def main(arguments: list[str]) -> int:
         f"runs of at least {chosen.seconds:g} s. {machine()}.\n"
     )
     if chosen.chart:
-        chosen.chart.write_text(chart(results, chosen.baseline, chosen.candidate))
+        chosen.chart.write_text(chart(results, chosen.baseline, chosen.candidate, machine()))
     return 0
 
 

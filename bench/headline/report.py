@@ -71,10 +71,10 @@ def table(results: Sequence[Pairs]) -> str:
     )
 
 
-def chart(results: Sequence[Pairs], baseline: str, candidate: str) -> str:
+def chart(results: Sequence[Pairs], baseline: str, candidate: str, subtitle: str) -> str:
     """An SVG image with a bar for the median ratio of each row, and a line from the lowest to the highest."""
     ratios = {pairs.title: pairs.ratio(_rate) for pairs in results}
-    width, left, top, row = 860, 380, 64, 22
+    width, left, top, row = 860, 380, 84, 22
     bottom = top + row * len(ratios)
     unit = (width - left - 16) / math.ceil(max(ratio.highest for ratio in ratios.values()))
     parts = [
@@ -83,6 +83,7 @@ def chart(results: Sequence[Pairs], baseline: str, candidate: str) -> str:
         '<rect width="100%" height="100%" fill="white"/>',
         f'<text x="16" y="26" font-size="16">Rate of {candidate} as a multiple of the rate of {baseline}: '
         "median, lowest and highest</text>",
+        f'<text x="16" y="46">{escape(subtitle)}</text>',
     ]
     for number, (title, ratio) in enumerate(ratios.items()):
         y, colour = top + number * row, "#5eb5ab" if ratio.median >= 1 else "#e0a060"

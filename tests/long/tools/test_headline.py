@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from dataclasses import replace
@@ -13,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from bench.headline.generators import EtcdBenchmark, H2load, Load, LoadFailed, Method, read_h2load
 from bench.headline.report import Pairs, Ratio
 from bench.headline.runs import SERVERS, Row, Run, Server, run
+from bench.lightload import RATES
 from tests import ROOT
 from tests.support.servers.processes import TwistedkvProcess
 
@@ -33,6 +35,19 @@ class HeadlineTests(SynchronousTestCase):
             theirs, ours = (int(each.replace(",", "")) for each in rates.split(" / "))
             self.assertApproximates(float(ratio.split()[0]), ours / theirs, 0.05)
             self.assertIn(title.removeprefix("| "), texts)
+
+    def test_light_load(self) -> None:
+        """Each rate has a row, and reads cost both servers more than being idle."""
+        command = [sys.executable, "-m", "bench.lightload", "--seconds=2", "--pairs=1"]
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        rows = re.findall(r"(?m)^\| (\d+) \| ([\d.]+)% / ([\d.]+)% \| ([\d.]+) ", done.stdout)
+        shares = {int(rate): tuple(map(float, figures)) for rate, *figures in rows}
+        self.assertEqual(tuple(shares), RATES)
+        for theirs, ours, ratio in shares.values():
+            self.assertApproximates(ratio, ours / theirs, 0.05)
+        for side in (0, 1):
+            self.assertGreater(shares[max(RATES)][side], shares[0][side])
 
     def test_a_run_is_long_enough(self) -> None:
         """Also with features switched on, and with a generator that cannot stop by the clock."""
