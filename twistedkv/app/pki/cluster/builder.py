@@ -173,6 +173,7 @@ def build_certificates(
         own=own,
         enforcements=enforcements,
         is_stopped=lambda: member.stopped,
+        pause=reconciler.pause,
     )
     service = CertificateService(
         headers=response_headers(member),

@@ -171,9 +171,18 @@ class CertificateReconciler(PeriodicTask, Collector):
             unreported = {member.id for member in self._others.outsiders()}
             if unreported.isdisjoint(self._others.connected()):
                 return
-            if not self.running:
-                raise StoppedError
-            await first_of(deferLater(self._clock, INTERVAL_S), self._until_stopped.add())
+            await self.pause(INTERVAL_S)
+
+    async def pause(self, delay_s: float) -> None:
+        """Let a command wait for other members.
+
+        Raises:
+            StoppedError: as soon as this service stops.
+        """
+        if self.running:
+            await first_of(deferLater(self._clock, delay_s), self._until_stopped.add())
+        if not self.running:
+            raise StoppedError
 
     # --- steps ---------------------------------------------------------------------------------------
 

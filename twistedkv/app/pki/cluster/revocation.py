@@ -15,7 +15,6 @@ from cryptography import x509
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ConnectionRefusedError
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import deferLater
 
 from twistedkv.app.pki.cluster.owncertificates import OwnCertificates, ProgressReporter
 from twistedkv.app.pki.cluster.records import RegistryWriter, described, for_one_entry, id_of, in_fixed_order
@@ -211,6 +210,7 @@ class RevocationConfirmer:
     Args:
         enforcements: of the member's ports.
         is_stopped: whether the member has stopped.
+        pause: waits for so many seconds, and fails as soon as the member stops.
     """
 
     clock: IReactorTime
@@ -222,6 +222,7 @@ class RevocationConfirmer:
     own: OwnCertificates
     enforcements: Sequence[RevocationEnforcer]
     is_stopped: Callable[[], bool]
+    pause: Callable[[float], Awaitable[None]]
 
     def serve(self, site: PeerSite) -> None:
         """Answer the other members' requests to enforce the revocations."""
@@ -249,9 +250,7 @@ class RevocationConfirmer:
             outcome = await self._ask(member_id, index, end_s - self.clock.seconds())
             if outcome != Confirmation.NO_ANSWER or self.clock.seconds() + 2 * _RETRY_S >= end_s:
                 return outcome
-            if self.is_stopped():
-                raise StoppedError
-            await deferLater(self.clock, _RETRY_S)
+            await self.pause(_RETRY_S)
 
     async def _ask(self, member_id: int, index: int, timeout_s: float) -> Confirmation.Outcome:
         try:

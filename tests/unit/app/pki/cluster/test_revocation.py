@@ -16,7 +16,7 @@ from twistedkv.app.pki.cluster.records import described, id_of
 from twistedkv.app.pki.cluster.revocation import CONFIRM_PATH
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate, read_keys
 from twistedkv.app.pki.files.issuing import ensure_certificates, issue_user_certificate
-from twistedkv.errors import Code, UserNotFoundError
+from twistedkv.errors import Code, StoppedError, UserNotFoundError
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, new_key
 from twistedkv.protocols.tls.refusals import GRACE_S, ConnectionOrigin
@@ -68,6 +68,16 @@ class ConfirmationTests(_Case):
         self.assertEqual(self.outcomes(), [CONFIRMED, CONFIRMED, pb.Confirmation.NO_ANSWER])
         self.clock.callLater(3.0, self.wires.heal)  # while the command waits
         self.assertEqual(self.outcomes(), [CONFIRMED] * 3)
+
+    def test_stop_between_two_attempts(self) -> None:
+        """A command that waits to ask a member again ends as soon as its own member stops."""
+        self.wires.isolate(3)
+        call = self.begin("Revoke", SHOP)
+        self.run_for(1.2)
+        self.assertFalse(call.done)
+        self.keepers[1].stopService()
+        self.assertIsInstance(call.error, StoppedError)
+        self.keepers[1].startService()
 
     def test_behind(self) -> None:
         """A member that answers, but does not get the log, does not confirm."""
