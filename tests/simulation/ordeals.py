@@ -36,7 +36,9 @@ def _set(device: str, **values: Any) -> Callable[[Machine], None]:
 
 
 def _slow_log(machine: Machine) -> None:
-    machine.condition.log.delay_s = machine.world.random.choice([0.02, 0.1])
+    # Each truncation needs several syncs. If they left no time for the entries, the clients would overload the cluster.
+    longest_s = 0.005 * machine.world.plan.snapshot_count
+    machine.condition.log.delay_s = min(machine.world.random.choice([0.02, 0.1]), longest_s)
 
 
 def _wrong_clock(machine: Machine) -> None:
