@@ -320,19 +320,24 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 
 def _end_other(pid: int, word: str) -> bool:
     """Stop a process that is not our child, if its command line contains ``word``; returns whether it has ended."""
+    if not _has_argument(pid, word):
+        return False
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGTERM)
+    deadline_s = monotonic() + STOP_TIMEOUT_S
+    while _has_argument(pid, word):  # conda's Python has no os.pidfd_open, with which this could wait
+        if monotonic() > deadline_s:
+            return False
+        select.select([], [], [], INTERVAL_S)
+    return True
+
+
+def _has_argument(pid: int, word: str) -> bool:
+    """Whether a process runs, and its command line contains ``word``."""
     try:
-        process = os.pidfd_open(pid)  # from now on the id cannot be reused
+        return os.fsencode(word) in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
         return False
-    try:
-        if word.encode() not in Path(f"/proc/{pid}/cmdline").read_bytes():
-            return False
-        signal.pidfd_send_signal(process, signal.SIGTERM)
-        return bool(select.select([process], [], [], STOP_TIMEOUT_S)[0])
-    except (FileNotFoundError, ProcessLookupError):
-        return True
-    finally:
-        os.close(process)
 
 
 def _exit_reason(status: int) -> str:
