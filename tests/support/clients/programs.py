@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Protocol
 
 from twisted.scripts.twistd import run as run_twistd
@@ -110,7 +111,8 @@ def run(
     """
     read_in, write_in = os.pipe()
     read_out, write_out = os.pipe()
-    errors = os.memfd_create("stderr")
+    with TemporaryFile() as file:
+        errors = os.dup(file.fileno())
     running = program.start(arguments, environment, directory, (read_in, write_out, errors))
     for ours in (read_in, write_out):
         os.close(ours)

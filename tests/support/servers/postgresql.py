@@ -17,7 +17,6 @@ import time
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from select import select
 from tempfile import TemporaryFile, mkdtemp
 from uuid import uuid4
 
@@ -25,7 +24,9 @@ import psycopg
 from sqlalchemy import URL, make_url
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.clients.supervised import is_running
 from tests.support.programs import require
+from tests.support.servers.cluster import until
 
 WAIT_S = 60
 UNSAFE = "-c fsync=off -c full_page_writes=off -c shared_buffers=16MB"  # most tests do not need durability
@@ -70,16 +71,12 @@ class Server:
     def kill(self) -> None:
         """Kill all its processes, as at the end of a container."""
         postmaster = int((self.data / "postmaster.pid").read_text().split()[0])
-        ends = [os.pidfd_open(postmaster)]
-        signal.pidfd_send_signal(ends[0], signal.SIGSTOP)  # it starts no more processes
-        for process in Path(f"/proc/{postmaster}/task/{postmaster}/children").read_text().split():
+        os.kill(postmaster, signal.SIGSTOP)  # it starts no more processes, and the IDs of its children stay taken
+        pids = [*map(int, Path(f"/proc/{postmaster}/task/{postmaster}/children").read_text().split()), postmaster]
+        for pid in pids:
             with suppress(ProcessLookupError):  # it has just ended
-                ends.append(os.pidfd_open(int(process)))
-        for end in ends:
-            signal.pidfd_send_signal(end, signal.SIGKILL)
-        for end in ends:
-            select([end], [], [])
-            os.close(end)
+                os.kill(pid, signal.SIGKILL)
+        until("PostgreSQL has ended", lambda: not any(map(is_running, pids)))
         # Until somebody has waited for the killed process, its lock files seem to be in use.
         for lock in (self.data / "postmaster.pid", *self.directory.glob(".s.PGSQL.*.lock")):
             lock.unlink()

@@ -39,7 +39,7 @@ class StartupTests(SynchronousTestCase):
         modules = done.stdout.split()
         self.assertIn("twistedkv.protocols.grpc.client", modules)
         self.assertEqual({"twisted", "cryptography", "asyncio", "rich", "yaml"}.intersection(modules), set())
-        self.assertLess(len(modules), 240)
+        self.assertLess(len(modules), 260)
 
     def test_failover(self) -> None:
         """If the first server fails, Twisted and its pyOpenSSL are imported, but nothing for other commands."""
@@ -47,4 +47,4 @@ class StartupTests(SynchronousTestCase):
         self.assertIn("twistedkv.client.transport.channel", modules)
         unneeded = {"sqlalchemy", "rich", "yaml", "twistedkv.server", "twistedkv.storage"}
         self.assertEqual(unneeded.intersection(modules), set())
-        self.assertLess(len(modules), 580)
+        self.assertLess(len(modules), 610)

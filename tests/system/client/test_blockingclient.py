@@ -19,9 +19,10 @@ TTL_S = 2
 
 # What these programs print shows that they have come to their end.
 _PROGRAM = """
-import os, signal, sys
+import os, signal, sys, warnings
 from twistedkv.client import BlockingClient
 
+warnings.filterwarnings("ignore", ".*multi-threaded, use of fork")  # since Python 3.12, about any thread
 url, ca_file, cert_file, key_file = sys.argv[1:]
 kv = BlockingClient(url, ca_file=ca_file, cert_file=cert_file, key_file=key_file)
 """

@@ -350,8 +350,9 @@ class PlayedMember:
         for reading in self.left:
             if self._reader in head and b"GET /raft/stream/%b/" % reading.kind.value.encode() in head:
                 connection.sendall(self._head + reading.body)
-                while connection.recv(65536):  # until the reader has had enough
-                    pass
+                with contextlib.suppress(ConnectionResetError):  # some versions of Python report it as the end
+                    while connection.recv(65536):  # until the reader has had enough
+                        pass
                 self.left.remove(reading)
                 return
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import http.client
 import os
 import re
-import select
 import signal
 import socket
 import sqlite3
@@ -15,6 +14,7 @@ from contextlib import closing
 from pathlib import Path
 from random import Random
 
+from tests.support.clients.supervised import is_running
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.crash import Auditor, CrashWriter, ServerHistory
 from tests.support.servers.cluster import until
@@ -265,12 +265,12 @@ class Daemon(TwistedkvProcess):
         if not self.pid_path.exists():
             return 0
         pid = self.pid
-        with os.fdopen(os.pidfd_open(pid)) as process:
-            os.kill(pid, signal.SIGTERM)
-            ended, _, _ = select.select([process], [], [], HANG_S)
-            if not ended:
-                os.kill(pid, signal.SIGKILL)
-                raise ServerFailed(f"the daemon does not end:\n{self.log_tail()}")
+        os.kill(pid, signal.SIGTERM)
+        try:
+            until("the daemon has ended", lambda: not is_running(pid))
+        except AssertionError:
+            os.kill(pid, signal.SIGKILL)
+            raise ServerFailed(f"the daemon does not end:\n{self.log_tail()}") from None
         return 0
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import select
 import shutil
 import signal
 import socket
@@ -16,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTD, run
+from tests.support.clients.supervised import is_running
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports
 from twistedkv.app.data.directory import DataDirectory
@@ -96,10 +96,8 @@ class RefusedStartTests(_Case):
 class DaemonTests(_Case):
     def end(self, pid: int) -> None:
         """Stop a process with SIGTERM, and wait until it has ended."""
-        with os.fdopen(os.pidfd_open(pid)) as process:
-            os.kill(pid, signal.SIGTERM)
-            ended, _, _ = select.select([process], [], [], HANG_S)
-        self.assertTrue(ended, "the daemon does not end")
+        os.kill(pid, signal.SIGTERM)
+        until("the daemon has ended", lambda: not is_running(pid))
 
     def start(self, *options: str, cwd: str = "") -> int:
         """Run twistd, which must return with status 0 and without output. Returns the port of the daemon."""
