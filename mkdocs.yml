@@ -63,6 +63,7 @@ nav:
       - Limits: docs/limits.md
       - Performance: docs/performance.md
       - Differences from etcd: docs/differences.md
+      - Stability and testing: docs/stability.md
       - Embedding: docs/embedding.md
       - Storage plugins: docs/plugins.md
       - Changelog: CHANGELOG.md
