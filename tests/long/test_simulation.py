@@ -237,8 +237,8 @@ class LackingSafeguardTests(SeedsCase):
         self.assert_noticed("limit-of-v2-events", "v2 events")
 
     def test_second_look(self) -> None:
-        """Members that believe a passing error in their databases do not come back."""
-        self.assert_noticed("second-look", "does not serve")
+        """Members that believe a passing error in their databases do not come back, and a single member stops."""
+        self.assert_noticed("second-look", "(?s)does not serve|stops: .*the database cannot be read")
 
     def test_confirmed_heartbeat(self) -> None:
         """A lock of the HTTP API expires early if a heartbeat is acknowledged that the leader has not confirmed."""
