@@ -4,6 +4,7 @@
 #     docker compose --file contrib/compose.yaml exec twistedkv tkv put greeting hello
 #
 # Clients on other machines need the certificates in /var/lib/twistedkv/pki: ca.crt, client.crt and client.key.
+# For them, also replace localhost below with this machine's name.
 services:
   twistedkv:
     image: twistedkv
