@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.mysql.logcase import DURABLE, Place
 from tests.support.clustercase import QUICK
-from tests.support.mysql import Server, run
+from tests.support.mysql import MYSQLD, Server, run
 from tests.support.servers.case import ServerCase
 from tests.support.servers.healing import SHORT_LOG, HealingCases
 from tests.support.servers.processes import TwistedkvProcess
@@ -33,7 +33,7 @@ class HealingTests(HealingCases, ServerCase):
         member.options += (f"--storage={place.storage}",)
         cluster.start()
         self.write(other, 0)
-        for is_deleted in (False, True):
+        for is_deleted in (True,) if MYSQLD else (False, True):  # MySQL itself aborts when it reads a corrupt page
             member.stop()
             run(server.url, "SET GLOBAL innodb_fast_shutdown = 0", "SHUTDOWN")  # else its redo log repairs the file
             server.process.wait()
