@@ -113,13 +113,16 @@ class Wire:
 
     def pump(self) -> bool:
         """Transfer data and closes until both sides are idle. Returns whether there was anything to do."""
-        moved, rounds = True, 0
-        while moved:
+        rounds = 0
+        while self.step():
             rounds += 1
-            self.reactor.advance(0)
-            moved = self.client.turn() | self.server.turn()
-            moved |= self._carry(self.client, self.server) | self._carry(self.server, self.client)
-        return rounds > 1
+        return rounds > 0
+
+    def step(self) -> bool:
+        """Transfer data and closes once in each direction. Returns whether there was anything to do."""
+        self.reactor.advance(0)
+        moved = self.client.turn() | self.server.turn()
+        return self._carry(self.client, self.server) | self._carry(self.server, self.client) | moved
 
     def _carry(self, source: FakeSocket, target: FakeSocket) -> bool:
         if not target.connected or target not in self.reactor.getReaders():

@@ -78,18 +78,22 @@ class MemoryCluster:
 
     def pump(self) -> None:
         """Accept new connections, and transfer data until all are idle."""
-        moved = True
-        while moved or self.reactor.tcpClients:
-            for _, port, factory, _, _ in self._dialled():
-                if port in self.down:
-                    factory.clientConnectionFailed(None, Failure(ConnectionRefusedError()))
-                else:
-                    self.accepted.append(port)
-                    self._wires.append((port, Wire(self.reactor, factory.buildProtocol(None), self._serve(port))))
-            self.reactor.advance(0)
-            moved = False
-            for port, wire in self._wires:
-                moved |= port not in self.silent and wire.pump()
+        while self.step(Wire.pump) or self.reactor.tcpClients:
+            pass
+
+    def step(self, transfer: Callable[[Wire], bool] = Wire.step) -> bool:
+        """Accept new connections, and transfer data once. Returns whether there was any."""
+        for _, port, factory, _, _ in self._dialled():
+            if port in self.down:
+                factory.clientConnectionFailed(None, Failure(ConnectionRefusedError()))
+            else:
+                self.accepted.append(port)
+                self._wires.append((port, Wire(self.reactor, factory.buildProtocol(None), self._serve(port))))
+        self.reactor.advance(0)
+        moved = False
+        for port, wire in self._wires:
+            moved |= port not in self.silent and transfer(wire)
+        return moved
 
     def advance(self, seconds: float) -> None:
         """Let time pass, and transfer what is sent meanwhile."""

@@ -34,8 +34,8 @@ class LoopReactor(AsyncioSelectorReactor):
     _registerAsIOThread = False  # of twisted.python.threadable: another reactor may be the one of the process
     seconds = staticmethod(steady_seconds)
 
-    def __init__(self) -> None:
-        super().__init__(asyncio.get_running_loop())
+    def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        super().__init__(loop or asyncio.get_running_loop())
         globalLogPublisher.addObserver(_log_client)
         # Otherwise a thread that has resolved a host name keeps a program from ending, unless it closes its client.
         self.getThreadPool().threadFactory = partial(Thread, daemon=True)  # type: ignore[assignment]

@@ -30,7 +30,7 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
     Attributes:
         call: the method that has returned it, for errors.
         is_early: no asyncio loop was running when that method was called.
-        take_back: called with the result if the task is cancelled before it gets it; None: the result is dropped.
+        take_back: called with the result if the caller is cancelled before it gets it; None: the result is dropped.
     """
 
     call = ""
@@ -103,6 +103,36 @@ def returns_deferred(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P,
         return reply
 
     return start
+
+
+def acquires(
+    release: Callable[[Any], Deferred[None]],
+) -> Callable[[Callable[P, Coroutine[Any, Any, T]]], Callable[P, AwaitableDeferred[T]]]:
+    """Like :func:`returns_deferred`, for a method that acquires something, and cleans up after itself if it fails.
+
+    A task can be cancelled, and a thread interrupted, after the method has succeeded but before the result arrives.
+    Then ``release`` is called with the method's object. It must use the channel's ``cleanup`` for its requests.
+    """
+
+    def decorate(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, AwaitableDeferred[T]]:
+        begin = returns_deferred(method)
+
+        @wraps(method)
+        def start(*args: P.args, **kwargs: P.kwargs) -> AwaitableDeferred[T]:
+            def take_back(_: T) -> None:
+                release(args[0]).addErrback(_ignore)
+
+            reply = begin(*args, **kwargs)
+            reply.take_back = take_back
+            return reply
+
+        return start
+
+    return decorate
+
+
+enters_block: Final = acquires(lambda resource: resource.__aexit__())
+"""The decorator of each ``__aenter__``."""
 
 
 def waits_when_cancelled(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, AwaitableDeferred[T]]:
@@ -192,13 +222,15 @@ def is_cancellation(failure: Failure) -> bool:
     return is_closed or isinstance(error, CancelledError | asyncio.CancelledError)
 
 
-def _pass_on(result: T | Failure, reply: Deferred[T]) -> None:
+def _pass_on(result: T | Failure, reply: AwaitableDeferred[T]) -> None:
     if isinstance(result, Failure) and isinstance(result.value, KVError):
         # The error says it all. A traceback through the library would hide where the program has made the call.
         result.value.__cause__ = None
         result = Failure(result.value.with_traceback(None))
     if not reply.called:  # a cancelled asyncio task may still be cleaning up when the reply has already failed
         reply.callback(result)
+    elif reply.take_back is not None and not isinstance(result, Failure):
+        reply.take_back(result)
 
 
 def _ignore(_: object) -> None:

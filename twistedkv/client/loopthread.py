@@ -3,22 +3,75 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import os
+import selectors
+import sys
+import threading  # Its names are looked up when they are used, because gevent may replace them after this import.
 from collections.abc import Callable, Coroutine, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from datetime import timedelta
-from selectors import DefaultSelector
-from threading import Event, RLock, Thread, current_thread
-from typing import Any, ClassVar, TypeVar
+from math import inf
+from time import monotonic
+from typing import Any, ClassVar, Final, Generic, TypeVar
 
-from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred, succeed
+from twisted.python.failure import Failure
 
 from twistedkv.client.asyncioreactor import LoopReactor
-from twistedkv.client.awaitable import Iteration
+from twistedkv.client.awaitable import AwaitableDeferred, Iteration, running_loop
+from twistedkv.client.transport.cleanup import FINISH_TIMEOUT_S, CleanupQueue
+from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.durations import in_seconds
 
 T = TypeVar("T")
+
+# On Windows, Ctrl-C does not interrupt the wait for a lock, so a long wait consists of short ones.
+_LONGEST_WAIT_S: Final = 0.2 if sys.platform == "win32" else 3600.0
+
+
+class _Call(Generic[T]):
+    """Work in the loop's thread, for which another thread waits.
+
+    It uses a plain lock. A signal handler that raises an exception could leave the lock inside a ``Future`` or an
+    ``Event`` acquired, which would block the loop for ever.
+    """
+
+    result: T | Failure
+
+    def __init__(self, begin: Callable[[], Deferred[T]]) -> None:
+        self._begin = begin
+        self._work: Deferred[Any] | None = None
+        self._unfinished = threading.Lock()
+        self._unfinished.acquire()
+
+    def wait(self, timeout_s: float = inf) -> bool:
+        """Wait in the caller's thread, and return whether the result has arrived."""
+        until_s = monotonic() + timeout_s
+        while not self._unfinished.acquire(timeout=min(max(0.0, until_s - monotonic()), _LONGEST_WAIT_S)):
+            if monotonic() >= until_s:
+                return False
+        return True
+
+    def start(self) -> None:
+        self._work = maybeDeferred(self._begin).addBoth(self._finish)
+
+    def cancel(self) -> None:
+        if self._work is not None:
+            self._work.cancel()
+
+    def abandon(self) -> None:
+        """Cancel the work, or release what it has acquired, because the caller will not receive the result."""
+        if isinstance(self._work, AwaitableDeferred):
+            self._work.addCallback(lambda _: self.result)
+            self._work.close()
+        else:
+            self.cancel()
+
+    def _finish(self, result: T | Failure) -> None:
+        self.result = result
+        self._unfinished.release()
 
 
 class LoopThread:
@@ -30,29 +83,27 @@ class LoopThread:
 
     # By the ID of the process, because uWSGI forks without calling Python's hooks.
     _of_process: ClassVar[dict[int, LoopThread]] = {}
-    _starting: ClassVar[dict[int, RLock]] = {}  # reentrant: a signal handler may fork while its thread has the lock
+    _starting: ClassVar[dict[int, threading.RLock]] = {}  # A signal handler may fork while its thread has the lock.
     _paused: ClassVar[LoopThread | None] = None  # by the fork that is in progress
-    _forked: ClassVar[Event] = Event()  # of the fork that is in progress
+    _forked: ClassVar[threading.Event] = threading.Event()  # of the fork that is in progress
 
     def __init__(self) -> None:
-        self._selector = DefaultSelector()
+        self._selector = selectors.DefaultSelector()
         self._loop = asyncio.SelectorEventLoop(self._selector)
-        self._thread = Thread(target=self._loop.run_forever, name="twistedkv client", daemon=True)
+        creator = threading.get_native_id()
+        self._thread = threading.Thread(target=self._serve, args=(creator,), name="twistedkv client", daemon=True)
         self._thread.start()
-
-        async def make_reactor() -> LoopReactor:
-            return LoopReactor()
-
-        self.reactor = asyncio.run_coroutine_threadsafe(make_reactor(), self._loop).result()
+        self.reactor = self._call(lambda: succeed(LoopReactor(self._loop)), inf)
 
     @classmethod
     def current(cls) -> LoopThread:
         """The thread of this process, which is started by the first call."""
-        with cls._lock():
-            pid = os.getpid()
-            if pid not in cls._of_process:
-                cls._of_process = {pid: cls()}  # without those of ancestors, whose IDs a child may get again
-            return cls._of_process[pid]
+        pid = os.getpid()
+        if pid not in cls._of_process:  # The loop must not wait for the lock, because a fork holds it and waits, too.
+            with cls._lock():
+                if pid not in cls._of_process:
+                    cls._of_process = {pid: cls()}  # without those of ancestors, whose IDs a child may get again
+        return cls._of_process[pid]
 
     @property
     def is_inherited(self) -> bool:
@@ -60,7 +111,10 @@ class LoopThread:
         return self is not LoopThread._of_process.get(os.getpid())
 
     def run(self, begin: Callable[[], Deferred[T]], timeout_s: float | timedelta | None = None) -> T:
-        """Call ``begin`` in this thread, and wait for its result. Ctrl-C and the timeout cancel it.
+        """Call ``begin`` in this thread, and wait for its result.
+
+        The timeout cancels the work. So does an exception in the caller's thread, such as that of Ctrl-C or another
+        signal; if the work has already acquired something, that is released.
 
         Raises:
             TimeoutError: it takes longer than ``timeout_s``.
@@ -68,31 +122,13 @@ class LoopThread:
         """
         if self.is_inherited:
             raise RuntimeError("this object was made before the process was forked; make another one in this process")
-        timeout_s = None if timeout_s is None else in_seconds(timeout_s)
-        result: Future[T] = Future()
-        work: list[Deferred[T]] = []
+        return self._call(begin, inf if timeout_s is None else in_seconds(timeout_s))
 
-        def start() -> None:
-            work.append(maybeDeferred(begin))
-            work[0].addCallbacks(result.set_result, lambda failure: result.set_exception(failure.value))
-
-        def cancel() -> None:
-            work[0].cancel()
-
-        self._loop.call_soon_threadsafe(start)
-        try:
-            error = result.exception(timeout_s)
-        except TimeoutError:
-            self._loop.call_soon_threadsafe(cancel)
-            error = result.exception()  # or it has just ended by itself
-            if isinstance(error, CancelledError):
-                raise TimeoutError(f"not done within {timeout_s:g} s") from None
-        except BaseException:  # KeyboardInterrupt, or what another signal raises
-            self._loop.call_soon_threadsafe(cancel)
-            raise
-        if error is not None:
-            raise error
-        return result.result()
+    def start(self, begin: Callable[[], Deferred[T]]) -> _Call[T]:
+        """Call ``begin`` in this thread, but do not wait for its result."""
+        call = _Call(begin)
+        self._loop.call_soon_threadsafe(call.start)
+        return call
 
     def iterate(self, steps: Iteration[T]) -> Iterator[T]:
         """Yield what ``steps`` yields in this thread."""
@@ -100,9 +136,62 @@ class LoopThread:
             while True:
                 yield self.run(steps.__anext__)
 
+    def _call(self, begin: Callable[[], Deferred[T]], timeout_s: float) -> T:
+        call = _Call(begin)
+        try:
+            self._loop.call_soon_threadsafe(call.start)
+            is_late = not call.wait(timeout_s)
+            if is_late:
+                self._loop.call_soon_threadsafe(call.cancel)
+                call.wait()  # The work may have ended by itself in the meantime.
+            if not isinstance(call.result, Failure):
+                return call.result
+        except BaseException:
+            self._loop.call_soon_threadsafe(call.abandon)
+            raise
+        if is_late and isinstance(call.result.value, CancelledError):
+            raise TimeoutError(f"not done within {timeout_s:g} s")
+        call.result.raiseException()
+
+    def _serve(self, creator: int) -> None:
+        if threading.get_native_id() == creator:
+            self._hide_loop()
+        self._loop.run_forever()
+
+    def _hide_loop(self) -> None:
+        """Keep the loop from becoming asyncio's running loop, because this thread is a greenlet, as with gevent.
+
+        All greenlets share that setting. Django would refuse their queries, and they could not call ``asyncio.run``.
+        The setting is restored when the loop first polls its sockets, before any other greenlet can run.
+        """
+        selector: Any = self._selector
+        other_loop, hooks = running_loop(), sys.get_asyncgen_hooks()
+
+        def restore(timeout_s: float | None) -> Any:
+            del selector.select
+            asyncio._set_running_loop(other_loop)
+            sys.set_asyncgen_hooks(*hooks)
+            return selector.select(timeout_s)
+
+        selector.select = restore
+        asyncio._set_running_loop(None)
+
     @classmethod
-    def _lock(cls) -> RLock:
-        return cls._starting.setdefault(os.getpid(), RLock())
+    def _at_exit(cls) -> None:
+        """Let the releases that are in progress finish, for example after Ctrl-C."""
+        running = cls._of_process.get(os.getpid())
+        if running is None:
+            return
+
+        async def finish() -> None:
+            queues = [queue for queue in CleanupQueue.busy.copy() if queue.clock is running.reactor]
+            await all_of([Deferred.fromCoroutine(queue.finish()) for queue in queues])
+
+        running.start(lambda: Deferred.fromCoroutine(finish())).wait(FINISH_TIMEOUT_S)
+
+    @classmethod
+    def _lock(cls) -> threading.RLock:
+        return cls._starting.setdefault(os.getpid(), threading.RLock())
 
     @classmethod
     def _before_fork(cls) -> None:
@@ -111,14 +200,14 @@ class LoopThread:
         Otherwise it could hold a lock, such as that of a module which it imports. In the child, nothing releases it.
         """
         cls._lock().acquire()  # also waits until a thread that is being started is ready
-        waiting, cls._forked = Event(), Event()
+        waiting, cls._forked = threading.Event(), threading.Event()
 
-        def wait(forked: Event) -> None:
+        def wait(forked: threading.Event) -> None:
             waiting.set()
             forked.wait()
 
         running = cls._paused = cls._of_process.get(os.getpid())
-        if running is not None and running._thread is not current_thread():
+        if running is not None and running._thread is not threading.current_thread():
             running._loop.call_soon_threadsafe(wait, cls._forked)
             waiting.wait()
 
@@ -138,8 +227,10 @@ class LoopThread:
         if inherited is None:
             return
         null = os.open(os.devnull, os.O_RDWR)
-        registered = [key.fd for key in inherited._selector.get_map().values()]
-        for descriptor in (*registered, inherited._selector.fileno()):
+        descriptors = [key.fd for key in inherited._selector.get_map().values()]
+        if sys.platform == "linux" and hasattr(inherited._selector, "fileno"):  # That of gevent has no descriptor.
+            descriptors.append(inherited._selector.fileno())
+        for descriptor in descriptors:
             os.dup2(null, descriptor, inheritable=False)
         os.close(null)
 
@@ -147,17 +238,22 @@ class LoopThread:
 def run_blocking(work: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
     """Call ``work`` with a reactor, and wait for its result. Any thread may do so."""
     shared = LoopThread.current()
-    if shared._thread is not current_thread():
+    if shared._thread is not threading.current_thread():
         return shared.run(lambda: Deferred.fromCoroutine(work(shared.reactor)))
 
     async def on_own_loop() -> T:  # the shared thread cannot wait for itself
         with closing(LoopReactor()) as reactor:
             return await Deferred.fromCoroutine(work(reactor)).asFuture(asyncio.get_running_loop())
 
+    def run() -> T:
+        with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:  # It is not the default on Windows.
+            return runner.run(on_own_loop())
+
     with ThreadPoolExecutor(1) as pool:
-        return pool.submit(asyncio.run, on_own_loop()).result()
+        return pool.submit(run).result()
 
 
+atexit.register(LoopThread._at_exit)
 if hasattr(os, "register_at_fork"):  # Windows has no fork
     os.register_at_fork(
         before=LoopThread._before_fork,

@@ -38,6 +38,13 @@ class DeferredGroup(Generic[T]):
             waiting.callback(result)
 
 
+def shielded(work: Deferred[T]) -> Deferred[T]:
+    """Return a Deferred for the result of ``work``. If that one is cancelled, ``work`` goes on and keeps its result."""
+    waiting: Deferred[T] = Deferred()
+    work.addBoth(lambda result: result if waiting.called else waiting.callback(result))
+    return waiting
+
+
 async def all_of(waiting: Sequence[Deferred[T]]) -> list[T]:
     """Wait for all results. Unlike ``gatherResults``, it raises the first error itself, also that of a cancellation."""
     try:

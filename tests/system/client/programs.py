@@ -22,10 +22,10 @@ class ProgramCase(ServerCase):
         self.kv = BlockingClient(self.server.endpoint, timeout_s=HANG_S)
         self.addCleanup(self.kv.close)
 
-    def python(self, *arguments: str) -> Any:
+    def python(self, *arguments: str, **options: Any) -> Any:
         """Start Python, and end it and its children with the test."""
         pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-        process = subprocess.Popen([sys.executable, *arguments], text=True, start_new_session=True, **pipes)
+        process = subprocess.Popen([sys.executable, *arguments], text=True, start_new_session=True, **pipes | options)
 
         def end() -> None:
             with contextlib.suppress(ProcessLookupError):

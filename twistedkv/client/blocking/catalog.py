@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from datetime import timedelta
-from typing import Self, TypeVar
+from typing import TypeVar
 
-from twisted.internet.defer import succeed
+from twisted.internet.defer import Deferred, succeed
 
+from twistedkv.client.blocking.context import BlockingContext
 from twistedkv.client.client import Client
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
@@ -18,7 +19,7 @@ from twistedkv.errors import KVError
 T = TypeVar("T")
 
 
-class BlockingCatalog:
+class BlockingCatalog(BlockingContext):
     """The instances of one service or of all services, kept up to date.
 
     It needs no ``with`` block. Without one, it starts when it is first read, and lasts as long as the process. A
@@ -38,19 +39,16 @@ class BlockingCatalog:
     def __repr__(self) -> str:
         return f"<catalog of {self._name or 'all services'}>"
 
-    def __enter__(self) -> Self:
+    def _acquire(self) -> None:
         try:
             self._begun(None)
         except BaseException:
             self.__exit__()
             raise
-        return self
 
-    def __exit__(self, *exception: object) -> None:
-        thread, _ = self._connect()
-        catalog = self._catalogs.pop(thread, None)
-        if catalog is not None:
-            thread.run(catalog.__aexit__)
+    def _release(self) -> Deferred[None]:
+        catalog = self._catalogs.pop(LoopThread.current(), None)
+        return succeed(None) if catalog is None else catalog.__aexit__()
 
     @property
     def is_current(self) -> bool:

@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import threading
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
 from inspect import iscoroutine
-from threading import local
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Generic, TypeVar
 
+from twisted.internet.defer import Deferred, succeed
+
+from twistedkv.client.blocking.context import BlockingContext
 from twistedkv.client.client import Client
 from twistedkv.client.concurrency.decoded import DecodingView
 from twistedkv.client.concurrency.election import Election, NotElectedError
@@ -35,11 +38,9 @@ from twistedkv.scheduling.durations import in_seconds
 T = TypeVar("T")
 Wrapped = TypeVar("Wrapped", Changes, Lease, Lock, Leading, Registration)
 
-_END_TIMEOUT_S: Final = 1.0  # by how much an outage delays the end of a program that is registered
 
-
-class _Block(Generic[Wrapped]):
-    """An object that is used in a ``with`` statement."""
+class _Block(BlockingContext, Generic[Wrapped]):
+    """An object that is used in a ``with`` statement, and stays with the process that has made it."""
 
     def __init__(self, thread: LoopThread, wrapped: Wrapped) -> None:
         self._thread = thread
@@ -48,13 +49,15 @@ class _Block(Generic[Wrapped]):
     def __repr__(self) -> str:
         return repr(self._wrapped)
 
-    def __enter__(self) -> Self:
+    def _acquire(self) -> None:
         self._thread.run(self._wrapped.__aenter__)
-        return self
 
-    def __exit__(self, *exception: object) -> None:
-        if not self._thread.is_inherited:  # otherwise the parent process still uses it
-            self._thread.run(self._wrapped.__aexit__)
+    def _release(self) -> Deferred[None]:
+        return self._wrapped.__aexit__()
+
+    @property
+    def _is_inherited(self) -> bool:
+        return self._thread.is_inherited
 
 
 class BlockingChanges(_Block[Changes]):
@@ -76,7 +79,11 @@ class BlockingChanges(_Block[Changes]):
         return self
 
     def __next__(self) -> Change:
-        return next(self._steps)
+        try:
+            return next(self._steps)
+        except BaseException:  # After an interruption, the next call must not find a finished iterator.
+            self._steps = self._thread.iterate(aiter(self._wrapped))
+            raise
 
     def close(self) -> None:
         """End the watch, and the iteration with it."""
@@ -204,7 +211,7 @@ class BlockingLeading(_Block[Leading]):
 
     def __init__(self, thread: LoopThread, wrapped: Leading) -> None:
         super().__init__(thread, wrapped)
-        self._running = local()  # ``revision``: of the term in which run() has called the function, in that thread
+        self._running = threading.local()  # Its `revision` is that of the term in which run() has called the function.
 
     @property
     def is_leader(self) -> bool:
@@ -306,14 +313,17 @@ class BlockingLeading(_Block[Leading]):
 class BlockingRegistration(_Block[Registration]):
     """Keeps a key in the cluster until the end of the ``with`` block, or of the program."""
 
-    def __enter__(self) -> Self:
-        super().__enter__()
-        atexit.register(self._end)
-        return self
+    def _acquire(self) -> None:
+        try:
+            atexit.register(self._end)
+            super()._acquire()
+        except BaseException:
+            atexit.unregister(self._end)
+            raise
 
-    def __exit__(self, *exception: object) -> None:
+    def _release(self) -> Deferred[None]:
         atexit.unregister(self._end)
-        super().__exit__(*exception)
+        return super()._release()
 
     @property
     def is_registered(self) -> bool:
@@ -323,15 +333,14 @@ class BlockingRegistration(_Block[Registration]):
     def _end(self) -> None:
         """Delete the key when the program ends while a daemon thread is in the block, which has no end then."""
         if not self._thread.is_inherited:
-            with suppress(KVError, TimeoutError):
-                self._thread.run(self._wrapped.__aexit__, _END_TIMEOUT_S)
+            self._thread.start(self._wrapped.__aexit__)  # The thread's own exit function waits for it.
 
     def update(self, value: str | bytes) -> None:
         """Change the value. During an outage this fails, but the key is created again with the new value."""
         self._thread.run(lambda: self._wrapped.update(value))
 
 
-class BlockingMirror(Mapping[Any, bytes]):  # Any: see Mirror
+class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # Any: see Mirror
     """A read-only mapping of the keys with a prefix, which stays up to date.
 
     It needs no ``with`` block. Without one, it starts when it is first read, and lasts as long as the process. A
@@ -356,20 +365,17 @@ class BlockingMirror(Mapping[Any, bytes]):  # Any: see Mirror
         self._timeout_s = timeout_s
         self._mirrors: dict[LoopThread, Mirror] = {}  # only that of this process is in use
 
-    def __enter__(self) -> Self:
+    def _acquire(self) -> None:
         try:
             self._current(None)
         except BaseException:
             self.__exit__()
             raise
-        return self
 
-    def __exit__(self, *exception: object) -> None:
-        thread, _ = self._connect()
-        mirror = self._mirrors.get(thread)
+    def _release(self) -> Deferred[None]:
+        mirror = self._mirrors.get(LoopThread.current())
         self._mirrors = {}
-        if mirror is not None:
-            thread.run(mirror.__aexit__)
+        return succeed(None) if mirror is None else mirror.__aexit__()
 
     def __repr__(self) -> str:
         mirrors = list(self._mirrors.values())
@@ -432,15 +438,14 @@ class BlockingMirror(Mapping[Any, bytes]):  # Any: see Mirror
         return mirror
 
 
-class BlockingDecodedMirror(DecodingView[BlockingMirror, T]):
+class BlockingDecodedMirror(BlockingContext, DecodingView[BlockingMirror, T]):
     """A :class:`BlockingMirror` of text or JSON, whose keys are strings without the prefix."""
 
-    def __enter__(self) -> Self:
-        self._raw.__enter__()
-        return self
+    def _acquire(self) -> None:
+        self._raw._acquire()
 
-    def __exit__(self, *exception: object) -> None:
-        self._raw.__exit__()
+    def _release(self) -> Deferred[None]:
+        return self._raw._release()
 
 
 def _in_own_thread(on_change: Callable[[Change], object]) -> Callable[[Change], object]:

@@ -14,12 +14,11 @@ from typing import Any, Final
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.retry import LASTING
-from twistedkv.errors import CompactedError, KVError, QuotaExceededError
+from twistedkv.client.transport.retry import LASTING, is_outage
+from twistedkv.errors import CompactedError, KVError, QuotaExceededError, RateLimitedError
 from twistedkv.pb.keys import created_at, prefix_end
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.methods import RANGE, TXN
@@ -78,21 +77,19 @@ class Contender:
             if not (await self._enter(value) or await self._until_first()):
                 raise lost
         except (KVError, CancelledError):
-            # In the background, because a cancelled caller cannot wait for it.
-            Deferred.fromCoroutine(self._leave()).addErrback(self._log_failed_leave)
+            self._leave().addErrback(lambda _: None)  # A cancelled caller cannot wait for it.
             raise
 
     async def _enter(self, value: bytes) -> bool:
         """Create our key. If it exists, keep our place and change its value. Returns whether it is the oldest one."""
         first = RequestOp(request_range=self._range(limit=1, sort_order=RangeRequest.ASCEND))
-        entered = await self._channel.unary(
-            _SAFE_TXN,
-            TxnRequest(
-                compare=[created_at(self.key, 0)],
-                success=[self._put(value), first],
-                failure=[RequestOp(request_range=RangeRequest(key=self.key)), first],
-            ),
+        request = TxnRequest(
+            compare=[created_at(self.key, 0)],
+            success=[self._put(value), first],
+            failure=[RequestOp(request_range=RangeRequest(key=self.key)), first],
         )
+        # A server may apply concurrent requests in any order, so this one must not overlap with a deletion of the key.
+        entered = await self._channel.cleanup.run(self.key, lambda: self._channel.unary(_SAFE_TXN, request))
         self.header = entered.header
         ours = None if entered.succeeded else entered.responses[0].response_range.kvs[0]
         self.revision = entered.header.revision if ours is None else ours.create_revision
@@ -116,21 +113,31 @@ class Contender:
         self.header = ours.header
         return bool(ours.kvs) and ours.kvs[0].create_revision == self.revision
 
-    async def _leave(self) -> None:
-        revision, self.revision = self.revision, 0
-        delete = RequestOp(request_delete_range=DeleteRangeRequest(key=self.key))
-        if revision:
-            request = TxnRequest(compare=[created_at(self.key, revision)], success=[delete])
-        else:  # we may have been interrupted before we knew the revision
-            request = TxnRequest(success=[delete])
-        self.header = (await self._channel.unary(_SAFE_TXN, request)).header
+    def _leave(self) -> Deferred[None]:
+        """Delete our key, and return the outcome of the first attempt.
 
-    def _log_failed_leave(self, failure: Failure) -> None:
-        _log.warn(
-            "cannot delete {key!r}, it remains until its lease expires: {error}",
-            key=self.key.decode(errors="replace"),
-            error=failure.value,
-        )
+        During an outage, the attempts go on in the background, because the lease may outlast the outage. They end if
+        this client uses the key again.
+        """
+        channel, key = self._channel, self.key
+        revision, self.revision = self.revision, 0  # It is 0 if the caller was cancelled before it was known.
+        delete = RequestOp(request_delete_range=DeleteRangeRequest(key=key))
+        request = TxnRequest(compare=[created_at(key, revision)] if revision else [], success=[delete])
+
+        async def attempt() -> None:
+            try:
+                header = (await channel.unary(_SAFE_TXN, request)).header
+            except KVError as error:
+                if is_outage(error) or isinstance(error, RateLimitedError):
+                    channel.cleanup.retry(key, attempt)
+                else:
+                    name = key.decode(errors="replace")
+                    _log.warn("cannot delete {key!r}, it remains until its lease ends: {error}", key=name, error=error)
+                raise
+            if key == self.key:
+                self.header = header
+
+        return channel.cleanup.run(key, attempt)
 
     async def _oldest(self) -> RangeResponse:
         return await self._channel.unary(RANGE, self._range(limit=1, sort_order=RangeRequest.ASCEND))

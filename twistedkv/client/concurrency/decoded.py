@@ -7,7 +7,7 @@ from typing import Generic, Protocol, Self, TypeVar
 
 from twisted.logger import Logger
 
-from twistedkv.client.awaitable import returns_deferred
+from twistedkv.client.awaitable import enters_block, returns_deferred
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.values import as_text, decoded
@@ -108,7 +108,7 @@ class DecodedMirror(DecodingView[Mirror, V]):
     A malformed value is logged, and counts as missing. Each read decodes the value again, so you may change the result.
     """
 
-    @returns_deferred
+    @enters_block
     async def __aenter__(self) -> Self:
         await self._raw.__aenter__()
         return self

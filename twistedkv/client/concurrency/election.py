@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
-from twistedkv.client.awaitable import Iteration, returns_deferred
+from twistedkv.client.awaitable import Iteration, acquires, returns_deferred
 from twistedkv.client.concurrency.contender import Contender, puts
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import as_bytes, prefix_end
@@ -31,7 +31,7 @@ class Election(Contender):
     A candidate whose lease expires does not campaign again. Long-running programs should use :class:`Leading` instead.
     """
 
-    @returns_deferred
+    @acquires(lambda election: election.resign())
     async def campaign(self, value: str | bytes) -> None:
         """Wait until this client is the leader. If the call is cancelled or fails, it is no longer a candidate.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
+from contextlib import suppress
 from typing import Final
 
 from twisted.internet.defer import Deferred, TimeoutError
@@ -10,13 +11,14 @@ from twisted.internet.task import LoopingCall, deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.client.awaitable import AwaitableDeferred, is_cancellation, returns_deferred
+from twistedkv.client.awaitable import AwaitableDeferred, acquires, enters_block, is_cancellation, returns_deferred
+from twistedkv.client.kv.grants import grant_lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import is_transient
 from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import Code, KVError, LeaseNotFoundError, RPCError
-from twistedkv.pb.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE, LEASE_REVOKE
 from twistedkv.pb.rpc_pb2 import (
     LeaseGrantRequest,
     LeaseKeepAliveRequest,
@@ -82,16 +84,10 @@ class Lease:
         """Whether the lease is granted, and neither revoked nor expired, even if this program was suspended."""
         return self._keeping is not None and self._renewal is not None and not self._renewal.may_have_expired
 
-    @returns_deferred
+    @acquires(lambda lease: lease.revoke())
     async def grant(self) -> None:
         """Create the lease, and start renewing it."""
-        asked_s = 0.0
-
-        def note_time() -> None:  # of the last attempt, because the call may wait for longer than the TTL
-            nonlocal asked_s
-            asked_s = self._channel.reactor.seconds()
-
-        granted = await self._channel.unary(LEASE_GRANT, LeaseGrantRequest(TTL=self.ttl_s), on_send=note_time)
+        granted, asked_s = await grant_lease(self._channel, LeaseGrantRequest(TTL=self.ttl_s))
         self.id, self.ttl_s = granted.ID, granted.TTL
         self._renewal = _Renewal(self._channel, self.id)
         self._renewal.renewed(asked_s, self.ttl_s)
@@ -103,10 +99,9 @@ class Lease:
         """Revoke the lease, and delete its keys. Does nothing if it is already expired or revoked."""
         if self._keeping is not None:
             self._keeping.cancel()
-            try:
-                await self._channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=self.id))
-            except LeaseNotFoundError:
-                return
+            request = LeaseRevokeRequest(ID=self.id)
+            with suppress(LeaseNotFoundError):
+                await self._channel.cleanup.run(self, lambda: self._channel.unary(LEASE_REVOKE, request))
 
     def when_lost(self) -> AwaitableDeferred[None]:
         """Wait until the lease has ended, or may have ended because no server could be reached for its TTL."""
@@ -117,7 +112,7 @@ class Lease:
             waiting.callback(None)
         return waiting
 
-    @returns_deferred
+    @enters_block
     async def __aenter__(self) -> Lease:
         await self.grant()
         return self

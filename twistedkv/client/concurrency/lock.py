@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet import defer
 
-from twistedkv.client.awaitable import returns_deferred
+from twistedkv.client.awaitable import acquires, enters_block, returns_deferred
 from twistedkv.client.concurrency.contender import Contender
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.kv.txn import GrantedLease
@@ -57,7 +57,7 @@ class Lock(Contender):
         """A condition for :meth:`Client.txn` that fails once the lock is lost, even if this client has not noticed."""
         return created_at(self.key, self.revision or -1)  # 0 would be true for a key that does not exist
 
-    @returns_deferred
+    @acquires(lambda lock: lock.release())
     async def acquire(self) -> None:
         """Wait until this client holds the lock. If the call is cancelled or fails, the client leaves the queue.
 
@@ -78,7 +78,7 @@ class Lock(Contender):
         """Release the lock. This does nothing if the lock was lost."""
         await self._give_up()
 
-    @returns_deferred
+    @enters_block
     async def __aenter__(self) -> Lock:
         await self.acquire()
         return self

@@ -11,7 +11,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.client.awaitable import is_cancellation, returns_deferred
+from twistedkv.client.awaitable import enters_block, is_cancellation, returns_deferred
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
@@ -39,6 +39,7 @@ class PersistentTask(ABC):
     def __init__(self, channel: Channel, what: str) -> None:
         self._channel = channel
         self._what = what
+        self._identity = object()  # It names the cleanup, because a mirror is not hashable.
         self._work: Deferred[None] | None = None
         self._begun = False
         self._has_tried = False  # an attempt has succeeded or failed
@@ -62,8 +63,9 @@ class PersistentTask(ABC):
     async def _clean_up(self) -> None:
         """Remove from the cluster what the work has left there. May fail with a KVError."""
 
-    @returns_deferred
+    @enters_block
     async def __aenter__(self) -> Self:
+        await self._channel.cleanup.wait_for(self._identity)  # An earlier block may still be ending.
         if self._failure is not None:  # each test of a web application runs its startup code again
             self._work = self._failure = self._last_error = None
             self._begun = self._has_tried = False
@@ -72,13 +74,13 @@ class PersistentTask(ABC):
         try:
             await self.begin()
         except BaseException:
-            await self._stop()
+            await self.__aexit__()
             raise
         return self
 
     @returns_deferred
     async def __aexit__(self, *exception: object) -> None:
-        await self._stop()
+        await self._channel.cleanup.run(self._identity, self._stop)
 
     @property
     def has_begun(self) -> bool:

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 
-from twistedkv.client.awaitable import Iteration, returns_deferred
+from twistedkv.client.awaitable import Iteration, enters_block, returns_deferred
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchResponse
@@ -52,10 +52,14 @@ class Changes:
     def __repr__(self) -> str:
         return repr(self._watcher)
 
-    @returns_deferred
+    @enters_block
     async def __aenter__(self) -> Changes:
         self._entered = True
-        _check(await anext(self._watcher))
+        try:
+            _check(await anext(self._watcher))
+        except BaseException:
+            self._watcher.cancel()
+            raise
         return self
 
     @returns_deferred

@@ -14,9 +14,10 @@ from datetime import timedelta
 from math import inf
 from typing import Final, TypeVar
 
+from twistedkv.client.kv.grants import grant_lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import Code, KVError, LeaseExistsError, PermissionDeniedError
-from twistedkv.pb.methods import DELETE_RANGE, LEASE_GRANT, LEASE_REVOKE, LEASE_TIME_TO_LIVE, PUT, Method, R
+from twistedkv.pb.methods import DELETE_RANGE, LEASE_REVOKE, LEASE_TIME_TO_LIVE, PUT, Method, R
 from twistedkv.pb.ownleases import is_own_lease, own_lease_id
 from twistedkv.pb.rpc_pb2 import (
     DeleteRangeRequest,
@@ -98,7 +99,7 @@ async def _grant(channel: Channel, key: bytes, ttl_s: int) -> int:
     while True:
         request = LeaseGrantRequest(ID=own_lease_id(key, os.urandom(8)), TTL=ttl_s)
         with suppress(LeaseExistsError):
-            return (await channel.unary(LEASE_GRANT, request)).ID
+            return (await grant_lease(channel, request))[0].ID
 
 
 async def _write_with_previous(

@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.autosync import AutoSync, KnownMembers
+from twistedkv.client.transport.cleanup import CleanupQueue
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
@@ -130,6 +131,7 @@ class Channel:
         self._find_certificates = find_certificates
         self.write_batch = WriteBatch(reactor)
         self.refusals = RefusalCache(reactor)
+        self.cleanup = CleanupQueue(reactor)
         self._pacer = RetryPacer(reactor)
         self._login = (user, password) if user else None
         self._token = token or None  # None: to be asked for; "": authentication is disabled
@@ -160,6 +162,7 @@ class Channel:
         single._links = [_ServerLink(single, endpoint)]
         single._current = 0
         single._members, single.auto_sync = None, AutoSync(None, self.reactor)
+        single.cleanup = CleanupQueue(self.reactor)
         single._pacer = RetryPacer(self.reactor)
         single.renewal = CertificateRenewer(single, self._files, self.reactor)  # a nightly backup uses no other channel
         return single
@@ -241,6 +244,7 @@ class Channel:
 
     async def close(self) -> None:
         """Close all connections. Calls in progress and later ones fail with CANCELLED."""
+        await self.cleanup.finish()
         await self.auto_sync.stop()
         await self.renewal.stop()
         self._closed = True
