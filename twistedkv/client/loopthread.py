@@ -14,7 +14,7 @@ from contextlib import closing, suppress
 from datetime import timedelta
 from math import inf
 from time import monotonic
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred, succeed
 from twisted.python.failure import Failure
@@ -149,9 +149,10 @@ class LoopThread:
         except BaseException:
             self._loop.call_soon_threadsafe(call.abandon)
             raise
-        if is_late and isinstance(call.result.value, CancelledError):
+        error = cast(BaseException, call.result.value)
+        if is_late and isinstance(error, CancelledError):
             raise TimeoutError(f"not done within {timeout_s:g} s")
-        call.result.raiseException()
+        raise error
 
     def _serve(self, creator: int) -> None:
         if threading.get_native_id() == creator:

@@ -1,0 +1,1 @@
+"""Applications that ``test_servers`` runs in real servers, with ``examples/python`` on the path."""
