@@ -47,6 +47,7 @@ class MemoryCluster:
         self.member = ServingMember(clock=self.reactor)
         self.methods = {method.path: method for method in methods_for_keys(self.member.member)}
         self.down: set[int] = set()  # ports that refuse connections
+        self.dropping: set[int] = set()  # ports that neither accept nor refuse connections
         self.silent: set[int] = set()  # ports whose connections transfer nothing
         self.learners: set[int] = set()  # ports that refuse all calls on new connections, as learners do
         self.accepted: list[int] = []  # the port of each connection
@@ -83,7 +84,7 @@ class MemoryCluster:
             for _, port, factory, _, _ in self._dialled():
                 if port in self.down:
                     factory.clientConnectionFailed(None, Failure(ConnectionRefusedError()))
-                else:
+                elif port not in self.dropping:
                     self.accepted.append(port)
                     self._wires.append((port, Wire(self.reactor, factory.buildProtocol(None), self._serve(port))))
             self.reactor.advance(0)

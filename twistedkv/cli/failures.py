@@ -26,7 +26,12 @@ __all__ = ["BAD_FORMAT", "CommandError", "ExitStatus", "SignalError", "as_comman
 
 BAD_FORMAT: Final = "unsupported output format"  # etcdctl's text
 
-_TIMEOUT_TEXTS: Final = (NoLeaderError.text, RequestTimeoutError.text, "no reply within ")  # the last is the client's
+_TIMEOUT_TEXTS: Final = (
+    NoLeaderError.text,
+    RequestTimeoutError.text,
+    "no reply within ",
+    "the server does not respond",
+)
 
 
 @contextmanager

@@ -88,8 +88,7 @@ def _ask_directly(target: CommandTarget, method: Method[Q, R], request: Q, timeo
         except RateLimitedError:
             return None  # a channel waits and repeats the call
         except KVError as error:
-            harmless = method.repeatable or not connection.has_answered
-            if has_done_nothing(error) or (error.code == Code.UNAVAILABLE and harmless):
+            if has_done_nothing(error) or (error.code == Code.UNAVAILABLE and method.repeatable):
                 return None
             raise
 

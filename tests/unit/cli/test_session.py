@@ -29,8 +29,6 @@ _LOST = RPCError(Code.UNAVAILABLE, "transport is closing")
 class _Connection:
     """A connection whose calls end with ``result``."""
 
-    has_answered = True
-
     def __init__(self, result: object) -> None:
         self.result = result
 
@@ -52,10 +50,9 @@ class _Connection:
 
 
 class AskTests(SynchronousTestCase):
-    def ask(self, result: object, method: Method[Any, Any] = PUT, has_answered: bool = True, user: str = "") -> object:
+    def ask(self, result: object, method: Method[Any, Any] = PUT, user: str = "") -> object:
         """What ``ask`` returns if the first attempt ends with ``result``; "again" if it then tries all servers."""
         connection = _Connection(result)
-        connection.has_answered = has_answered
         self.patch(blocking, "BlockingConnection", connection)
         self.patch(session, "run_connected", lambda work: "again")
         chosen = GlobalSettings(endpoints=("http://127.0.0.1:1",), user=user, is_complete=True)
@@ -78,7 +75,6 @@ class AskTests(SynchronousTestCase):
         """A put that may have been carried out is not repeated; other calls are."""
         self.assertRaises(KVError, self.ask, _LOST)
         self.assertEqual(self.ask(_LOST, RANGE), "again")
-        self.assertEqual(self.ask(_LOST, has_answered=False), "again")
         self.assertEqual(self.ask(RPCError(Code.UNAVAILABLE, REFUSED)), "again")
 
     def test_learner(self) -> None:

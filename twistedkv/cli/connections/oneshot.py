@@ -45,24 +45,27 @@ class BlockingConnection:
         timeout_s: for each step of connecting.
 
     Raises:
-        OSError: the connection or the TLS handshake failed.
+        OSError: the connection or the TLS handshake failed, or the server does not respond.
     """
 
     def __init__(self, endpoint: Endpoint, context: ssl.SSLContext | None, timeout_s: float) -> None:
         self._socket = open_socket(endpoint, context, timeout_s)
         self._grpc = GrpcClientConnection(endpoint.authority, "https" if endpoint.secure else "http")
         self._grpc.start()
+        try:
+            while not self._grpc.has_settings:  # the kernel also accepts connections for a process that hangs
+                if self._grpc.closing:
+                    raise ConnectionError("the server closed the connection")
+                self._exchange(timeout_s)
+        except OSError:
+            self._socket.close()
+            raise
 
     def __enter__(self) -> BlockingConnection:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         self._socket.close()
-
-    @property
-    def has_answered(self) -> bool:
-        """Whether the server has sent anything. If not, it has not processed a call either."""
-        return self._grpc.has_settings
 
     def unary(self, method: Method[Q, R], request: Q, timeout_s: float, metadata: Metadata = ()) -> R:
         """Make a call and return the response.

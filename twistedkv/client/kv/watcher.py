@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, Final, TypeVar
 
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, TimeoutError
 from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogPublisher
 
@@ -121,7 +121,9 @@ class Watcher:
             try:
                 if self._stream is None:
                     self._stream = await self._call(self._open())
-                response = await anext(self._stream)
+                    response = await self._first_response(self._stream)
+                else:
+                    response = await anext(self._stream)
                 if response.created and response.header.revision < self._newest:
                     await self._call(self._check_history())
             except StopAsyncIteration:  # a server that shuts down may end the stream without an error
@@ -158,6 +160,15 @@ class Watcher:
         stream = await self._channel.stream(WATCH, require_leader=True)
         stream.send(WatchRequest(create_request=self._request))
         return stream
+
+    async def _first_response(self, stream: StreamingCall[WatchRequest, WatchResponse]) -> WatchResponse:
+        """Wait for the confirmation of the watch. Pings would take much longer to show that the server is dead."""
+        timeout_s = min(self._channel.timeout_s, sum(self._channel.pings_s))
+        try:
+            return await Deferred.fromCoroutine(stream.__anext__()).addTimeout(timeout_s, self._channel.reactor)
+        except TimeoutError:
+            stream.abandon()
+            raise RPCError(Code.UNAVAILABLE, f"no reply within {timeout_s:g} s") from None
 
     async def _check_history(self) -> None:
         """Check that a server with an older revision only lags behind the others.

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, TimeoutError
 from twisted.internet.task import deferLater
-from twisted.logger import Logger
-from twisted.python.failure import Failure
 
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.autosync import AutoSync, KnownMembers
 from twistedkv.client.transport.clock import steady
-from twistedkv.client.transport.connection import GrpcClient, SecuringContext, connect
+from twistedkv.client.transport.connection import GrpcClient, SecuringContext
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
+from twistedkv.client.transport.links import NO_RESPONSE, LinkSelector, ServerLink
 from twistedkv.client.transport.pacing import RetryPacer
 from twistedkv.client.transport.refusals import RefusalCache
 from twistedkv.client.transport.renewal import CertificateRenewer
@@ -56,12 +54,11 @@ PING_TIMEOUT_S: Final = 6.0
 
 _FIRST_PAUSE_S: Final = 0.025  # after a round of all endpoints; doubled each time
 _LONGEST_PAUSE_S: Final = 1.0
+_ROUND_S: Final = 0.5  # for so long a server that does not respond delays the next attempt on the others
 # Of its timeout, for which a call waits for its user's rate. A later attempt might end without a certain outcome.
 _WAITING_SHARE: Final = 0.8
 # The server has a newer token for us, or none. Source: etcd client/v3/retry_interceptor.go
 _TOKEN_ERRORS: Final = (InvalidAuthTokenError, OldAuthRevisionError, UserEmptyError)
-
-_log = Logger()
 
 T = TypeVar("T")
 
@@ -71,9 +68,9 @@ FindCertificates = Callable[[Sequence[Endpoint]], tuple[Sequence[Endpoint], TLSC
 class Channel:
     """Makes calls to a cluster.
 
-    It uses one server until that fails. A call that the server may have carried out is repeated only if that is
-    harmless. A call that was refused without any effect, for example by a learner, goes to the next server. One
-    that was refused for its user's rate waits, and is repeated. Use it in the reactor's thread.
+    It uses one server until that fails, and then the first one that responds. A call that the server may have carried
+    out is repeated only if that is harmless. A call that was refused without any effect, for example by a learner, goes
+    to the next server. One that was refused for its user's rate waits, and is repeated. Use it in the reactor's thread.
 
     Args:
         endpoints: addresses of the cluster's servers.
@@ -134,13 +131,18 @@ class Channel:
         self._login = (user, password) if user else None
         self._token = token or None  # None: to be asked for; "": authentication is disabled
         self._members = members
-        self.expected_cluster = self._expected_cluster  # the channels from only() share it
-        self._links = [_ServerLink(self, endpoint) for endpoint in self.known_endpoints]
-        self._current = 0  # index of the link in use
+        # The channels from only() share it.
+        self.expected_cluster: Callable[[Endpoint], int] = self._expected_cluster
+        self._selector = LinkSelector(self, self.known_endpoints)
         self._closed = False
         self._files = tls or TLSConfig()
         self.renewal = CertificateRenewer(self, self._files, reactor)
         self.auto_sync = AutoSync(None if members is None else self._sync_endpoints, reactor)
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether :meth:`close` has ended all calls."""
+        return self._closed
 
     @property
     def known_endpoints(self) -> Sequence[Endpoint]:
@@ -157,8 +159,7 @@ class Channel:
         single = copy(self)
         single.wait_for_ready = wait_for_ready
         single.endpoints = (endpoint,)
-        single._links = [_ServerLink(single, endpoint)]
-        single._current = 0
+        single._selector = LinkSelector(single, [endpoint])
         single._members, single.auto_sync = None, AutoSync(None, self.reactor)
         single._pacer = RetryPacer(self.reactor)
         single.renewal = CertificateRenewer(single, self._files, self.reactor)  # a nightly backup uses no other channel
@@ -236,7 +237,7 @@ class Channel:
         """
         if isinstance(self.context, ClientContext):
             self.context.refresh()
-        for link in self._links:
+        for link in self._selector.links:
             link.retire()
 
     async def close(self) -> None:
@@ -245,7 +246,7 @@ class Channel:
         await self.renewal.stop()
         self._closed = True
         self._pacer.release_all()
-        for link in self._links:
+        for link in self._selector.links:
             await link.close()
 
     async def __aenter__(self) -> Channel:
@@ -265,18 +266,11 @@ class Channel:
         return 0 if self._members is None else self._members.expected_cluster(self.endpoints, endpoint)
 
     async def _sync_endpoints(self) -> None:
-        """Get the member list. The server in use stays in use, even if it is no longer listed."""
+        """Get the member list, and fail over to its members from now on."""
         assert self._members is not None
         response = await self.unary(MEMBER_LIST, MemberListRequest())
         self._members.update(self.endpoints, response)
-        before, current = self._links, self._links[self._current]
-        links = {link.endpoint: link for link in (*before, current)}
-        wanted = dict.fromkeys((*self.known_endpoints, current.endpoint))
-        self._links = [links.get(endpoint) or _ServerLink(self, endpoint) for endpoint in wanted]
-        self._current = self._links.index(current)
-        for link in before:
-            if link not in self._links:
-                await link.close()
+        await self._selector.update(self.known_endpoints)
 
     def _stream_error(self, client: GrpcClient, code: int, text: str) -> KVError:
         """Return the error for a failed stream, after taking account of it for the next calls."""
@@ -292,60 +286,46 @@ class Channel:
 
     def _abandon(self, client: GrpcClient) -> None:
         """Handle a stream on this connection that has got no answer in time."""
-        self._avoid(client)
-        for link in self._links:
+        for link in self._selector.links:
             if link.client is client:
-                link.retire_if_silent()
+                self._selector.timed_out(link)
 
     def _avoid(self, client: GrpcClient) -> None:
         """Make the next calls on another server, if ``client`` is the connection in use."""
-        if self._links[self._current].client is client:
-            self._use_next(self._links[self._current])
-
-    def _use_next(self, link: _ServerLink) -> None:
-        if self._links[self._current] is link:  # otherwise another call has done that
-            self._current = (self._current + 1) % len(self._links)
+        if self._selector.current.client is client:
+            self._selector.use_next(self._selector.current)
 
     async def _try_all(
         self, ask: Callable[[GrpcClient, Metadata], Awaitable[T]], repeatable: bool, until_s: float
     ) -> T:
         """Call ``ask`` with a connection, on one server after the other, until it succeeds or time is up."""
-        connect_until_s = min(until_s, self.reactor.seconds() + self.connect_timeout_s)
-        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        search = _Search(self, self._selector, until_s, self._advice)
         renewed = False
-        errors: list[KVError] = []  # of this round
         while True:
+            link = self._selector.current
+            client = link.ready_client
+            if client is None or link in search.tried or self._closed:
+                link, client = await search.next_server()
+            try:
+                if self._login is not None and self._token is None:
+                    await self._await_login(link, client, until_s)
+                return await ask(client, (API_VERSION, ("token", self._token)) if self._token else (API_VERSION,))
+            except KVError as error:
+                known = error_of(error.code, error.text) if isinstance(error, RPCError) else error
             if self._closed:
                 raise _closed_error()
-            link = self._links[self._current]
-            try:
-                client = await link.connected()
-                return await ask(client, await self._metadata(client))
-            except KVError as error:
-                known = _closed_error() if self._closed else link.explain(error)
             if self.refused(known) and not renewed:
                 renewed = True
                 continue
+            if known.code == Code.DEADLINE_EXCEEDED:
+                self._selector.timed_out(link)
+                raise search.timeout_error(link, known)
             nothing_done = has_done_nothing(known)
             if known.code in SERVER_FAILED or nothing_done:
-                self._use_next(link)
-            if known.code == Code.DEADLINE_EXCEEDED:
-                link.retire_if_silent()
-            harmless = repeatable or isinstance(known, ConnectError)
-            if not (nothing_done or (known.code == Code.UNAVAILABLE and harmless)):
+                self._selector.use_next(link)
+            if not (nothing_done or (known.code == Code.UNAVAILABLE and repeatable)):
                 raise known
-            errors.append(known)
-            if len(errors) < len(self._links):
-                continue
-            hopeless = all(self._is_lasting(error) for error in errors)
-            # A standby refuses calls while it takes over from a server that cannot be reached any more.
-            recovering = not all(isinstance(error, ConnectError) for error in errors)
-            limit_s = until_s if recovering else connect_until_s
-            pause_s = backoff.failed()
-            if hopeless or self.reactor.seconds() + pause_s >= limit_s:
-                raise _summary(errors, self._advice)
-            errors.clear()
-            await deferLater(self.reactor, pause_s)
+            search.failed(link, known)
 
     def use_new_certificates(self) -> bool:
         """Look for certificates that did not exist before, and use them from now on. Returns whether there are any.
@@ -360,7 +340,7 @@ class Channel:
         self.endpoints = tuple(found[0])
         self.context = ClientContext(found[1], self.reactor, verify=self._verify)
         self.http_context = self._new_http_context(found[1], self._verify)
-        for link in self._links:
+        for link in self._selector.links:
             link.endpoint = secured.get(link.endpoint, link.endpoint)
         return True
 
@@ -374,146 +354,117 @@ class Channel:
 
         return ReloadingContext(tls, self.reactor, load)
 
+    async def _await_login(self, link: ServerLink, client: GrpcClient, until_s: float) -> None:
+        """Wait for a token. The login continues without this call, because it may take longer than any call waits."""
+        waiting = link.login.join(partial(self._log_in, client))
+        left_s = max(0.0, until_s - self.reactor.seconds())
+        try:
+            await (waiting.addTimeout(left_s, self.reactor) if left_s < inf else waiting)
+        except TimeoutError:
+            raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {round(left_s, 1):g} s to the login") from None
+        except CancelledError:
+            client.doubt()
+            raise
+
+    async def _log_in(self, client: GrpcClient) -> None:
+        assert self._login is not None
+        name, password = self._login
+        request = AuthenticateRequest(name=name, password=password).SerializeToString()
+        timeout_s = max(self.timeout_s, TIMEOUT_S)
+        try:
+            reply = await client.unary(
+                AUTHENTICATE.path, request, timeout_s if timeout_s < inf else None, (API_VERSION,)
+            )
+        except RPCError as error:
+            if not isinstance(error_of(error.code, error.text), AuthNotEnabledError):
+                raise
+            self._token = ""  # no user needs a token
+        else:
+            self._token = AUTHENTICATE.response.FromString(reply).token
+
+
+class _Search:
+    """The search of one call for a server. It tries all servers in rounds.
+
+    Attributes:
+        tried: the servers that have failed in this round.
+    """
+
+    def __init__(self, channel: Channel, selector: LinkSelector, until_s: float, advice: str) -> None:
+        self._channel = channel
+        self._selector = selector
+        self._until_s = until_s
+        self._connect_until_s = min(until_s, channel.reactor.seconds() + channel.connect_timeout_s)
+        self._advice = advice
+        self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        self._errors: dict[ServerLink, KVError] = {}  # the latest of each server
+        self.tried: set[ServerLink] = set()
+
+    async def next_server(self) -> tuple[ServerLink, GrpcClient]:
+        """Find a server that responds. Raises the errors of all servers if time is up, or waiting would not help."""
+        clock = self._channel.reactor
+        while not self._channel.is_closed:
+            left_s = max(0.0, self._until_s - clock.seconds())
+            found = await self._selector.race(self.tried, self.failed, min(left_s, _ROUND_S))
+            if found is not None:
+                return found
+            if self._channel.is_closed:
+                break
+            # A standby refuses calls while it takes over from a server that cannot be reached any more.
+            recovering = not all(isinstance(error, ConnectError) for error in self._errors.values())
+            limit_s = self._until_s if recovering else self._connect_until_s
+            if self.tried.issuperset(self._selector.links):
+                pause_s = self._backoff.failed()
+                if all(map(self._is_lasting, self._errors.values())) or clock.seconds() + pause_s >= limit_s:
+                    raise self._error()
+                self.tried.clear()
+                await deferLater(clock, pause_s)
+            elif left_s <= _ROUND_S:
+                raise self._error()
+            elif self._channel.wait_for_ready and clock.seconds() < limit_s:
+                self.tried.clear()
+        raise _closed_error()
+
+    def failed(self, link: ServerLink, error: KVError) -> None:
+        """Record that a server cannot carry out the call."""
+        if isinstance(error, CertificateRevokedError):
+            raise error
+        self.tried.add(link)
+        self._errors[link] = error
+
+    def timeout_error(self, link: ServerLink, error: KVError) -> KVError:
+        """The error for a call that ``link`` has not answered. With several servers, it names those that were tried."""
+        if len(self._selector.links) == 1:
+            return error
+        others = [_with_address(other, earlier) for other, earlier in self._errors.items() if other is not link]
+        return RPCError(error.code, "; ".join((f"{error.text} ({link.endpoint})", *others)))
+
+    def _error(self) -> KVError:
+        """One error for all servers: their own if they agree."""
+        errors = {
+            link: self._errors.get(link) or ConnectError(link.endpoint, NO_RESPONSE) for link in self._selector.links
+        }
+        unreachable = [error for error in errors.values() if isinstance(error, ConnectError)]
+        if len(unreachable) == len(errors):
+            joined = ConnectError.joined(unreachable)
+            if self._advice and not joined.permanent:
+                joined.text = f"{joined.text}; {self._advice}"  # type: ignore[misc]
+                joined.args = (joined.text,)
+            return joined
+        if len({error.text for error in errors.values()}) == 1:
+            return next(iter(errors.values()))
+        return RPCError(Code.UNAVAILABLE, "; ".join(_with_address(link, error) for link, error in errors.items()))
+
     def _is_lasting(self, error: KVError) -> bool:
         """Whether the same server would soon give the same error again."""
         if isinstance(error, ConnectError):
-            return error.permanent or not self.wait_for_ready
+            return error.permanent or not self._channel.wait_for_ready
         return isinstance(error, WRONG_SERVER)
-
-    async def _metadata(self, client: GrpcClient) -> Metadata:
-        if self._login is not None and self._token is None:
-            name, password = self._login
-            request = AuthenticateRequest(name=name, password=password).SerializeToString()
-            try:
-                reply = await client.unary(AUTHENTICATE.path, request, self.timeout_s, (API_VERSION,))
-            except RPCError as error:
-                if not isinstance(error_of(error.code, error.text), AuthNotEnabledError):
-                    raise
-                self._token = ""  # no user needs a token
-            else:
-                self._token = AUTHENTICATE.response.FromString(reply).token
-        return (API_VERSION, ("token", self._token)) if self._token else (API_VERSION,)
-
-
-class _ServerLink:
-    """The connection to one server, made when it is first needed and again after it was lost."""
-
-    def __init__(self, channel: Channel, endpoint: Endpoint) -> None:
-        self._channel = channel
-        self.endpoint = endpoint
-        self.client: GrpcClient | None = None
-        self._attempt: Deferred[None] | None = None
-        self._waiting: list[Deferred[GrpcClient]] = []
-        self._retired: list[GrpcClient] = []
-
-    def connected(self) -> Deferred[GrpcClient]:
-        """Fires with a connection; fails with :class:`ConnectError`. Calls at the same time share one attempt."""
-        waiting: Deferred[GrpcClient] = Deferred(self._waiting.remove)
-        if self.client is not None and self.client.accepts_calls:
-            waiting.callback(self.client)
-            return waiting
-        self._waiting.append(waiting)
-        if self._attempt is None or self._attempt.called:
-            self._attempt = Deferred.fromCoroutine(self._connect())
-        return waiting
-
-    def explain(self, error: KVError) -> KVError:
-        """The class for a server's refusal; a :class:`ConnectError` if the connection ended before it had answered."""
-        client = self.client
-        if error.code == Code.UNAVAILABLE and client is not None and client.is_lost and not client.has_answered:
-            return ConnectError.of(self.endpoint, client.lost_reason, self._channel.setting_names)
-        return error_of(error.code, error.text) if isinstance(error, RPCError) else error
-
-    async def close(self) -> None:
-        if self._attempt is not None:
-            self._attempt.cancel()
-        clients, self.client, self._retired = (*self._retired, self.client), None, []
-        for client in clients:
-            if client is not None:
-                await client.close()
-
-    def retire(self) -> None:
-        """Use the connection for no more calls."""
-        client, self.client = self.client, None
-        self._retired = [old for old in (*self._retired, client) if old is not None and not old.is_lost]
-        if client is not None:
-            client.close_when_answered()
-
-    def retire_if_silent(self) -> None:
-        """After a call without an answer, give up a connection on which nothing else has arrived either.
-
-        TCP doubles its pauses while packets are lost, so a new connection works sooner when the network is back.
-        """
-        if self.client is not None and self.client.is_silent:
-            self.retire()
-
-    async def _connect(self) -> None:
-        result: GrpcClient | Failure
-        channel = self._channel
-        try:
-            result = self.client = await self._checked(await self._dial())
-            result.keep_alive(*channel.pings_s)
-            channel.renewal.start()
-            channel.auto_sync.start()
-            _log.debug("connected to {endpoint}", endpoint=self.endpoint)
-        except Exception as error:
-            result = Failure(ConnectError.of(self.endpoint, error, channel.setting_names))
-            _log.debug("cannot connect to {error}", error=result.value)
-        waiting_calls, self._waiting = self._waiting, []
-        self._attempt = None  # a call that begins in a callback below would otherwise wait for this attempt for ever
-        for waiting in waiting_calls:
-            waiting.callback(result)
-
-    async def _checked(self, client: GrpcClient) -> GrpcClient:
-        """Refuse a learned endpoint that now belongs to another cluster. Such a server is not sent a password."""
-        expected = self._channel.expected_cluster(self.endpoint)
-        if not expected:
-            return client
-        try:
-            reply = await client.unary(MEMBER_LIST.path, b"", self._channel.connect_timeout_s, (API_VERSION,))
-            if MEMBER_LIST.decode(reply).header.cluster_id != expected:
-                raise ConnectError(self.endpoint, "this former member now belongs to another cluster", permanent=True)
-        except BaseException as error:
-            if isinstance(error, RPCError) and error.code not in (*SERVER_FAILED, Code.CANCELLED):
-                return client  # it requires a login, which another cluster would refuse
-            reason = client.lost_reason if client.is_lost else None
-            client.abort()
-            if reason is not None:
-                raise ConnectError.of(self.endpoint, reason, self._channel.setting_names) from None
-            if isinstance(error, RPCError):
-                raise ConnectError(self.endpoint, error.text) from None
-            raise
-        return client
-
-    async def _dial(self) -> GrpcClient:
-        try:
-            client = await self._dial_once()
-        except ssl.SSLError:
-            if not self._channel.use_new_certificates():
-                raise
-        else:
-            if not self._channel.use_new_certificates():
-                return client
-            client.abort()  # it was made without them
-        return await self._dial_once()
-
-    def _dial_once(self) -> Deferred[GrpcClient]:
-        channel = self._channel
-        return connect(channel.reactor, self.endpoint, channel.context, channel.write_batch, channel.connect_timeout_s)
 
 
 def _closed_error() -> KVError:
     return RPCError(Code.CANCELLED, "the connection to the cluster was closed")
 
 
-def _summary(errors: Sequence[KVError], advice: str) -> KVError:
-    """One error for all endpoints: their own text if they agree."""
-    unreachable = [error for error in errors if isinstance(error, ConnectError)]
-    if len(unreachable) == len(errors):
-        joined = ConnectError.joined(unreachable)
-        if advice and not joined.permanent:
-            joined.text = f"{joined.text}; {advice}"  # type: ignore[misc]
-            joined.args = (joined.text,)
-        return joined
-    texts = list(dict.fromkeys(error.text for error in errors))
-    return errors[-1] if len(texts) == 1 else RPCError(Code.UNAVAILABLE, "; ".join(texts))
+def _with_address(link: ServerLink, error: KVError) -> str:
+    return error.text if isinstance(error, ConnectError) else f"{link.endpoint}: {error.text}"

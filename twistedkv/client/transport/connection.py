@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from twisted.internet import protocol
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IStreamClientEndpoint
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -21,6 +21,7 @@ from twistedkv.protocols.grpc.client import ClientStream, GrpcClientConnection, 
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.layer import ClientContext, open_connection
 from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL
+from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.fairness import MEMBER, ConnectionClient
 
 if TYPE_CHECKING:
@@ -58,6 +59,9 @@ class GrpcClient(protocol.Protocol):
         self._next_check: IDelayedCall | None = None  # of keep_alive()
         self._closing: IDelayedCall | None = None  # of close_when_answered()
         self._downloads: list[ClientStream] = []
+        self._reads = 0  # how often data has arrived
+        self._probes = DeferredGroup[None]()
+        self.is_doubted = False  # the server may be dead: see doubt()
 
     @property
     def accepts_calls(self) -> bool:
@@ -73,6 +77,19 @@ class GrpcClient(protocol.Protocol):
     def is_silent(self) -> bool:
         """Whether the server has sent nothing for a while. That only means something if a call has got no answer."""
         return bool(self._reactor.seconds() - self._last_data_s >= _SILENT_S)
+
+    def doubt(self) -> None:
+        """Set :attr:`is_doubted` until the server sends anything. A call that is given up in silence does so too."""
+        self.is_doubted = True
+
+    def probe(self) -> Deferred[None]:
+        """Fires when the server has shown that it is alive, or when the connection is lost."""
+        if self.is_lost or (self.has_answered and not self.is_doubted):
+            return succeed(None)
+        waiting = self._probes.add()
+        if self.has_answered:  # otherwise the server still owes its first frame
+            self._grpc.probe()
+        return waiting
 
     # --- calls -------------------------------------------------------------------------------------------------------
 
@@ -94,7 +111,9 @@ class GrpcClient(protocol.Protocol):
         def give_up(_: Deferred[bytes]) -> None:
             call.on_reply = lambda *reply: None
             call.cancel()
+            self.is_doubted |= self._reads == reads
 
+        reads = self._reads
         reply: Deferred[bytes] = Deferred(give_up)
         call = self._grpc.call(path, message, on_reply, metadata, timeout_s)
         return reply if timeout_s is None else reply.addTimeout(timeout_s, self._reactor, _deadline_exceeded)
@@ -170,9 +189,13 @@ class GrpcClient(protocol.Protocol):
             self.abort()
             return
         self._last_data_s = self._reactor.seconds()
+        self._reads += 1
+        self.is_doubted = False
         with self._write_batch:
             self._grpc.receive(data, self._last_data_s)
             self._write_batch.mark(self)
+            if self._probes and self.has_answered:
+                self._probes.fire(None)
 
     def connectionLost(self, reason: Failure = protocol.connectionDone) -> None:
         self.is_lost = True
@@ -182,6 +205,7 @@ class GrpcClient(protocol.Protocol):
                 timer.cancel()
         with self._write_batch:
             self._grpc.lost()
+        self._probes.fire(None)
         self._closed.callback(None)
 
     def flush(self) -> None:

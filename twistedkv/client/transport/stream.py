@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final, Generic
 
 from google.protobuf.message import DecodeError
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.client.transport.connection import GrpcClient
 from twistedkv.errors import KVError
@@ -38,6 +38,8 @@ class StreamingCall(Generic[Q, R]):
         avoid_server: Callable[[], None],
     ) -> None:
         self._method = method
+        self._client = client
+        self._has_answered = False
         self._error_of = error_of
         self._avoid_server = avoid_server
         self._unread: deque[R] = deque()
@@ -72,6 +74,10 @@ class StreamingCall(Generic[Q, R]):
             self._waiting = Deferred()
             try:
                 await self._waiting
+            except CancelledError:
+                if not self._has_answered:  # the caller's own timeout may be the only sign that the server is dead
+                    self._client.doubt()
+                raise
             finally:
                 self._waiting = None
         message = self._unread.popleft()
@@ -80,6 +86,7 @@ class StreamingCall(Generic[Q, R]):
         return message
 
     def _on_message(self, message: bytes) -> None:
+        self._has_answered = True
         try:
             self._unread.append(self._method.response.FromString(message))
         except DecodeError:

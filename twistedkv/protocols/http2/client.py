@@ -39,6 +39,11 @@ class ClientConnection(HTTP2Connection[H]):
         self.flow.out.append(frames.ping(bytes(8)))
         self.signal()
 
+    def probe(self) -> None:
+        """Send empty SETTINGS, which the server must acknowledge. gRPC servers disconnect a client that pings often."""
+        self.flow.out.append(frames.settings(()))
+        self.signal()
+
     def start(self, on_output: Callable[[], None] = lambda: None) -> None:
         """Queue the preface and our SETTINGS. ``on_output`` is called as for the server's connection."""
         self.flow.out.append(frames.PREFACE)

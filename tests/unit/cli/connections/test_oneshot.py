@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
@@ -95,11 +96,16 @@ class BlockingTests(TestCase):
         def use(connection: BlockingConnection) -> None:
             connection.unary(RANGE, RangeRequest(key=b"k"), 30.0)
             connection._socket.shutdown(2)
-            self.assertTrue(connection.has_answered)
             connection.unary(RANGE, RangeRequest(key=b"k"), 30.0)
 
         error = await self.assertFailure(self.ensured(use), RPCError)
         self.assertEqual((error.code, error.text), (Code.UNAVAILABLE, "transport is closing"))
+
+    def test_server_hangs(self) -> None:
+        """A server that accepts the connection but does not respond counts as unreachable, so no call is sent to it."""
+        with socket.create_server(("127.0.0.1", 0)) as paused:
+            endpoint = Endpoint.parse(f"http://127.0.0.1:{paused.getsockname()[1]}")
+            self.assertRaises(OSError, BlockingConnection, endpoint, None, 0.05)
 
     def ensured(self, use: Callable[[BlockingConnection], object]) -> Any:
         from twisted.internet.defer import Deferred

@@ -248,10 +248,9 @@ class FailoverTests(ChannelCase):
         self.cluster.advance(TIMEOUT_S - 1.5)
         self.assertNoResult(call)
         self.cluster.advance(1.5)
-        text = (
-            "etcdserver: rpc not supported for learner; 127.0.0.1:2: connection refused: no server is listening there"
-        )
-        self.assertEqual(str(self.failureResultOf(call, KVError).value), text)
+        text = str(self.failureResultOf(call, KVError).value)
+        self.assertIn(f"127.0.0.1:1: {NotForLearnerError.text}", text)
+        self.assertIn("127.0.0.1:2: connection refused", text)
 
     def test_silent_server(self) -> None:
         """A call ends after its timeout, and the next one goes to another server."""
@@ -462,14 +461,15 @@ class StreamTests(ChannelCase):
 
     def test_silent_server(self) -> None:
         """If the server does not answer pings, the connection is closed, and the stream fails."""
-        stream = self.open(self.channel(1, 2))
+        channel = self.channel(1, 2)
+        stream = self.open(channel)
         waiting = self.next(stream)
         self.cluster.advance(60.0)
         self.assertNoResult(waiting)
         self.cluster.silent.add(1)
         self.cluster.advance(17.0)
         self.assertCode(waiting, Code.UNAVAILABLE)
-        self.open(self.channel(1, 2))
+        self.open(channel)
 
     def test_abandon(self) -> None:
         """After a stream was abandoned, calls go to another server."""
