@@ -38,7 +38,7 @@ class KVError(Exception):
 
     Attributes:
         code: the kind of error, as a gRPC status code. It is sent over the wire together with ``text``.
-        text: the message, which is also ``str(error)``.
+        text: the message, which is also ``str(error)``. Only :class:`PermissionDeniedError` adds to it.
     """
 
     code: ClassVar[Code] = Code.UNKNOWN
@@ -393,7 +393,21 @@ class OldAuthRevisionError(KVError):
 
 
 class PermissionDeniedError(KVError):
+    """The user lacks a permission. ``text`` is always etcd's, and ``str(error)`` also names the key or prefix.
+
+    Attributes:
+        action: what was denied, such as "write the key 'a'"; empty if the request has no keys.
+    """
+
     code, text = Code.PERMISSION_DENIED, "etcdserver: permission denied"
+    action = ""
+
+    def __init__(self, action: str = "") -> None:
+        super().__init__(action)
+        self.action = action
+
+    def __str__(self) -> str:
+        return f"{self.text} to {self.action}" if self.action else self.text
 
 
 class InvalidAuthManagementError(KVError):

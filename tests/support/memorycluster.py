@@ -59,6 +59,11 @@ class MemoryCluster:
         """Let a test answer a method. Counts for new connections."""
         self.methods[method.path] = method
 
+    def require_login(self) -> None:
+        """Enable authentication, and serve all methods with their checks. Counts for new connections."""
+        self.member.enable_auth()
+        self.methods = dict(self.member.table.by_path)
+
     def disconnect(self, port: int) -> None:
         """Cut all connections to a server, which accepts new ones."""
         for connected, wire in self._wires:

@@ -43,8 +43,12 @@ def as_command_error(*kinds: type[Exception], text: str = "{}", status: int = Ex
         raise CommandError(text.format(error), status) from error
 
 
-def hint(text: str, settings: GlobalSettings) -> str:
-    """What the user can do about an error whose text is or contains a known one, or ""."""
+def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
+    """What the user can do about an error whose text is or contains a known one, or "".
+
+    Args:
+        action: what the request needed a permission for. The error itself stays as etcdctl prints it.
+    """
     name, colon, _ = settings.user.partition(":")
     if QuotaExceededError.text in text:
         return "`tkv quota list` shows the limits that you may see; an administrator can raise one with `tkv quota set`"
@@ -59,9 +63,12 @@ def hint(text: str, settings: GlobalSettings) -> str:
     if AuthFailedError.text in text and not (colon or settings.password):
         return f"no password for {name}; add --password TEXT, or run the command in a terminal"
     if PermissionDeniedError.text in text:
+        denied = f"this user lacks the permission to {action}; " if action else ""
         if not name:  # the user is that of the certificate
-            return "`tkv whoami` shows your user and roles; --user NAME selects another user"
+            return f"{denied}`tkv whoami` shows your user and roles; --user NAME selects another user"
         keys = f"`tkv user get {name} --detail` lists the keys that {name} may read and write"
+        if denied:
+            return denied + keys
         return f"{keys}; managing users, quotas, members and backups requires the role root"
     if NoSpaceError.text in text:
         return "`tkv doctor` explains how to free space in the database"

@@ -16,7 +16,7 @@ from twistedkv.cli.command import PROGRAM_NAMES, LazyCommand, LazyGroup, complet
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, file_error, hint
 from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
 from twistedkv.config.redaction import without_secrets
-from twistedkv.errors import AuthFailedError, KVError
+from twistedkv.errors import AuthFailedError, KVError, PermissionDeniedError
 
 _KEYS: Final = "Keys and values"
 _BROWSE: Final = "Browse and edit keys"
@@ -176,7 +176,8 @@ def run(arguments: Sequence[str] | None = None) -> None:
         text, status = _text_and_status(error)
         with suppress(OSError):
             click.echo(f"Error: {without_secrets(text)}", err=True)
-            if advice := (isinstance(error, CommandError) and error.hint) or hint(text, chosen):
+            action = error.action if isinstance(error, PermissionDeniedError) else ""
+            if advice := (isinstance(error, CommandError) and error.hint) or hint(text, chosen, action):
                 click.echo(f"Hint: {without_secrets(advice)}", err=True)
     except click.Abort as error:
         if isinstance(error.__context__, KeyboardInterrupt):  # click replaces it when a question is interrupted

@@ -1,13 +1,13 @@
-"""Finds the roles and the readable key ranges of a console session's user."""
+"""Finds the roles and the readable key ranges of a user, for the console and for ``tkv ls``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, Protocol
 
 from twistedkv.client import methods
-from twistedkv.console.sessions import ConsoleSession
+from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import FutureRevisionError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import auth_pb2 as auth
 from twistedkv.pb import rpc_pb2 as pb
@@ -19,7 +19,19 @@ _FUTURE: Final = 1 << 62  # a revision that no cluster reaches
 _READS: Final = (auth.Permission.READ, auth.Permission.READWRITE)
 
 
-async def roles_of(session: ConsoleSession) -> Sequence[str]:
+class UserConnection(Protocol):
+    """A channel and its user, such as a session of the console."""
+
+    @property
+    def channel(self) -> Channel:
+        """Makes the user's calls."""
+
+    @property
+    def user(self) -> str:
+        """The user's name; "" if it is not known."""
+
+
+async def roles_of(session: UserConnection) -> Sequence[str]:
     """The roles of the session's user, whose name must be known. Without authentication, everybody has the role root.
 
     Every user may make these calls, whereas a trial call that is not permitted would appear in the audit log.
@@ -30,7 +42,7 @@ async def roles_of(session: ConsoleSession) -> Sequence[str]:
     return (await session.channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=session.user))).roles
 
 
-async def has_root_role(session: ConsoleSession) -> bool:
+async def has_root_role(session: UserConnection) -> bool:
     """Whether the user has the role root, or authentication is disabled."""
     try:
         if session.user:
@@ -41,7 +53,7 @@ async def has_root_role(session: ConsoleSession) -> bool:
     return True
 
 
-async def readable_ranges(session: ConsoleSession) -> list[tuple[bytes, bytes]]:
+async def readable_ranges(session: UserConnection) -> list[tuple[bytes, bytes]]:
     """The ranges of keys that the user may read, as ``key`` and ``range_end`` of a request.
 
     They are in order, and do not overlap.

@@ -61,6 +61,11 @@ class HintTests(SynchronousTestCase):
         """The second step of a downgrade is refused until the first has taken effect."""
         self.assertIn("one minor version below", hint("etcdserver: invalid downgrade target version", GlobalSettings()))
 
+    def test_denied_keys(self) -> None:
+        """The hint names what was denied, for a user with a password and for one with a certificate."""
+        for chosen in (GlobalSettings(user="ada"), GlobalSettings()):
+            self.assertIn("the key 'a'", hint("etcdserver: permission denied", chosen, "read the key 'a'"))
+
     def test_late_answers(self) -> None:
         """After a timeout, the hint is to run doctor."""
         for text in ("no reply within 5 s", RequestTimeoutError.text):

@@ -11,6 +11,7 @@ import time
 from types import TracebackType
 
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.errors import Code, RPCError, error_of
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.protocols.grpc.client import GrpcClientConnection, Metadata
@@ -87,7 +88,7 @@ class BlockingConnection:
                 self._grpc.lost()  # ends the call
         code, text, reply = replies[0]
         if code:
-            raise error_of(Code(code), text)
+            raise with_denied_keys(error_of(Code(code), text), request)
         return method.decode(reply)
 
     def _exchange(self, timeout_s: float) -> None:

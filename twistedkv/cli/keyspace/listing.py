@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
 from twistedkv.cli.arguments import revision_option, separator_option
-from twistedkv.cli.command import Command
+from twistedkv.cli.command import Command, settings
+from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.keyspace.scan import RangeScan, count_keys
 from twistedkv.cli.output import show
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import key_count, progress, show_table, styled
+from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import PermissionDeniedError, UserNotFoundError
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.keyspace.printable import printable
+from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
 
 _MAX_SIZED: Final = 10_000  # with more keys, reading all values would take long
 _sizes_option: Final = click.option(
@@ -49,6 +53,11 @@ class TreeNode:
             yield branch
 
 
+class _Login(NamedTuple):
+    channel: Channel
+    user: str
+
+
 def split_key(key: bytes, separator: bytes, depth: int) -> list[bytes]:
     """The first ``depth`` parts of a key, each ending with the separator. Leading separators belong to the first."""
     parts: list[bytes] = []
@@ -70,28 +79,70 @@ async def read_branch(
     """Count the keys that start with ``prefix``, down to ``depth`` levels below it.
 
     Without sizes, the server counts the keys below the last level, so large branches take no longer than small ones.
+    If the user may read only some of the keys, those are counted.
 
     Args:
         sizes: whether to read all values to get their sizes; None to do so unless there are many keys.
     """
-    root = TreeNode()
-    if sizes is None:
-        sizes = await count_keys(channel, prefix, revision) <= _MAX_SIZED
-    scan = RangeScan(channel, prefix, revision, keys_only=not sizes)
-    with progress("Reading", "keys") as report:
-        async for page in scan.pages():
-            for pair in page:
-                parts = split_key(pair.key[len(prefix) :], separator, depth)
-                for branch in root.path(parts):
-                    branch.add(1, len(pair.key) + len(pair.value) if sizes else None)
-            last = prefix + b"".join(parts)
-            if not sizes and not scan.is_done and len(last) < len(pair.key):
-                missing = await count_keys(channel, last, scan.revision) - list(root.path(parts))[-1].keys
-                for branch in root.path(parts):
-                    branch.add(missing, None)
-                scan.skip_past(last)
-            report(root.keys, scan.count)
+
+    async def read(ranges: Sequence[tuple[bytes, bytes]]) -> TreeNode:
+        root, at, has_sizes = TreeNode(), revision, sizes
+        if has_sizes is None:
+            has_sizes = sum([await count_keys(channel, start, end, at) for start, end in ranges]) <= _MAX_SIZED
+        for start, end in ranges:
+            # A permitted prefix is shown even if it has no keys.
+            if start > (prefix or FROM_KEY) and end == prefix_end(start):
+                for branch in root.path(split_key(start[len(prefix) :], separator, depth)):
+                    branch.add(0, 0 if has_sizes else None)
+            scan = RangeScan.between(channel, start, end, at, keys_only=not has_sizes)
+            await add_keys(root, scan, end, has_sizes)
+            at = scan.revision
+        return root
+
+    async def add_keys(root: TreeNode, scan: RangeReader, end: bytes, has_sizes: bool) -> None:
+        before = root.keys
+        with progress("Reading", "keys") as report:
+            async for page in scan.pages():
+                for pair in page:
+                    parts = split_key(pair.key[len(prefix) :], separator, depth)
+                    for branch in root.path(parts):
+                        branch.add(1, len(pair.key) + len(pair.value) if has_sizes else None)
+                last = prefix + b"".join(parts)
+                if not has_sizes and not scan.is_done and len(last) < len(pair.key):
+                    rest = pair.key + b"\0", _earlier(prefix_end(last), end)
+                    missing = await count_keys(channel, *rest, scan.revision)
+                    for branch in root.path(parts):
+                        branch.add(missing, None)
+                    scan.skip_past(last)
+                report(root.keys - before, scan.count)
+
+    try:
+        return await read([prefix_range(prefix)])
+    except PermissionDeniedError:
+        readable = await _readable_parts(channel, prefix)
+        if not readable:
+            raise
+    root = await read(readable)
+    click.echo("Only the keys that this user may read are shown.", err=True)
     return root
+
+
+async def _readable_parts(channel: Channel, prefix: bytes) -> list[tuple[bytes, bytes]]:
+    """The ranges below ``prefix`` that the user may read, in order; none if the user's roles cannot be read."""
+    from twistedkv.cli.admin.whoami import user_of  # slow to import, and seldom needed
+    from twistedkv.console.permissions import readable_ranges
+
+    try:
+        readable = await readable_ranges(_Login(channel, user_of(CommandTarget.of(settings()))))
+    except (PermissionDeniedError, UserNotFoundError):
+        return []
+    first, last = prefix_range(prefix)
+    parts = [(max(start, first), _earlier(end or start + b"\0", last)) for start, end in readable]
+    return [(start, end) for start, end in parts if end == FROM_KEY or start < end]
+
+
+def _earlier(*range_ends: bytes) -> bytes:
+    return min((end for end in range_ends if end != FROM_KEY), default=FROM_KEY)
 
 
 @click.command(cls=Command)

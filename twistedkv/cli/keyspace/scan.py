@@ -10,7 +10,6 @@ from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import CompactedError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
 
 
@@ -31,8 +30,7 @@ class RangeScan(RangeReader):
             raise await compaction_error(self._channel, self._next, self._end) from None
 
 
-async def count_keys(channel: Channel, prefix: bytes, revision: int) -> int:
-    start, end = prefix_range(prefix)
+async def count_keys(channel: Channel, start: bytes, end: bytes, revision: int) -> int:
     request = pb.RangeRequest(key=start, range_end=end, revision=revision, count_only=True)
     try:
         return (await channel.unary(methods.RANGE, request)).count

@@ -26,6 +26,7 @@ from twistedkv.client.config.options import PREFIXES
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
+from twistedkv.client.transport.refusals import action_of
 from twistedkv.errors import KVError
 from twistedkv.gocompat.words import split_words
 from twistedkv.pb import rpc_pb2 as pb
@@ -78,7 +79,9 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
         return
     request, program, signals_group = parse_watch(arguments, **options)
     reason = _run_reaping(lambda channel: follow(channel, Watcher(channel, request), program, signals_group))
-    raise CommandError("watch is canceled by the server", ExitStatus.INTERRUPTED, hint(reason, settings()))
+    raise CommandError(
+        "watch is canceled by the server", ExitStatus.INTERRUPTED, hint(reason, settings(), action_of(request))
+    )
 
 
 def _run_reaping(work: Callable[[Channel], Awaitable[T]]) -> T:
@@ -252,7 +255,7 @@ async def follow(
     except ConnectError:
         raise
     except KVError as error:
-        reason = error.text
+        reason = watcher.cancel_reason or error.text
         last.compact_revision = getattr(error, "compact_revision", 0)
     if reason:
         click.echo(f"watch was canceled ({reason})", err=True)

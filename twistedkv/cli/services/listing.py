@@ -41,7 +41,7 @@ def reading_instances(name: str = "") -> Iterator[None]:
         yield
     except PermissionDeniedError as error:
         prefix = f"{SERVICES.decode()}{name and name + '/'}"
-        raise CommandError(str(error), hint=f"grant this user the permission read for the prefix {prefix}") from error
+        raise CommandError(error.text, hint=f"grant this user the permission read for the prefix {prefix}") from error
 
 
 @click.command("list", cls=Command, example="service list web")

@@ -13,9 +13,18 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogPublisher
 
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.client.transport.retry import WRONG_SERVER, is_transient
 from twistedkv.client.transport.stream import StreamingCall
-from twistedkv.errors import Code, CompactedError, KVError, QuotaExceededError, RPCError, error_of
+from twistedkv.errors import (
+    Code,
+    CompactedError,
+    KVError,
+    PermissionDeniedError,
+    QuotaExceededError,
+    RPCError,
+    error_of,
+)
 from twistedkv.pb.methods import RANGE, WATCH
 from twistedkv.pb.rpc_pb2 import (
     RangeRequest,
@@ -50,12 +59,16 @@ class Watcher:
       than the last one that was seen;
     - :class:`ConnectError` if no server could be reached at the start, and :class:`NotForLearnerError` if only
       learners were. Later, the watch tries again until it succeeds, or a server says that its certificate was revoked;
+    - :class:`PermissionDeniedError`, which names the keys, if the user may not read them;
     - another :class:`KVError` if the server refuses the call.
 
     Args:
         is_quiet: do not log outages, because another watch of the caller does.
         joins_fragments: False returns each fragment as it comes. Then a connection that is lost between two fragments
             is an error, because the watch would repeat events.
+
+    Attributes:
+        cancel_reason: the server's text, if it has canceled the watch.
     """
 
     def __init__(
@@ -78,6 +91,7 @@ class Watcher:
         self._fragments: WatchResponse | None = None
         self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         self._last_reason = ""
+        self.cancel_reason = ""
         self._has_warned = False  # of the present outage
 
     def __repr__(self) -> str:
@@ -262,6 +276,9 @@ class Watcher:
             self._lost(response.cancel_reason)
             return None
         self.cancel()
+        self.cancel_reason = response.cancel_reason
+        if isinstance(error, PermissionDeniedError):
+            raise with_denied_keys(error, self._request)
         return response
 
 

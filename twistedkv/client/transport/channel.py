@@ -16,9 +16,9 @@ from twistedkv.client.transport.autosync import AutoSync, KnownMembers
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
-from twistedkv.client.transport.links import NO_RESPONSE, LinkSelector, ServerLink
+from twistedkv.client.transport.links import MAX_RACE_S, NO_RESPONSE, LinkSelector, ServerLink
 from twistedkv.client.transport.pacing import RetryPacer
-from twistedkv.client.transport.refusals import RefusalCache
+from twistedkv.client.transport.refusals import RefusalCache, with_denied_keys
 from twistedkv.client.transport.renewal import CertificateRenewer
 from twistedkv.client.transport.retry import SERVER_FAILED, WRONG_SERVER, has_done_nothing
 from twistedkv.client.transport.stream import StreamingCall
@@ -28,6 +28,7 @@ from twistedkv.errors import (
     InvalidAuthTokenError,
     KVError,
     OldAuthRevisionError,
+    PermissionDeniedError,
     RateLimitedError,
     RPCError,
     UserEmptyError,
@@ -54,7 +55,6 @@ PING_TIMEOUT_S: Final = 6.0
 
 _FIRST_PAUSE_S: Final = 0.025  # after a round of all endpoints; doubled each time
 _LONGEST_PAUSE_S: Final = 1.0
-_ROUND_S: Final = 0.5  # for so long a server that does not respond delays the next attempt on the others
 # Of its timeout, for which a call waits for its user's rate. A later attempt might end without a certain outcome.
 _WAITING_SHARE: Final = 0.8
 # The server has a newer token for us, or none. Source: etcd client/v3/retry_interceptor.go
@@ -202,6 +202,8 @@ class Channel:
         while True:
             try:
                 return method.decode(await self._try_all(ask, method.repeatable, until_s))
+            except PermissionDeniedError as error:
+                raise with_denied_keys(error, request) from None
             except RateLimitedError as error:
                 if not await self._pacer.wait(error, refusals, began_s + min(_WAITING_SHARE * timeout_s, max_wait_s)):
                     raise
@@ -405,7 +407,7 @@ class _Search:
         clock = self._channel.reactor
         while not self._channel.is_closed:
             left_s = max(0.0, self._until_s - clock.seconds())
-            found = await self._selector.race(self.tried, self.failed, min(left_s, _ROUND_S))
+            found = await self._selector.race(self.tried, self.failed, left_s)
             if found is not None:
                 return found
             if self._channel.is_closed:
@@ -419,7 +421,7 @@ class _Search:
                     raise self._error()
                 self.tried.clear()
                 await deferLater(clock, pause_s)
-            elif left_s <= _ROUND_S:
+            elif left_s <= MAX_RACE_S:
                 raise self._error()
             elif self._channel.wait_for_ready and clock.seconds() < limit_s:
                 self.tried.clear()

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from twistedkv.scheduling.reactor import Reactor
 
 NO_RESPONSE: Final = "the server does not respond"
+MAX_RACE_S: Final = 0.5  # for so long a server that does not respond delays the next attempt on those that have failed
 
 # For so long only the preferred server is tried, and then all others too. Source: RFC 8305 §5
 _HEAD_START_S: Final = 0.25
@@ -270,13 +271,14 @@ class LinkSelector:
         self.use_next(link)
 
     async def race(
-        self, tried: set[ServerLink], on_error: Callable[[ServerLink, ConnectError], None], timeout_s: float
+        self, tried: set[ServerLink], on_error: Callable[[ServerLink, ConnectError], None], left_s: float
     ) -> tuple[ServerLink, GrpcClient] | None:
-        """Select the first server that responds. Returns None if all have failed, or after the timeout.
+        """Select the first server that responds. Returns None if all have failed, or after :data:`MAX_RACE_S`.
 
         Args:
             tried: the servers to leave out.
             on_error: called for each server that cannot be reached. It may raise an error to end the race.
+            left_s: the time that the call has left; the race does not take longer.
         """
         at, clock = self.links.index(self.current), self._channel.reactor
         queued = [link for link in (*self.links[at:], *self.links[:at]) if link not in tried]
@@ -295,7 +297,8 @@ class LinkSelector:
             while queued:
                 start_next()
 
-        head_start_s = min(self._head_start_s(queued[0]), _HEAD_START_SHARE * timeout_s)
+        head_start_s = min(self._head_start_s(queued[0]), _HEAD_START_SHARE * left_s)
+        timeout_s = min(left_s, MAX_RACE_S)
         timers = (clock.callLater(head_start_s, start_all), clock.callLater(timeout_s, outcomes.put, None))
         try:
             for _ in range(len(queued)):

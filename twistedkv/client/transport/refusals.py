@@ -1,13 +1,25 @@
-"""Remembers optional requests that the user may not make, so that they are not refused again and again."""
+"""Requests that the user may not make: names their keys, and remembers optional ones so that they are not repeated.
+
+The command line uses this module without Twisted.
+"""
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterator
+from itertools import chain
+from typing import TYPE_CHECKING, AnyStr, Final
 
-from twisted.internet.interfaces import IReactorTime
+from twistedkv.errors import KVError, PermissionDeniedError
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.keys import FROM_KEY, prefix_end
+
+if TYPE_CHECKING:
+    from twisted.internet.interfaces import IReactorTime
 
 REMEMBERED_S: Final = 30.0  # a permission may be granted at any time
 MAX_REMEMBERED: Final = 1000
+_MAX_ACTIONS: Final = 10  # in one message
+_MAX_KEY_CHARACTERS: Final = 120  # of a longer key, a message shows the start and the end
 
 
 class RefusalCache:
@@ -26,3 +38,68 @@ class RefusalCache:
         self._until_s[what] = self._clock.seconds() + REMEMBERED_S
         if len(self._until_s) > MAX_REMEMBERED:
             del self._until_s[next(iter(self._until_s))]
+
+
+def with_denied_keys(error: KVError, request: object) -> KVError:
+    """The error of a request. If it is a :class:`PermissionDeniedError`, it names the request's keys."""
+    return PermissionDeniedError(action_of(request)) if isinstance(error, PermissionDeniedError) else error
+
+
+def action_of(*requests: object) -> str:
+    """What requests need a permission for, such as "write the key 'a'"; "" if they have no keys.
+
+    A server does not say which part of a transaction it has denied, so all parts are listed.
+    """
+    verbs: dict[str, set[str]] = {}
+    for verb, keys in chain.from_iterable(map(_accesses, requests)):
+        verbs.setdefault(keys, set()).add(verb)
+    actions = [f"{' and '.join(sorted(needed))} {keys}" for keys, needed in verbs.items()]
+    if len(actions) <= 1:
+        return "".join(actions)
+    more = f", and {len(actions) - _MAX_ACTIONS} more" if len(actions) > _MAX_ACTIONS else ""
+    return f"do at least one of these: {', '.join(actions[:_MAX_ACTIONS])}{more}"
+
+
+def _accesses(request: object) -> Iterator[tuple[str, str]]:
+    """Each "read" or "write" of a request, with its keys in words. See :mod:`twistedkv.state.auth.checks`."""
+    match request:
+        case pb.RangeRequest() | pb.WatchCreateRequest() | pb.Compare():
+            yield "read", _range_text(request.key, request.range_end)
+        case pb.PutRequest() | pb.DeleteRangeRequest():
+            keys = _range_text(request.key, getattr(request, "range_end", b""))
+            yield "write", keys
+            if request.prev_kv:
+                yield "read", keys
+            if isinstance(request, pb.PutRequest) and request.lease:
+                yield "write", f"the keys of lease {request.lease:x}"
+        case pb.TxnRequest():
+            operations = (operation for op in (*request.success, *request.failure) for _, operation in op.ListFields())
+            for part in (*operations, *request.compare):
+                yield from _accesses(part)
+        case pb.LeaseRevokeRequest() | pb.LeaseKeepAliveRequest():
+            yield "write", f"the keys of lease {request.ID:x}"
+        case pb.LeaseTimeToLiveRequest():
+            yield "read", f"the keys of lease {request.ID:x}"
+
+
+def _range_text(key: bytes, range_end: bytes) -> str:
+    if range_end in (b"", key + b"\0"):
+        return f"the key {_quoted(key)}"
+    if range_end == FROM_KEY:
+        return "all keys" if key <= FROM_KEY else f"the keys from {_quoted(key)} on"
+    if range_end == prefix_end(key):
+        return f"the prefix {_quoted(key)}"
+    return f"the keys from {_quoted(key)} up to {_quoted(range_end)}"
+
+
+def _quoted(key: bytes) -> str:
+    """A key in quotes, with escapes for control characters and for bytes that are not UTF-8."""
+
+    def shortened(text: AnyStr, gap: AnyStr) -> AnyStr:
+        half = _MAX_KEY_CHARACTERS // 2
+        return text if len(text) <= _MAX_KEY_CHARACTERS else text[:half] + gap + text[-half:]
+
+    try:
+        return repr(shortened(key.decode(), "..."))
+    except UnicodeDecodeError:
+        return repr(shortened(key, b"...")).removeprefix("b")

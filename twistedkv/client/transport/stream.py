@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError
 from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.client.transport.connection import GrpcClient
+from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.protocols.grpc.client import ClientStream, Metadata
@@ -40,6 +41,7 @@ class StreamingCall(Generic[Q, R]):
         self._method = method
         self._client = client
         self._has_answered = False
+        self._request: Q | None = None  # the latest
         self._error_of = error_of
         self._avoid_server = avoid_server
         self._unread: deque[R] = deque()
@@ -49,6 +51,7 @@ class StreamingCall(Generic[Q, R]):
 
     def send(self, request: Q) -> None:
         """Send a request."""
+        self._request = request
         self._call.send(request.SerializeToString())
 
     def half_close(self) -> None:
@@ -97,7 +100,7 @@ class StreamingCall(Generic[Q, R]):
         self._wake()
 
     def _on_end(self, code: int, text: str) -> None:
-        self._end = self._error_of(code, text) if code else StopAsyncIteration()
+        self._end = with_denied_keys(self._error_of(code, text), self._request) if code else StopAsyncIteration()
         self._wake()
 
     def _wake(self) -> None:

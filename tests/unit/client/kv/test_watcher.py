@@ -312,9 +312,9 @@ class ScriptedWatchTests(MemoryClusterCase):
 
     def test_a_refusal_is_the_last_response(self) -> None:
         """A watch that the server cancels ends with the response that says why."""
-        self.answer(1, created=True, canceled=True, cancel_reason="etcdserver: permission denied")
+        self.answer(1, created=True, canceled=True, cancel_reason="no such filter")
         self.successResultOf(self.reader.done)
-        self.assertIsInstance(cancel_error(self.reader.responses[-1]), PermissionDeniedError)
+        self.assertEqual(cancel_error(self.reader.responses[-1]).text, "no such filter")
 
     def test_expired_token(self) -> None:
         """A watch that is refused because of its token logs in again, and goes on."""

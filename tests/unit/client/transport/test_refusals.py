@@ -1,4 +1,7 @@
-"""Users with fewer permissions than an optional request needs are not refused again and again."""
+"""Users with fewer permissions than an optional request needs are not refused again and again.
+
+The error for a denied request names its keys.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,8 @@ from twistedkv.client import Client, Instance
 from twistedkv.client.discovery.statuses import STATUSES, maintenance_key
 from twistedkv.client.transport import refusals
 from twistedkv.errors import PermissionDeniedError
-from twistedkv.pb.methods import LEASE_LEASES
+from twistedkv.pb import rpc_pb2 as pb
+from twistedkv.pb.methods import LEASE_LEASES, RANGE_STREAM, TXN
 from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest
 
 
@@ -65,3 +69,63 @@ class RefusalTests(MemoryClusterCase):
         for what in "abac":
             remembered.add(what)
         self.assertEqual([what for what in "abc" if what in remembered], ["a", "c"])
+
+
+class DeniedKeyTests(MemoryClusterCase):
+    def setUp(self):
+        super().setUp()
+        self.member.add_user("ada")
+        self.cluster.require_login()
+        self.kv = Client.over(self.channel(user="ada", password="pw"))
+
+    def denial(self, call):
+        error = self.failureResultOf(self.begin(call), PermissionDeniedError).value
+        self.assertEqual((type(error), error.text), (PermissionDeniedError, "etcdserver: permission denied"))
+        return str(error)
+
+    def test_calls(self):
+        """Each kind of call names its key or prefix, and keeps etcd's text."""
+        kv = self.kv
+
+        async def scan():
+            return [pair async for pair in kv.scan("p/")]
+
+        async def stream():
+            call = await kv.channel.stream(RANGE_STREAM)
+            call.send(pb.RangeRequest(key=b"a", range_end=b"c"))
+            call.half_close()
+            await anext(call)
+
+        for begin, expected in (
+            (lambda: kv.get("a"), "read the key 'a'"),
+            (lambda: kv.put("a", "v"), "write the key 'a'"),
+            (lambda: kv.delete("a"), "write the key 'a'"),
+            (scan, "read the prefix 'p/'"),
+            (stream, "from 'a' up to 'c'"),
+            (kv.watch("w").__aenter__, "read the key 'w'"),
+            (kv.mirror("m/").__aenter__, "read the prefix 'm/'"),
+            (kv.lock("l").__aenter__, "the prefix 'l/'"),
+            (lambda: kv.services("web"), "read the prefix 'services/web/'"),
+            (kv.catalog().__aenter__, "read the prefix 'services/'"),
+            (kv.register(Instance("web", "10.0.0.5:80")).__aenter__, "write the prefix 'services/web/'"),
+        ):
+            self.assertIn(expected, self.denial(begin()))
+
+    def test_transaction(self):
+        """The keys of comparisons, of both branches and of nested transactions are listed, up to a limit."""
+        nested = pb.TxnRequest(failure=[{"request_put": {"key": b"c"}}])
+        request = pb.TxnRequest(
+            compare=[{"key": b"a"}], success=[{"request_range": {"key": b"b"}}], failure=[{"request_txn": nested}]
+        )
+        text = self.denial(self.kv.call(TXN, request))
+        for expected in ("read the key 'a'", "read the key 'b'", "write the key 'c'"):
+            self.assertIn(expected, text)
+        many = pb.TxnRequest(success=[{"request_put": {"key": b"%d" % number}} for number in range(100)])
+        self.assertIn("90 more", self.denial(self.kv.call(TXN, many)))
+
+    def test_awkward_keys(self):
+        """Binary keys and control characters are escaped, and long keys are shortened."""
+        self.assertIn(r"'\xff\n'", self.denial(self.kv.get(b"\xff\n")))
+        self.assertIn(r"'é\x1b'", self.denial(self.kv.get("é\x1b")))
+        text = self.denial(self.kv.get(f"start{'x' * 10_000}end"))
+        self.assertRegex(text, r"'startx{1,100}\.\.\.x{1,100}end'")

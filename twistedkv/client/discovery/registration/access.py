@@ -12,7 +12,9 @@ from twisted.logger import Logger
 
 from twistedkv.client.discovery.registration.state import RegistrationSpec
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.refusals import action_of
 from twistedkv.errors import PermissionDeniedError
+from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.deferreds import all_of
@@ -118,6 +120,13 @@ class RegistrationPermissions:
         except PermissionDeniedError:
             return False
         return True
+
+
+def registration_denied(specs: Iterable[RegistrationSpec]) -> PermissionDeniedError:
+    """The error for registrations that may not be written. It names the prefix of each service, and any other keys."""
+    ranges = (prefix_range(spec.key.rpartition(b"/")[0] + b"/") if spec.instance else (spec.key, b"") for spec in specs)
+    needed = (DeleteRangeRequest(key=start, range_end=end, prev_kv=True) for start, end in ranges)  # as for a probe
+    return PermissionDeniedError(action_of(*needed))
 
 
 def _log_changes(changed: Mapping[str, ServiceAccess]) -> None:

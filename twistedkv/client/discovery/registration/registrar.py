@@ -16,14 +16,14 @@ from twistedkv.client.awaitable import returns_deferred, runs_in_task
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess
+from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess, registration_denied
 from twistedkv.client.discovery.registration.state import RegistrationPhase, RegistrationSpec, RegistrationState
 from twistedkv.client.discovery.registration.watches import RegistrationWatches
 from twistedkv.client.discovery.registration.writer import RegistrationWriter, by_service
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.retry import is_outage
-from twistedkv.errors import Code, KVError, LeaseNotFoundError, PermissionDeniedError, QuotaExceededError, RPCError
+from twistedkv.errors import Code, KVError, LeaseNotFoundError, QuotaExceededError, RPCError
 from twistedkv.pb.keys import as_bytes
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 
@@ -65,7 +65,7 @@ class _Registrar(PersistentTask):
                 if await permissions.may_register(specs):
                     return
             if self._specs:
-                raise PermissionDeniedError
+                raise registration_denied(self._specs)
         except KVError as error:
             if self._ends_with(error):
                 raise

@@ -10,7 +10,7 @@ from typing import Final
 from twisted.internet.defer import Deferred, DeferredLock
 
 from twistedkv.client.concurrency.lease import Lease
-from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess
+from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess, registration_denied
 from twistedkv.client.discovery.registration.state import RegistrationPhase, RegistrationSpec, RegistrationState
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import (
@@ -105,7 +105,7 @@ class RegistrationWriter:
                 await self._write(batch)
             self._forget_unused()
         if self.states and all(self._access(state) is ServiceAccess.NONE for state in self.states.values()):
-            raise PermissionDeniedError
+            raise registration_denied(state.spec for state in self.states.values())
 
     async def revoke(self) -> None:
         """Delete all keys that have one of our leases."""
