@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred, DeferredQueue, TimeoutError, fail, succeed
@@ -231,6 +232,14 @@ class ServerLink:
         return connect(channel.reactor, self.endpoint, channel.context, channel.write_batch, channel.connect_timeout_s)
 
 
+@dataclass(frozen=True, slots=True)
+class _Outcome:
+    """The end of an attempt to connect. Not a tuple: ``anext(…, default)`` fails if an awaited Deferred yields one."""
+
+    link: ServerLink
+    result: GrpcClient | Failure
+
+
 class LinkSelector:
     """Chooses the server for a channel's calls.
 
@@ -284,14 +293,14 @@ class LinkSelector:
         queued = [link for link in (*self.links[at:], *self.links[:at]) if link not in tried]
         if not queued:
             return None
-        outcomes: DeferredQueue[tuple[ServerLink, GrpcClient | Failure] | None] = DeferredQueue()
+        outcomes: DeferredQueue[_Outcome | None] = DeferredQueue()
         waiting: list[Deferred[None]] = []
 
         def start_next() -> None:
             link = queued.pop(0)
             if link is not self.current:
                 link.doubt()
-            waiting.append(link.connected().addBoth(lambda result: outcomes.put((link, result))))
+            waiting.append(link.connected().addBoth(lambda result: outcomes.put(_Outcome(link, result))))
 
         def start_all() -> None:
             while queued:
@@ -308,7 +317,7 @@ class LinkSelector:
                 if outcome is None:
                     self._is_urgent = True
                     break
-                link, result = outcome
+                link, result = outcome.link, outcome.result
                 if not isinstance(result, Failure):
                     self._is_urgent = False
                     if link in self.links:  # auto-sync may have removed it meanwhile
