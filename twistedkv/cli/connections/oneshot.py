@@ -11,6 +11,7 @@ import time
 from types import TracebackType
 
 from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.errors import Code, RPCError, error_of
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.protocols.grpc.client import GrpcClientConnection, Metadata
@@ -45,24 +46,27 @@ class BlockingConnection:
         timeout_s: for each step of connecting.
 
     Raises:
-        OSError: the connection or the TLS handshake failed.
+        OSError: the connection or the TLS handshake failed, or the server does not respond.
     """
 
     def __init__(self, endpoint: Endpoint, context: ssl.SSLContext | None, timeout_s: float) -> None:
         self._socket = open_socket(endpoint, context, timeout_s)
         self._grpc = GrpcClientConnection(endpoint.authority, "https" if endpoint.secure else "http")
         self._grpc.start()
+        try:
+            while not self._grpc.has_settings:  # the kernel also accepts connections for a process that hangs
+                if self._grpc.closing:
+                    raise ConnectionError("the server closed the connection")
+                self._exchange(timeout_s)
+        except OSError:
+            self._socket.close()
+            raise
 
     def __enter__(self) -> BlockingConnection:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         self._socket.close()
-
-    @property
-    def has_answered(self) -> bool:
-        """Whether the server has sent anything. If not, it has not processed a call either."""
-        return self._grpc.has_settings
 
     def unary(self, method: Method[Q, R], request: Q, timeout_s: float, metadata: Metadata = ()) -> R:
         """Make a call and return the response.
@@ -84,7 +88,7 @@ class BlockingConnection:
                 self._grpc.lost()  # ends the call
         code, text, reply = replies[0]
         if code:
-            raise error_of(Code(code), text)
+            raise with_denied_keys(error_of(Code(code), text), request)
         return method.decode(reply)
 
     def _exchange(self, timeout_s: float) -> None:

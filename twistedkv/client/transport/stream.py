@@ -7,9 +7,10 @@ from collections.abc import Callable
 from typing import Final, Generic
 
 from google.protobuf.message import DecodeError
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.client.transport.connection import GrpcClient
+from twistedkv.client.transport.refusals import with_denied_keys
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.protocols.grpc.client import ClientStream, Metadata
@@ -38,6 +39,9 @@ class StreamingCall(Generic[Q, R]):
         avoid_server: Callable[[], None],
     ) -> None:
         self._method = method
+        self._client = client
+        self._has_answered = False
+        self._request: Q | None = None  # the latest
         self._error_of = error_of
         self._avoid_server = avoid_server
         self._unread: deque[R] = deque()
@@ -47,6 +51,7 @@ class StreamingCall(Generic[Q, R]):
 
     def send(self, request: Q) -> None:
         """Send a request."""
+        self._request = request
         self._call.send(request.SerializeToString())
 
     def half_close(self) -> None:
@@ -72,6 +77,10 @@ class StreamingCall(Generic[Q, R]):
             self._waiting = Deferred()
             try:
                 await self._waiting
+            except CancelledError:
+                if not self._has_answered:  # the caller's own timeout may be the only sign that the server is dead
+                    self._client.doubt()
+                raise
             finally:
                 self._waiting = None
         message = self._unread.popleft()
@@ -80,6 +89,7 @@ class StreamingCall(Generic[Q, R]):
         return message
 
     def _on_message(self, message: bytes) -> None:
+        self._has_answered = True
         try:
             self._unread.append(self._method.response.FromString(message))
         except DecodeError:
@@ -90,7 +100,7 @@ class StreamingCall(Generic[Q, R]):
         self._wake()
 
     def _on_end(self, code: int, text: str) -> None:
-        self._end = self._error_of(code, text) if code else StopAsyncIteration()
+        self._end = with_denied_keys(self._error_of(code, text), self._request) if code else StopAsyncIteration()
         self._wake()
 
     def _wake(self) -> None:
