@@ -52,7 +52,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
 
 help: ## List the targets.
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | awk -F '\t' '{ printf "  make %-16s %s\n", $$1, $$2 }'
+	@awk -F ':.*## ' '/^[a-z-]*:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' Makefile
 
 serve: .venv/.client ## Start one member on https://127.0.0.1:2379, with data and certificates in ./data.
 	@$(PY) -c 'from twisted.scripts.twistd import run; run()' --nodaemon twistedkv --data-dir=data
@@ -67,6 +67,7 @@ check: .venv/.dev .venv/.protoc ## Check style, types and generated files.
 	$(PY) -m ruff format --check .
 	$(PY) -m ruff check .
 	$(PY) -m mypy
+	$(PY) -m mypy --platform=darwin --cache-dir=.mypy_cache/darwin
 	$(PY) -m tools.compiling check
 	$(PROTOC_PY) tools/protobuf.py --check
 	$(PY) -m tools.configuration | diff -u docs/configuration.md -

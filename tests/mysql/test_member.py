@@ -9,6 +9,7 @@ from tests.support.etcdfiles import buckets, saved
 from tests.support.load.crash import FAST_ELECTION, CrashTest
 from tests.support.mysql import new_database
 from tests.support.servers.case import ServerCase
+from tests.support.servers.laptop import LaptopCase
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.storagecommands import StorageCase
 from twistedkv.cli.main import main
@@ -23,6 +24,13 @@ class MemberTests(ServerCase):
         crash_test = CrashTest(*self.start(TwistedkvProcess, options=options), Random(1))
         crash_test.round(0)
         self.assertGreaterEqual(crash_test.auditor.acknowledged, 20)
+
+
+class MacOSTests(LaptopCase):
+    def test_member(self) -> None:
+        """The driver works without Linux's options for TCP."""
+        self.serve(f"--storage={new_database()}")
+        self.assertEqual(self.tkv("put", "key", "value"), "OK\n")
 
 
 class CommandTests(StorageCase):

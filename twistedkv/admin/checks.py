@@ -436,7 +436,8 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
         if not every_s:
             continue
         newest_s = member.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0)
-        age_s = facts.now.timestamp() - (newest_s or member.metrics.get("process_start_time_seconds", 0))
+        now_s = facts.now.timestamp()
+        age_s = now_s - (newest_s or member.metrics.get("process_start_time_seconds", now_s))  # macOS lacks that metric
         if age_s > _MAX_BACKUP_INTERVALS * every_s:
             found = f"is {age_text(age_s)} old" if newest_s else "does not exist"
             text = f"the newest automatic backup of {member.name} {found}; --backup-every is {age_text(every_s)}"

@@ -26,6 +26,7 @@ from time import monotonic
 from types import FrameType
 from typing import Final, NamedTuple
 
+from twistedkv.agent.supervisor.processtree import command_line
 from twistedkv.app.data.directory import LOCK_NAME
 from twistedkv.app.hints import any_client, tkv
 from twistedkv.app.pki.files.directory import CertificateFiles
@@ -38,7 +39,7 @@ NAMES: Final = ("m1", "m2", "m3")
 PORTS: Final = ((2379, 2380), (22379, 22380), (32379, 32380))  # for clients and for peers; as in etcd's Procfile
 START_TIMEOUT_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 20.0
-INTERVAL_S: Final = 0.1  # between health checks during the start
+INTERVAL_S: Final = 0.1  # between checks of the members
 
 _PORT_ADVICE: Final = "\nStop the server that uses this port, for example `make serve`, or use --port and --directory."
 _TWISTD: Final = "from twisted.scripts.twistd import run; run()"
@@ -252,10 +253,7 @@ class LocalCluster:
     def _watch(self) -> None:
         """Report members that end, until a signal stops the cluster."""
         while True:
-            try:
-                os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOWAIT)
-            except ChildProcessError:  # no child processes are left, but the user may have restarted members
-                signal.pause()
+            select.select([], [], [], INTERVAL_S)  # on macOS, Python has os.waitid only from 3.13 on
             for member in self.members:
                 if self._has_ended(member):
                     how = _exit_reason(self._processes.pop(member.name).returncode)
@@ -334,10 +332,7 @@ def _end_other(pid: int, word: str) -> bool:
 
 def _has_argument(pid: int, word: str) -> bool:
     """Whether a process runs, and its command line contains ``word``."""
-    try:
-        return os.fsencode(word) in Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError:
-        return False
+    return os.fsencode(word) in command_line(pid)
 
 
 def _exit_reason(status: int) -> str:

@@ -28,6 +28,8 @@ _SERVICES: Final = "Services and settings"
 _BACKUP: Final = "Backup and migration"
 _SETUP: Final = "Setup and help"
 
+_OF_SYSTEM: Final = ("fcntl", "resource", "os", "select", "signal", "socket", "time")  # Windows lacks all or part
+
 COMMANDS: Final = {
     "put": LazyCommand("kv.keys:put", "Put a key.", _KEYS),
     "get": LazyCommand("kv.keys:get", "Get a key or a range of keys.", _KEYS),
@@ -167,7 +169,7 @@ def run(arguments: Sequence[str] | None = None) -> None:
     except SignalError as error:
         _end_by(error.number)
     except BrokenPipeError:  # whatever read our output has exited
-        _end_by(signal.SIGPIPE)
+        _end_by(getattr(signal, "SIGPIPE", signal.SIGTERM))  # Windows lacks SIGPIPE
     except (CommandError, KVError, click.ClickException, OSError) as error:
         if chosen.debug:
             import traceback  # seldom needed
@@ -182,6 +184,12 @@ def run(arguments: Sequence[str] | None = None) -> None:
         if isinstance(error.__context__, KeyboardInterrupt):  # click replaces it when a question is interrupted
             _end_by(signal.SIGINT)
         status = ExitStatus.INTERRUPTED
+    except (ModuleNotFoundError, AttributeError) as error:
+        lacking = getattr(getattr(error, "obj", None), "__name__", error.name)  # the module
+        if sys.platform != "win32" or lacking not in _OF_SYSTEM:
+            raise
+        click.echo(f"Error: this command does not work on Windows ({error}); run it in WSL, or on Linux", err=True)
+        status = ExitStatus.ERROR
     sys.exit(int(status))
 
 

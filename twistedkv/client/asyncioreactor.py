@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio.proactor_events import BaseProactorEventLoop
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from functools import partial
 from threading import Thread
-from typing import Any, cast
+from typing import Any, Final, cast
 
 from twisted.internet.asyncioreactor import AsyncioSelectorReactor
 from twisted.logger import ILogObserver, LogEvent, STDLibLogObserver, globalLogPublisher
@@ -17,6 +18,13 @@ from twistedkv.client.awaitable import HOME_LOOPS, loop_without_reactor, returns
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.clock import steady_seconds
 from twistedkv.scheduling.reactor import Reactor
+
+_NEEDS_SELECTOR: Final = (
+    "Client cannot run on ProactorEventLoop, the default event loop on Windows. Start the program with "
+    "asyncio.run(main(), loop_factory=asyncio.SelectorEventLoop). On Python 3.11, call "
+    "asyncio.set_event_loop_policy(asyncio.WindowsSelectorEventLoopPolicy()) before asyncio.run(main()). "
+    "BlockingClient works with any loop."
+)
 
 _to_logging = STDLibLogObserver("twistedkv.client")
 
@@ -29,13 +37,20 @@ def _log_client(event: LogEvent) -> None:
 
 
 class LoopReactor(AsyncioSelectorReactor):
-    """A reactor on the current asyncio loop, from its creation until :meth:`close`. It never stops that loop."""
+    """A reactor on the current asyncio loop, from its creation until :meth:`close`. It never stops that loop.
+
+    Raises:
+        RuntimeError: the loop is a ``ProactorEventLoop``, which cannot wait for a socket to become readable.
+    """
 
     _registerAsIOThread = False  # of twisted.python.threadable: another reactor may be the one of the process
     seconds = staticmethod(steady_seconds)
 
     def __init__(self) -> None:
-        super().__init__(asyncio.get_running_loop())
+        loop = asyncio.get_running_loop()
+        if isinstance(loop, BaseProactorEventLoop):
+            raise RuntimeError(_NEEDS_SELECTOR)
+        super().__init__(loop)
         globalLogPublisher.addObserver(_log_client)
         # Otherwise a thread that has resolved a host name keeps a program from ending, unless it closes its client.
         self.getThreadPool().threadFactory = partial(Thread, daemon=True)  # type: ignore[assignment]

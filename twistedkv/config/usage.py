@@ -46,6 +46,9 @@ class MemberOptions(usage.Options):
             self.opt_help()
         if not _VERSION.isdisjoint(arguments):
             self.opt_version()
+        if sys.platform == "win32":
+            sys.stderr.write("twistedkv: the server does not run on Windows; run it in WSL, or on Linux\n")
+            raise SystemExit(USAGE_STATUS)
         try:
             self.config = load_config(parse_flags(KNOWN, arguments), os.environ)
         except ConfigError as error:

@@ -6,6 +6,7 @@ import errno
 import os
 import stat
 import struct
+import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -70,10 +71,12 @@ class FilePermissions:
         nothing. It takes no name, because if root does this in a user's directory, that user could put a link there.
         """
         file.flush()  # a later write would clear the bits for setuid and setgid
+        if not hasattr(os, "fchown"):  # on Windows, a new file gets the permissions of its directory
+            return
         descriptor, mode = file.fileno(), self.mode
         inherited = _attributes(descriptor)
-        if _ACL in inherited:  # from the directory; the mode would bring its entries into force
-            os.removexattr(descriptor, _ACL)
+        if sys.platform == "linux" and _ACL in inherited:
+            os.removexattr(descriptor, _ACL)  # it is from the directory; the mode would bring its entries into force
         has_group = self.group is not None and _change_owner(descriptor, -1, self.group)
         lost = [
             name
@@ -114,7 +117,7 @@ def _known_id(number: int, kind: str) -> int | None:
 
 
 def _attributes(file: Path | int) -> dict[str, bytes]:
-    if not hasattr(os, "listxattr"):  # only Linux has it
+    if sys.platform != "linux" or not hasattr(os, "listxattr"):
         return {}
     try:
         return {name: os.getxattr(file, name) for name in os.listxattr(file) if name not in _OF_CONTENT}
@@ -125,6 +128,8 @@ def _attributes(file: Path | int) -> dict[str, bytes]:
 
 
 def _set_attribute(descriptor: int, name: str, value: bytes) -> bool:
+    if sys.platform != "linux":
+        return False
     try:
         os.setxattr(descriptor, name, value)
     except OSError as error:

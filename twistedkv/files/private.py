@@ -1,4 +1,7 @@
-"""Files and directories that only their owner can access, whatever the umask and the parent directory's mode."""
+"""Files and directories that only their owner can access, whatever the umask and the parent directory's mode.
+
+Windows has no such modes. There, new files get the permissions of their directory.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +36,8 @@ def make_directory(path: Path) -> None:
 
 def sync_directory(path: Path, sync: Callable[[int], None] | None = None) -> None:
     """Return when the directory's entries are durable. ``sync`` replaces ``os.fsync``."""
+    if not hasattr(os, "O_DIRECTORY"):  # Windows cannot open a directory
+        return
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         (sync or os.fsync)(descriptor)
@@ -89,10 +94,10 @@ def replace_file(path: Path, content: bytes, mode: int = 0o600, access: FilePerm
     temporary.unlink(missing_ok=True)  # left by a crash
     with replacing(path, temporary) as file:
         file.write(content)
-        if access is None:
-            os.fchmod(file.fileno(), mode)
-        else:
+        if access is not None:
             access.give_to(file)
+        elif hasattr(os, "fchmod"):
+            os.fchmod(file.fileno(), mode)
 
 
 def overwrite_file(path: Path, content: bytes, mode: int | None = None) -> None:
@@ -100,7 +105,8 @@ def overwrite_file(path: Path, content: bytes, mode: int | None = None) -> None:
 
     The file is cut only afterwards, so a reader never finds it empty, and the old content always fits again.
     """
-    descriptor = os.open(path, os.O_WRONLY | os.O_NOFOLLOW)  # root must not follow a link that a user has put here
+    # Root must not follow a link that a user has put here. Windows lacks the flag.
+    descriptor = os.open(path, os.O_WRONLY | getattr(os, "O_NOFOLLOW", 0))
     try:
         with open(descriptor, "wb") as file:
             before = stat.S_IMODE(os.fstat(descriptor).st_mode)

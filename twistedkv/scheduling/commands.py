@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from threading import Event
@@ -24,7 +25,7 @@ class AwaitedChildren:
         self._children: dict[int, subprocess.Popen[bytes]] = {}
         self._starts: set[object] = set()
 
-    def start(self, arguments: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
+    def start(self, arguments: str | Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
         """Start a child with the options of ``Popen``. Call :meth:`forget` after waiting for it."""
         start = object()
         self._starts.add(start)
@@ -63,7 +64,7 @@ AWAITED: Final = AwaitedChildren()  # one for the process, like its children
 
 
 def run_command(
-    arguments: Sequence[str],
+    arguments: str | Sequence[str],
     *,
     timeout_s: float,
     interrupted: Event | None = None,
@@ -73,6 +74,7 @@ def run_command(
     """Run a command without input and without a terminal, and block until it has ended.
 
     Args:
+        arguments: a string is run by the system's shell.
         interrupted: another thread may set it to end the command.
         keeps_output: return its standard output. That also waits for the programs that it has passed the output to.
         output_to: a descriptor for its errors, and for its standard output unless that is kept.
@@ -85,6 +87,7 @@ def run_command(
     end_s = monotonic() + timeout_s
     with _awaited(
         arguments,
+        shell=isinstance(arguments, str),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE if keeps_output else output_to,
         stderr=output_to,
@@ -94,13 +97,22 @@ def run_command(
             with suppress(subprocess.TimeoutExpired):
                 output, _ = process.communicate(timeout=min(_CHECK_S, end_s - monotonic()))
                 return subprocess.CompletedProcess(arguments, process.returncode, output or b"")
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
+        _kill_with_children(process)
     raise subprocess.TimeoutExpired("the command", timeout_s)  # the arguments may be secret
 
 
+def _kill_with_children(process: subprocess.Popen[bytes]) -> None:
+    if sys.platform == "win32":
+        with suppress(OSError):
+            subprocess.run(["taskkill", "/F", "/T", "/PID", str(process.pid)], capture_output=True, check=False)
+        process.kill()  # in case taskkill has failed
+    else:
+        with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for a group of zombies
+            os.killpg(process.pid, signal.SIGKILL)
+
+
 @contextmanager
-def _awaited(arguments: Sequence[str], **options: Any) -> Iterator[subprocess.Popen[bytes]]:
+def _awaited(arguments: str | Sequence[str], **options: Any) -> Iterator[subprocess.Popen[bytes]]:
     process = AWAITED.start(arguments, **options)
     try:
         with process:

@@ -187,12 +187,16 @@ def _stat(pid: int) -> list[bytes]:
 
 
 def _is_witness(pid: int) -> bool:
-    beginning = f"sh -c : {WITNESS_NAME}".encode()
+    return command_line(pid).startswith(f"sh -c : {WITNESS_NAME}".encode())
+
+
+def command_line(pid: int) -> bytes:
+    """The arguments of a process, separated by spaces; empty if there is no such process."""
     if sys.platform != "linux":
-        return _output_of(["/bin/ps", "-o", "command=", "-p", str(pid)]).startswith(beginning)
+        return _output_of(["/bin/ps", "-ww", "-o", "command=", "-p", str(pid)])
     with suppress(OSError):
-        return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").startswith(beginning)
-    return False
+        return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ")
+    return b""
 
 
 def _output_of(command: list[str]) -> bytes:

@@ -6,6 +6,7 @@ import os
 import secrets
 import socket
 import struct
+import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -65,7 +66,7 @@ class ReadinessListener:
 
     def listen(self) -> None:
         """Open the socket."""
-        if not hasattr(socket, "SO_PASSCRED"):
+        if sys.platform != "linux" or not hasattr(socket, "SO_PASSCRED"):
             return
         name = f"tkv-run-{secrets.token_hex(8)}"
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
@@ -95,6 +96,8 @@ class ReadinessListener:
         self.close()
 
     def doRead(self) -> None:
+        if sys.platform != "linux":  # tells mypy that SCM_CREDENTIALS exists below
+            return
         assert self._socket is not None
         try:
             # There is no room for file descriptors, so the kernel closes them. `systemd-notify` waits for that.

@@ -48,6 +48,8 @@ class _Reaper:
         self._is_stopped = False
 
     def reap(self) -> None:
+        if sys.platform != "linux":  # tells mypy that os.waitid exists below
+            return
         self._cancel_retry()
         with suppress(ChildProcessError):  # there are no children
             while not self._is_stopped:

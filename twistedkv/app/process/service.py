@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final, cast
 
@@ -23,6 +24,7 @@ from twistedkv.app.process.startup import HALTED_STATUS, REMOVED_STATUS, START_F
 from twistedkv.app.process.systemd import ServiceManager
 from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.app.service import MemberService, assemble_member, explain, use_monotonic_time
+from twistedkv.client.config.certificates import recording
 from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError
 from twistedkv.scheduling.reactor import Reactor
@@ -134,6 +136,25 @@ class _Tuning(Service):
         self._garbage.stop()
 
 
+class _CertificateRecords(Service):
+    """Lets the clients on this machine find the member's certificates, on systems without /proc."""
+
+    def __init__(self, config: Config) -> None:
+        self._config = config
+        self._records = ExitStack()
+
+    def startService(self) -> None:
+        super().startService()
+        config = self._config
+        named = (config.cert_file, config.key_file, config.trusted_ca_file)
+        for port in {url.port for url in config.listen_client_urls if url.secure and url.port}:
+            self._records.enter_context(recording(port, named, config.own_certificates_directory.absolute()))
+
+    def stopService(self) -> None:
+        super().stopService()
+        self._records.close()
+
+
 def make_service(config: Config, reactor: object, log: ProcessLog | None = None, *, daemon: bool = False) -> IService:
     """Create the top-level service of a process that runs one member.
 
@@ -150,4 +171,5 @@ def make_service(config: Config, reactor: object, log: ProcessLog | None = None,
     member = MemberService(config, reactor, assemble)
     process = MemberProcess(member, cast(Reactor, reactor), launch, log)
     _Tuning(member, garbage, turns, BusyPoller(reactor, config.busy_poll_s)).setServiceParent(process)
+    _CertificateRecords(config).setServiceParent(process)
     return process

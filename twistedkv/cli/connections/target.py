@@ -72,7 +72,7 @@ def _prompt_for_password() -> str:
         if not sys.stdin.isatty():
             try:
                 os.close(os.open(os.ctermid(), os.O_RDWR))  # there is a terminal, but standard input is redirected
-            except OSError:
+            except (OSError, AttributeError):  # Windows lacks os.ctermid
                 return os.fsdecode(sys.stdin.buffer.readline().rstrip(b"\r\n"))
         password: str = click.prompt("Password", hide_input=True, err=True)
         return password

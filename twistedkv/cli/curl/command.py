@@ -9,6 +9,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 from base64 import b64encode
 from collections.abc import Sequence
@@ -130,13 +131,13 @@ def _login_options(operation: CurlOperation, target: CommandTarget, endpoint: En
     if not authorization:
         return []
     descriptor = _nameless_file()
-    os.write(descriptor, os.fsencode(f"Authorization: {authorization}\n"))
+    os.pwrite(descriptor, os.fsencode(f"Authorization: {authorization}\n"), 0)  # on macOS, curl shares our position
     return ["--header", f"@/dev/fd/{descriptor}"]  # curl 7.68 would apply a --config to the first operation
 
 
 def _nameless_file() -> int:
     """A descriptor that curl inherits. Python lacks ``memfd_create`` if it was built for an old glibc, as by conda."""
-    if hasattr(os, "memfd_create"):
+    if sys.platform == "linux" and hasattr(os, "memfd_create"):
         return os.memfd_create("authorization", flags=0)
     with tempfile.TemporaryFile() as file:
         descriptor = os.dup(file.fileno())

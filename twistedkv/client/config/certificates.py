@@ -1,15 +1,20 @@
 """Finds the certificates of a member that runs on this machine, so that its administrator need not specify them.
 
-This works only on Linux, and only for members of the same user, unless the user is root.
+On Linux, /proc shows the members of the same user, or all members to root. On macOS, which has no /proc, a member
+records the paths of its certificates in its user's home directory, in a file that it keeps locked while it runs.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import sys
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
+
+from twistedkv.client.config.profiles import profiles_file
 
 _PROC: Final = Path("/proc")
 _LISTENS: Final = "0A"  # TCP_LISTEN, in the fourth column of /proc/net/tcp
@@ -26,6 +31,8 @@ def certificates_for(port: int) -> Found | None:
     They are the client certificates that a member of twistedkv has created, or those that the member itself uses.
     Configuration files are not searched.
     """
+    if not _has_proc():
+        return _recorded(port)
     listeners = set(_listeners(port))
     for pid in _lock_holders():
         with suppress(OSError, ValueError):  # the process has ended, or belongs to another user
@@ -37,22 +44,77 @@ def certificates_for(port: int) -> Found | None:
                 listened, advertised = _option_values(home, _URLS)
                 if not uses_tls(port, listened, "" if any(named) else advertised):
                     return None
-                usable = (files for files in _candidates(home, opened, named) if all(map(_is_readable, files)))
-                return next(usable, None)
+                return _first_readable(_candidates(home, opened, named))
     return None
+
+
+@contextmanager
+def recording(port: int, named: Sequence[str], own_directory: Path) -> Iterator[None]:
+    """Let :func:`certificates_for` find this process's certificates without /proc, until the end of the block.
+
+    Args:
+        named: the member's options --cert-file, --key-file and --trusted-ca-file.
+        own_directory: where the member creates certificates if those options are not set.
+    """
+    with ExitStack() as stack:
+        if not _has_proc():
+            with suppress(OSError, RuntimeError):  # there is no writable home directory
+                path = _record_file(port)
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                file = stack.enter_context(path.open("a"))
+                if _try_lock(file, is_shared=False):  # otherwise another member has the port
+                    file.truncate(0)
+                    files = _named_candidates(os.getcwd(), named) if any(named) else [_client_files(own_directory)]
+                    json.dump(files, file)
+                    file.flush()
+        yield
+
+
+def _recorded(port: int) -> Found | None:
+    with suppress(ImportError, OSError, RuntimeError, ValueError), _record_file(port).open() as file:
+        if not _try_lock(file, is_shared=True):  # otherwise the member has ended, and another server may have the port
+            return _first_readable((authority, certificate, key) for authority, certificate, key in json.load(file))
+    return None
+
+
+def _record_file(port: int) -> Path:
+    return profiles_file().parent / "local" / f"{port}.json"
+
+
+def _try_lock(file: IO[str], is_shared: bool) -> bool:
+    import fcntl  # Windows lacks it
+
+    try:
+        fcntl.flock(file, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _has_proc() -> bool:
+    return sys.platform == "linux" and os.access(_PROC / "locks", os.R_OK)
+
+
+def _first_readable(candidates: Iterable[Found]) -> Found | None:
+    return next((files for files in candidates if all(map(_is_readable, files))), None)
 
 
 def _candidates(home: Path, opened: Iterable[str], named: Sequence[str]) -> Iterator[Found]:
     """The files that may be a client's certificates, best first. ``named`` are the member's options."""
-    if all(named):
-        directory = os.readlink(home / "cwd")
-        certificate, key, authority = (os.path.join(directory, path) for path in named)
-        yield _client_files(Path(certificate).parent)  # made by tkv certs
-        yield authority, certificate, key
-    elif not any(named):
+    if any(named):
+        yield from _named_candidates(os.readlink(home / "cwd"), named)
+    else:
         for link in opened:
             if link.endswith("/lock"):  # in the data directory of a member of twistedkv
                 yield _client_files(Path(link).parent / "pki")
+
+
+def _named_candidates(directory: str, named: Sequence[str]) -> list[Found]:
+    """The candidates for a member that runs in ``directory``, and has options for its certificates."""
+    if not all(named):
+        return []
+    certificate, key, authority = (os.path.join(directory, path) for path in named)
+    return [_client_files(Path(certificate).parent), (authority, certificate, key)]  # the first are made by tkv certs
 
 
 def _client_files(directory: Path) -> Found:

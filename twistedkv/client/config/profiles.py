@@ -6,6 +6,7 @@ import json
 import os
 import shlex
 import stat
+import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
 from hashlib import sha256
@@ -86,7 +87,7 @@ def load_profiles() -> ProfileStore:
     try:
         with open(path, "rb") as file:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
-            if mode & 0o077:
+            if mode & 0o077 and sys.platform != "win32":  # Windows reports 0o666, whatever the permissions
                 raise SetupError(
                     f"other users can read the passwords in {path}; run `chmod 600 {shlex.quote(str(path))}`", "file"
                 )

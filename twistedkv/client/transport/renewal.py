@@ -212,10 +212,10 @@ def _locked_directory(directory: Path) -> Iterator[None]:
 
 
 def _lock(descriptor: int) -> None:
-    """Lock a file until it is closed, if its file system has locks."""
-    import fcntl
+    """Lock a file until it is closed, if its file system has locks. Does nothing on Windows."""
+    with suppress(ImportError, OSError):
+        import fcntl
 
-    with suppress(OSError):
         fcntl.flock(descriptor, fcntl.LOCK_EX)
 
 

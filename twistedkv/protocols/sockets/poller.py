@@ -19,6 +19,7 @@ meanwhile.
 from __future__ import annotations
 
 import select
+import sys
 from collections import deque
 from time import perf_counter
 from typing import Any, Final, Protocol
@@ -37,7 +38,7 @@ GROUP: Final = 16  # connections read together; their data is in memory at the s
 DELIVERED_BYTES: Final = 16 << 10  # at a time; that can be several hundred requests
 SHARED_DELIVERED_BYTES: Final = 4 << 10  # the same while several clients use the member
 MAX_HELD_S: Final = 0.001  # how long a response may wait while other connections are served
-SUPPORTED: Final = hasattr(select, "epoll")  # only on Linux; elsewhere the reactor reads the connections
+SUPPORTED: Final = sys.platform == "linux" and hasattr(select, "epoll")  # elsewhere the reactor reads the connections
 
 _log = Logger()
 
@@ -88,6 +89,8 @@ class Poller:
         Raises:
             OSError: the kernel refuses the descriptor; nothing has changed.
         """
+        if sys.platform != "linux":
+            raise OSError("only Linux has epoll")
         if descriptor in self._connections:
             return
         if self._epoll is None:

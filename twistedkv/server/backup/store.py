@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO, Final, Protocol
 
 from twistedkv.files.private import opener, sync_directory
+from twistedkv.storage.wal.disk import drop_cache
 
 PART_BYTES: Final = 1 << 20  # written and synced at once; meanwhile, a sync of the log on the same disk has to wait
 INCOMPLETE: Final = ".part"  # ends the name of a file until it is verified
@@ -149,9 +150,9 @@ def _write_durably(path: Path, parts: Iterable[bytes]) -> bytes:
             digest.update(part)
             file.write(part)
             file.flush()
-            os.fdatasync(file.fileno())
-        with suppress(OSError):  # it is only advice
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # or the caller would verify the cache
+            getattr(os, "fdatasync", os.fsync)(file.fileno())
+    with suppress(OSError):  # it is only advice
+        drop_cache(path)  # or the caller would verify the cache
     return digest.digest()
 
 

@@ -364,7 +364,8 @@ class Metrics:
         yield self._collect_requests()
         yield from self._collect_calls()
         yield from self._collect_checks()
-        yield single("os_fd_used", "gauge", "Open file descriptors.", len(os.listdir("/proc/self/fd")))
+        if os.path.isdir("/dev/fd"):  # on Linux, it is a link into /proc, which may not be mounted
+            yield single("os_fd_used", "gauge", "Open file descriptors.", len(os.listdir("/dev/fd")))
         memory = resource.getrlimit(resource.RLIMIT_AS)[0]
         most = 2.0**64 if memory == resource.RLIM_INFINITY else memory
         yield single("process_virtual_memory_max_bytes", "gauge", "Maximum virtual memory in bytes.", most)

@@ -23,8 +23,8 @@ from twistedkv.storage.sql.remote import liveness
 from twistedkv.storage.sql.remote.liveness import LivenessMonitor, SessionStatus, traffic_of
 
 CONNECT_S = 3  # for each server in the URL
-# Detect a dead connection after about 10 s.
-_KEEPALIVE = {socket.TCP_KEEPIDLE: 4, socket.TCP_KEEPINTVL: 2, socket.TCP_KEEPCNT: 3, socket.TCP_USER_TIMEOUT: 10_000}
+# Detect a dead connection after about 10 s. macOS has TCP_KEEPALIVE in place of TCP_KEEPIDLE, and no TCP_USER_TIMEOUT.
+_KEEPALIVE = {"TCP_KEEPIDLE": 4, "TCP_KEEPALIVE": 4, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 3, "TCP_USER_TIMEOUT": 10_000}
 _SERVER_LOST = 2013
 _NO_ANSWER = (2003, 2006, _SERVER_LOST)  # the driver's own errors; with any other, the server has answered
 _NOT_READY = 1047  # a Galera node without a quorum
@@ -87,7 +87,8 @@ class MySQLSession(PreparingConnection):
         self.watch.start(self, str(self._server) if self._server.port else self._server.host, fresh_password)
         if not self.unix_socket:
             for option, value in _KEEPALIVE.items():
-                self._sock.setsockopt(socket.IPPROTO_TCP, option, value)
+                if hasattr(socket, option):
+                    self._sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
     def _process_auth(self, plugin_name: bytes, *arguments: Any) -> Any:
         # Logins with a cloud's token or with PAM send the password as it is, and PyMySQL does so even without TLS.

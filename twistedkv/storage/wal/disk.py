@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -52,7 +53,7 @@ def drop_cache(path: Path) -> None:
     After a failed sync, Linux keeps the pages in its cache and regards them as written. A restarted member would build
     on data that disappears later. Ignores a file that is missing or may not be read.
     """
-    if hasattr(os, "posix_fadvise"):
+    if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
         with suppress(FileNotFoundError, PermissionError), path.open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 

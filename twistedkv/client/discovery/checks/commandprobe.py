@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import atexit
 import os
+import sys
+from tempfile import TemporaryFile
 from threading import Event
 from typing import Any, Final
 
@@ -46,6 +48,7 @@ class CommandProbe:
             status = await within(reactor, timeout_s, execution.status)
             execution.doRead()
         except NoAnswerError as error:
+            execution.doRead()
             error.args = (self._sanitizer.of(str(error), execution.output),)
             raise
         finally:
@@ -70,6 +73,8 @@ def _summary(status: int) -> str:
 class _Execution(FileDescriptor):
     """A command that a thread waits for, and the pipe from which the reactor reads its output and its errors.
 
+    On Windows, the reactor cannot wait for a pipe. So the output goes to a temporary file, which is read at the end.
+
     Attributes:
         status: fires with the exit status. The pipe stays open after that if a child is left in the background.
         ended: set when the command has ended and the thread has closed its end of the pipe.
@@ -82,8 +87,12 @@ class _Execution(FileDescriptor):
         self.ended = Event()
         self._command = command
         self._max_output_bytes = max_output_bytes
-        self._reader, self._writer = os.pipe()
-        os.set_blocking(self._reader, False)
+        if sys.platform == "win32":
+            with TemporaryFile() as file:
+                self._reader, self._writer = os.dup(file.fileno()), os.dup(file.fileno())
+        else:
+            self._reader, self._writer = os.pipe()
+            os.set_blocking(self._reader, False)
         _RUNNING.add(self)
         try:
             self.status = in_thread(reactor, self._run)
@@ -92,12 +101,15 @@ class _Execution(FileDescriptor):
             os.close(self._reader)
             os.close(self._writer)
             raise
-        self.startReading()
+        if sys.platform != "win32":
+            self.startReading()
 
     def fileno(self) -> int:
         return self._reader
 
     def doRead(self) -> Any:
+        if sys.platform == "win32":
+            os.lseek(self._reader, 0, os.SEEK_SET)
         return readFromFD(self._reader, self._take_output)
 
     def stop(self) -> None:
@@ -111,7 +123,7 @@ class _Execution(FileDescriptor):
     def _run(self) -> int:
         try:
             return run_command(
-                ["/bin/sh", "-c", self._command],
+                self._command,
                 timeout_s=LONGEST_S,  # the caller keeps the time, because it knows when this process was paused
                 interrupted=self.interrupted,
                 output_to=self._writer,
@@ -123,7 +135,8 @@ class _Execution(FileDescriptor):
 
 
 _RUNNING: Final[set[_Execution]] = set()
-os.register_at_fork(after_in_child=_RUNNING.clear)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_RUNNING.clear)
 
 
 @atexit.register

@@ -8,6 +8,7 @@ from __future__ import annotations
 import errno
 import os
 import ssl
+import sys
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -99,4 +100,6 @@ def tls_error(reason: Failure) -> ssl.SSLError | None:
 
 
 def _os_error(number: int) -> OSError:
+    if sys.platform == "win32":  # strerror has no texts for the errors of sockets there
+        return OSError(number, errno.errorcode.get(number, "cannot connect"))
     return OSError(number, os.strerror(number))

@@ -206,7 +206,7 @@ def traffic_of(connection: socket.socket | None) -> bytes:
 
     While a large statement or result crosses a slow network, the server shows the session as idle.
     """
-    if connection is None:
+    if connection is None or not hasattr(socket, "TCP_INFO"):  # macOS lacks it
         return b""
     try:
         return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TRAFFIC.stop)[_TRAFFIC]
