@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -92,7 +91,9 @@ def _try_lock(file: IO[str], is_shared: bool) -> bool:
 
 
 def _has_proc() -> bool:
-    return sys.platform == "linux" and os.access(_PROC / "locks", os.R_OK)
+    with suppress(OSError), (_PROC / "locks").open():
+        return True
+    return False
 
 
 def _first_readable(candidates: Iterable[Found]) -> Found | None:
