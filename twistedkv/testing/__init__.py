@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import json
 import shutil
+import signal
 import ssl
 import subprocess
 import sys
@@ -17,7 +18,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from os import PathLike
 from pathlib import Path
-from signal import SIGCONT, SIGSTOP
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
@@ -132,6 +132,8 @@ class ServerProcess(Server):
     """
 
     def __init__(self, directory: Path, tls: bool, options: Mapping[str, Any]) -> None:
+        if not hasattr(signal, "SIGSTOP"):
+            raise ServerError("the test server does not run on Windows; run these tests in WSL or in a container")
         self._directory = directory
         self._tls = tls
         self._process, url = self._launch(options)
@@ -182,11 +184,11 @@ class ServerProcess(Server):
 
     def pause(self) -> None:
         """Suspend the server. Its connections stay open, but it does not respond until :meth:`resume`."""
-        self._process.send_signal(SIGSTOP)
+        self._process.send_signal(signal.SIGSTOP)
 
     def resume(self) -> None:
         """Continue after :meth:`pause`."""
-        self._process.send_signal(SIGCONT)
+        self._process.send_signal(signal.SIGCONT)
 
     def _launch(self, options: Mapping[str, Any]) -> tuple[subprocess.Popen[bytes], str]:
         """Start a process. Returns it with its URL when clients can connect."""

@@ -134,6 +134,17 @@ class ServerTests(SynchronousTestCase):
         done = subprocess.run(command, capture_output=True, text=True, timeout=HANG_S, check=False)
         self.assertIn("2 passed", done.stdout)
 
+    def test_windows(self) -> None:
+        """Without the signals that Windows lacks, only the tests that use the fixture fail, and they say why."""
+        tests = Path(self.mktemp()).absolute()
+        tests.mkdir()
+        (tests / "test_mine.py").write_text("def test_other(): pass\ndef test_server(etcd): pass")
+        program = "import pytest, signal; del signal.SIGCONT, signal.SIGSTOP; pytest.main()"
+        command = [sys.executable, "-c", program, "-q", "-p", "no:hypothesispytest", f"--rootdir={tests}", str(tests)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=HANG_S, check=False)
+        self.assertIn("1 passed, 1 error", done.stdout)
+        self.assertRegex(done.stdout, "ServerError: .*Windows")
+
     def test_options(self) -> None:
         """Options are passed to the server, and its error message is passed to the test."""
         with self.assertRaisesRegex(testing.ServerError, "snapshot-count"), testing.server(snapshot_count="many"):
