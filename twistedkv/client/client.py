@@ -27,9 +27,9 @@ from twistedkv.client.kv.times import revision_at, times_of
 from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_request
 from twistedkv.client.kv.values import decoded, on_json, replace_value, to_json
 from twistedkv.client.kv.watcher import Watcher
-from twistedkv.client.opening import channel_opener, describe
+from twistedkv.client.opening import ChannelOpener, describe
 from twistedkv.client.transport.channel import TIMEOUT_S, Channel
-from twistedkv.client.transport.endpoints import Endpoint, FileName, file_names
+from twistedkv.client.transport.endpoints import FileName, file_names
 from twistedkv.pb.keys import as_bytes, prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE, TXN, Method, Q, R
@@ -125,8 +125,8 @@ class Client:
     ) -> None:
         cert_file, key_file, ca_file = file_names(cert_file, key_file, ca_file)
         files = TLSConfig(cert_file, key_file, ca_file)
-        open_channel = channel_opener(endpoints, files, user, password, in_seconds(timeout_s), tls, auto_sync)
-        self._endpoints: Sequence[Endpoint] = open_channel.args[0]
+        open_channel = ChannelOpener(endpoints, files, user, password, in_seconds(timeout_s), tls, auto_sync)
+        self._servers: ChannelOpener | Channel = open_channel
         if reactor is None:
             self.channel = cast(Channel, ChannelPerLoop(open_channel))
         else:  # type checkers take ``twisted.internet.reactor`` for a module
@@ -136,11 +136,11 @@ class Client:
     def over(cls, channel: Channel) -> Client:
         """A client that uses an existing channel, and closes it in the end."""
         client = cls.__new__(cls)
-        client.channel, client._endpoints = channel, channel.endpoints
+        client.channel = client._servers = channel
         return client
 
     def __repr__(self) -> str:
-        return describe("Client", self._endpoints)
+        return describe("Client", self._servers.endpoints)
 
     # --- keys --------------------------------------------------------------------------------------------------------
 

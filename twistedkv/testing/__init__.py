@@ -15,7 +15,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -68,6 +68,16 @@ class Server:
         from twistedkv.client import Client  # see _call
 
         return Client(self.url, **self._files() | options)
+
+    def as_default(self) -> AbstractContextManager[None]:
+        """Make this server the default during a ``with`` block, as the pytest fixtures do during a test.
+
+        Clients without URLs then use this server, even if they exist already, and so does ``tkv`` in a subprocess. The
+        variables ``TWISTEDKVCTL_*`` and ``ETCDCTL_*`` are replaced until the end of the block.
+        """
+        from twistedkv.client.config.redirection import Redirection, redirected  # see _call
+
+        return redirected(Redirection(self.url, *map(str, (self.ca_file, self.cert_file, self.key_file))))
 
     def close_clients(self) -> None:
         """Close all clients that :meth:`client` has returned."""

@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from itertools import count
 from typing import Any, TypeVar, overload
+from weakref import WeakValueDictionary
 
 from twisted.internet.defer import Deferred
 
@@ -24,6 +25,7 @@ from twistedkv.client.blocking.wrappers import (
     BlockingRegistration,
 )
 from twistedkv.client.client import Client, Pairs
+from twistedkv.client.config.redirection import OBSERVERS, Redirection
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.registration import Checks
 from twistedkv.client.kv.changes import Change
@@ -31,7 +33,7 @@ from twistedkv.client.kv.expiring import checked_ttl
 from twistedkv.client.kv.txn import GrantedLease, Outcome
 from twistedkv.client.kv.values import on_json, replace_value, to_json
 from twistedkv.client.loopthread import LoopThread
-from twistedkv.client.opening import channel_opener, describe
+from twistedkv.client.opening import ChannelOpener, describe
 from twistedkv.client.transport.channel import TIMEOUT_S
 from twistedkv.client.transport.endpoints import FileName, file_names
 from twistedkv.pb.keys import as_bytes
@@ -42,6 +44,7 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.durations import in_seconds
 
 T = TypeVar("T")
+Copy = TypeVar("Copy", bound=BlockingMirror | BlockingCatalog)
 
 
 class BlockingClient:
@@ -82,11 +85,12 @@ class BlockingClient:
         files = TLSConfig(cert_file, key_file, ca_file)
         self._timeout_s = in_seconds(timeout_s)
         # The first call starts the thread.
-        self._open = channel_opener(endpoints, files, user, password, self._timeout_s, tls, auto_sync)
-        self._clients: dict[LoopThread, Client] = {}  # only that of this process is in use
+        self._open = ChannelOpener(endpoints, files, user, password, self._timeout_s, tls, auto_sync)
+        self._clients: dict[tuple[LoopThread, Redirection | None], Client] = {}  # only those of this process are in use
+        self._copies = _LocalCopies(self._open)
 
     def __repr__(self) -> str:
-        return describe("BlockingClient", self._open.args[0])
+        return describe("BlockingClient", self._open.endpoints)
 
     def __getstate__(self) -> dict[str, Any]:
         """What another process needs that gets this client as an argument, for example from ``multiprocessing``."""
@@ -325,7 +329,7 @@ class BlockingClient:
         Args:
             on_change: called for each change after the mapping has it, in a thread of its own.
         """
-        return BlockingMirror(self._connect, prefix, on_change, self._timeout_s)
+        return self._copies.add(BlockingMirror(self._connect, prefix, on_change, self._timeout_s))
 
     def mirror_text(
         self, prefix: str | bytes, on_change: Callable[[str, str | None], object] | None = None
@@ -367,7 +371,7 @@ class BlockingClient:
 
     def catalog(self, name: str = "") -> BlockingCatalog:
         """The instances of a service, or of all, always up to date: ``catalog = kv.catalog("web")``."""
-        return BlockingCatalog(self._connect, name, self._timeout_s)
+        return self._copies.add(BlockingCatalog(self._connect, name, self._timeout_s))
 
     # --- other calls -------------------------------------------------------------------------------------------------
 
@@ -382,7 +386,10 @@ class BlockingClient:
 
     def close(self) -> None:
         """Close the connections of this process. Calls in progress fail, and later ones, too."""
-        self._run(lambda kv: kv.close())
+        thread, _ = self._connect()
+        for (owner, _redirection), client in list(self._clients.items()):
+            if owner is thread:
+                thread.run(client.close)
 
     def __enter__(self) -> BlockingClient:
         return self
@@ -397,7 +404,39 @@ class BlockingClient:
     def _connect(self) -> tuple[LoopThread, Client]:
         """The thread and the client of this process."""
         thread = LoopThread.current()
-        client = self._clients.get(thread)
+        redirection = self._open.redirection
+        client = self._clients.get((thread, redirection))
         if client is None:  # of several threads, all get the first one's client
-            client = self._clients.setdefault(thread, Client.over(self._open(thread.reactor)))
+            channel = self._open.open(thread.reactor, redirection)
+            client = self._clients.setdefault((thread, redirection), Client.over(channel))
         return thread, client
+
+
+class _LocalCopies:
+    """The mirrors and catalogs of a client, which start again when a test server becomes the default or ceases to be.
+
+    So a test sees neither the values of another cluster nor those of the previous test.
+    """
+
+    def __init__(self, opener: ChannelOpener) -> None:
+        self._opener = opener
+        self._redirection = opener.redirection
+        self._copies: WeakValueDictionary[int, BlockingMirror | BlockingCatalog] = WeakValueDictionary()
+        if opener.can_be_redirected:
+            OBSERVERS.add(self)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self._opener,)  # weak references cannot be pickled
+
+    def add(self, copy: Copy) -> Copy:
+        self._copies[id(copy)] = copy  # a mapping is not hashable
+        return copy
+
+    def redirection_changed(self) -> None:
+        previous, self._redirection = self._redirection, self._opener.redirection
+        for copy in list(self._copies.values()):
+            if not (isinstance(copy, BlockingMirror) and copy._on_change and copy._mirrors):
+                copy.__exit__()  # the next read starts it again
+            elif previous != self._redirection:  # the program waits for callbacks, and may never read it again
+                copy.__exit__()
+                _ = copy.is_current
