@@ -409,13 +409,16 @@ class BlockingMirror(Mapping[Any, bytes]):  # Any: see Mirror
         except (KVError, TimeoutError):
             return False
 
+    def _new_mirror(self, client: Client, on_change: Callable[[Change], object] | None) -> Mirror:
+        return client.mirror(self._prefix, on_change)
+
     def _current(self, timeout_s: float | None) -> Mirror:
         """The mirror of this process, after it has read all keys."""
         thread, client = self._connect()
         mirror = self._mirrors.get(thread)
         if mirror is None:
             on_change = None if self._on_change is None else _in_own_thread(self._on_change)
-            mirror = client.mirror(self._prefix, on_change)
+            mirror = self._new_mirror(client, on_change)
             for parent in list(self._mirrors.values()):  # the last one is the newest
                 mirror.inherit(parent)
             mirror = self._mirrors.setdefault(thread, mirror)
