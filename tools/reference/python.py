@@ -40,13 +40,14 @@ _TOPICS: Final = {
     "The client": "Client",
     "Reading keys": "KeyValue Pairs RangeReader",
     "Transactions": "Key Field Outcome Compare RequestOp",
-    "Watches and mirrors": "Changes Change Mirror DecodedMirror",
+    "Watches and mirrors": "Changes Change Mirror DecodedMirror SettingsMirror",
     "Leases, locks and elections": "Lease GrantedLease Lock Leading Election",
     "Services": "Registration Instance Check Catalog Status State CheckResult Maintenance instances_in",
-    "Without an event loop": "BlockingClient BlockingChanges BlockingMirror BlockingDecodedMirror BlockingLease "
-    "BlockingLock BlockingLeading BlockingElection BlockingRegistration BlockingCatalog",
+    "Without an event loop": "BlockingClient BlockingChanges BlockingMirror BlockingDecodedMirror "
+    "BlockingSettingsMirror BlockingLease BlockingLock BlockingLeading BlockingElection "
+    "BlockingRegistration BlockingCatalog",
     "Errors": "KVError Code ConnectError SetupError CompactedError ContentionError LockLostError NotElectedError "
-    "NobodyElectedError QuotaExceededError RateLimitedError TooEarlyError NoTimesError",
+    "NobodyElectedError QuotaExceededError RateLimitedError TooEarlyError NoTimesError InvalidSettingsError",
     "Twisted and asyncio": "AwaitableDeferred Iteration http_agent",
     "A member for tests": "server ServerProcess Server ServerError",
     "A member in your application": "member MemberService use_monotonic_time",

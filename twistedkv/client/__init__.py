@@ -8,6 +8,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.awaitable import Iteration as Iteration
     from twistedkv.client.blocking.catalog import BlockingCatalog as BlockingCatalog
     from twistedkv.client.blocking.client import BlockingClient as BlockingClient
+    from twistedkv.client.blocking.settings import BlockingSettingsMirror as BlockingSettingsMirror
     from twistedkv.client.blocking.wrappers import BlockingChanges as BlockingChanges
     from twistedkv.client.blocking.wrappers import BlockingDecodedMirror as BlockingDecodedMirror
     from twistedkv.client.blocking.wrappers import BlockingElection as BlockingElection
@@ -46,6 +47,8 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.client.kv.txn import Key as Key
     from twistedkv.client.kv.txn import Outcome as Outcome
     from twistedkv.client.kv.values import ContentionError as ContentionError
+    from twistedkv.client.settings.mirror import SettingsMirror as SettingsMirror
+    from twistedkv.client.settings.tree import InvalidSettingsError as InvalidSettingsError
     from twistedkv.client.transport.endpoints import ConnectError as ConnectError
     from twistedkv.client.transport.http import http_agent as http_agent
     from twistedkv.errors import Code as Code
@@ -61,6 +64,7 @@ _MODULES = {
     "client.awaitable": ["AwaitableDeferred", "Iteration"],
     "client.blocking.catalog": ["BlockingCatalog"],
     "client.blocking.client": ["BlockingClient"],
+    "client.blocking.settings": ["BlockingSettingsMirror"],
     "client.blocking.wrappers": [
         "BlockingChanges",
         "BlockingDecodedMirror",
@@ -89,6 +93,8 @@ _MODULES = {
     "client.kv.times": ["NoTimesError", "TooEarlyError"],
     "client.kv.txn": ["Field", "GrantedLease", "Key", "Outcome"],
     "client.kv.values": ["ContentionError"],
+    "client.settings.mirror": ["SettingsMirror"],
+    "client.settings.tree": ["InvalidSettingsError"],
     "client.transport.endpoints": ["ConnectError"],
     "client.transport.http": ["http_agent"],
     "errors": ["Code", "CompactedError", "KVError", "QuotaExceededError", "RateLimitedError"],

@@ -28,6 +28,7 @@ from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_reque
 from twistedkv.client.kv.values import decoded, on_json, replace_value, to_json
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.opening import ChannelOpener, describe
+from twistedkv.client.settings.mirror import SettingsMirror
 from twistedkv.client.transport.channel import TIMEOUT_S, Channel
 from twistedkv.client.transport.endpoints import FileName, file_names
 from twistedkv.pb.keys import as_bytes, prefix_range
@@ -426,6 +427,20 @@ class Client:
     ) -> DecodedMirror[Any]:
         """Like :meth:`mirror_text`, for values that are JSON."""
         return DecodedMirror(self.mirror, prefix, json.loads, on_change)
+
+    def mirror_settings(
+        self, prefix: str | bytes, kind: type[T], on_change: Callable[[T], object] | None = None
+    ) -> SettingsMirror[T]:
+        """Mirror the keys with a prefix into an object: ``kv.mirror_settings("shop/", Settings)``.
+
+        Args:
+            kind: a dataclass or a model of pydantic 2. Each field has the key of its name below ``prefix``.
+            on_change: called with the new object after each valid change, and once for a whole transaction.
+
+        Raises:
+            TypeError: the class or the type of one of its fields is not supported.
+        """
+        return SettingsMirror(self.channel, as_bytes(prefix), kind, on_change)
 
     def register(
         self,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
@@ -143,8 +143,9 @@ def _find_servers(
         chosen.auto_sync = auto_sync
     found = ConnectionTarget.find(chosen, _lacks_password)
     may_be_starting = context is None and lacks_certificates(chosen)
+    kind: Callable[..., Channel] = _DefaultChannel
     return partial(
-        _DefaultChannel,
+        kind,
         found.endpoints,
         redirection=redirection,
         timeout_s=timeout_s,

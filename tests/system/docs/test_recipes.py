@@ -8,6 +8,7 @@ import subprocess
 import sys
 from http.client import HTTPConnection
 from pathlib import Path
+from select import select
 from typing import IO
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -15,6 +16,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.examplefiles import example
 from tests.support.servers.processes import HANG_S, free_ports
 from tests.system.docs.examples import announced, empty_member, variables_for
+from twistedkv.client import KeyValue
+from twistedkv.pb.methods import LEASE_REVOKE
+from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest
 
 
 class RecipeTests(SynchronousTestCase):
@@ -135,6 +139,92 @@ print(page.status_code, page.text)
         first.send_signal(signal.SIGINT)
         self.assertEqual(first.communicate(timeout=HANG_S)[0], "backing up\n")
         self.assertEqual(self.line(second.stdout), "backing up\n")
+
+    def test_typed_settings(self) -> None:
+        """An invalid value is an error at the start. Later it is logged once, and ignored, also after a fork."""
+        self.copy(example("python/typed_settings.py"))
+        self.kv.put("shop/page-size", "many")
+        program = """
+import logging, os, queue, sys, threading, logging.handlers
+from twistedkv.client import InvalidSettingsError
+from typed_settings import Settings, app, kv, settings
+try:
+    settings.current
+except InvalidSettingsError as error:
+    print(*error.problems)
+kv.put("shop/page-size", "50")
+print(app.test_client().get("/").text)
+log = queue.Queue()
+logging.getLogger().addHandler(logging.handlers.QueueHandler(log))
+kv.put("shop/page-size", "fifty")
+print("shop/page-size" in log.get().getMessage(), flush=True)
+if os.fork() == 0:
+    print(app.test_client().get("/").text)
+    kv.put("shop/page-size", "60")
+    while settings.current.page_size != 60:
+        pass
+    print(log.qsize(), flush=True)
+    os._exit(0)
+os.wait()
+changes = queue.Queue()
+with kv.mirror_settings("shop/", Settings, lambda new: changes.put((new, kv.count("shop/")))):
+    kv.put("shop/sale", "Yes")
+    print(*changes.get(), "pydantic" in sys.modules)
+"""
+        changed = "Settings(page_size=60, sale=True) 2 False"
+        self.assert_prints(program, "shop/page-size", "50 products", "True", "50 products", "0", changed)
+
+    def candidates(self, prefix: str, count: int) -> list[KeyValue]:
+        """Wait until a lock or an election has this many keys, and return them, the owner's first."""
+        with self.kv.watch(prefix=prefix, revision=self.since) as changes:
+            while len(pairs := self.kv.get_prefix(prefix)) != count:
+                next(changes)
+        return sorted(pairs, key=lambda pair: pair.create_revision)
+
+    def test_apscheduler(self) -> None:
+        """Only the leader runs jobs. It stops when it loses the leadership, and takes over from a killed leader."""
+        program = example("python/apscheduler_leader.py").read_text()
+        program = program.replace("minute=0", "second='*'").replace("ttl_s=10", "ttl_s=5")
+        first = self.start("-c", program)
+        self.assertEqual(self.line(first.stdout), "reporting\n")
+        second = self.start("-c", program)
+        leader, _ = self.candidates("scheduler/", 2)
+        self.assertEqual(self.line(first.stdout), "reporting\n")
+        self.assertEqual(select([second.stdout], [], [], 0)[0], [])
+        self.kv.call(LEASE_REVOKE, LeaseRevokeRequest(ID=leader.lease))
+        while (line := self.line(first.stdout)) != "stopped\n":
+            self.assertEqual(line, "reporting\n")
+        self.assertEqual([self.line(second.stdout) for _ in range(2)], ["reporting\n"] * 2)
+        self.assertEqual(select([first.stdout], [], [], 0)[0], [])
+        second.kill()
+        self.assertEqual(self.line(first.stdout), "reporting\n")
+
+    def test_celery_beat(self) -> None:
+        """Only the owner of the lock sends tasks. Another takes over when it is killed, and stops without the lock."""
+        program = example("python/celery_beat.py").read_text()
+        (self.directory / "celery_beat.py").write_text(program.replace("crontab(minute=0)", "0.2"))
+        self.environment |= {"CELERY_BROKER_URL": "memory://"}
+        tkv = str(Path(sys.executable).with_name("tkv"))
+        command = [tkv, f"--dial-timeout={HANG_S}s", "lock", "beat", "--ttl=5", "--stop-if-lost", "--"]
+        command += [sys.executable, "-m", "celery", "-A", "celery_beat", "beat", "--loglevel=info"]
+
+        def wait_for_task(beat: subprocess.Popen[str]) -> None:
+            while "Sending due task report" not in (line := self.line(beat.stderr)):
+                self.assertNotEqual(line, "")
+
+        first = self.start(*command)
+        wait_for_task(first)
+        second = self.start(*command)
+        self.candidates("beat/", 2)
+        wait_for_task(first)
+        self.assertEqual(select([second.stdout, second.stderr], [], [], 0)[0], [])
+        first.kill()
+        first.communicate(timeout=HANG_S)  # the scheduler shares the pipes, so it has ended too
+        wait_for_task(second)
+        (owner,) = self.candidates("beat/", 1)
+        self.kv.delete(owner.key)
+        second.communicate(timeout=HANG_S)
+        self.assertEqual(second.returncode, 76)
 
     def test_services(self) -> None:
         """A client finds an instance that runs, and none after its end."""

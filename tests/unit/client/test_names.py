@@ -88,6 +88,7 @@ class SameNamesTests(SynchronousTestCase):
             "Lock",
             "Mirror",
             "DecodedMirror",
+            "SettingsMirror",
             "Registration",
             "Changes",
         ):

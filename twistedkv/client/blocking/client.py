@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import count
-from typing import Any, TypeVar, overload
+from typing import Any, TypeVar, cast, overload
 from weakref import WeakValueDictionary
 
 from twisted.internet.defer import Deferred
 
 from twistedkv.client.awaitable import Iteration, returns_deferred
 from twistedkv.client.blocking.catalog import BlockingCatalog
+from twistedkv.client.blocking.settings import BlockingSettingsMirror, BlockingValidatingMirror
 from twistedkv.client.blocking.wrappers import (
     BlockingChanges,
     BlockingDecodedMirror,
@@ -42,6 +43,7 @@ from twistedkv.pb.methods import Method, Q, R
 from twistedkv.pb.rpc_pb2 import Compare, RequestOp
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.durations import in_seconds
+from twistedkv.scheduling.reactor import Reactor
 
 T = TypeVar("T")
 Copy = TypeVar("Copy", bound=BlockingMirror | BlockingCatalog)
@@ -347,6 +349,21 @@ class BlockingClient:
         """Like :meth:`mirror_text`, for values that are JSON."""
         return BlockingDecodedMirror(self.mirror, prefix, json.loads, on_change)
 
+    def mirror_settings(
+        self, prefix: str | bytes, kind: type[T], on_change: Callable[[T], object] | None = None
+    ) -> BlockingSettingsMirror[T]:
+        """Mirror the keys with a prefix into an object: ``kv.mirror_settings("shop/", Settings)``.
+
+        Args:
+            kind: a dataclass or a model of pydantic 2. Each field has the key of its name below ``prefix``.
+            on_change: called with the new object after each valid change, and once for a whole transaction.
+
+        Raises:
+            TypeError: the class or the type of one of its fields is not supported.
+        """
+        raw = BlockingValidatingMirror(self._connect, prefix, kind, on_change, self._timeout_s)
+        return BlockingSettingsMirror(self._copies.add(raw))
+
     def register(
         self,
         key: str | bytes | Instance,
@@ -407,7 +424,7 @@ class BlockingClient:
         redirection = self._open.redirection
         client = self._clients.get((thread, redirection))
         if client is None:  # of several threads, all get the first one's client
-            channel = self._open.open(thread.reactor, redirection)
+            channel = self._open.open(cast(Reactor, thread.reactor), redirection)
             client = self._clients.setdefault((thread, redirection), Client.over(channel))
         return thread, client
 

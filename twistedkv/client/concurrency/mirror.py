@@ -120,7 +120,7 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
         values = {pair.key: pair.value async for page in reader.pages() for pair in page}
         before, self._values, self.revision = self._values, values, reader.revision
         differing = [key for key in before | values if before.get(key) != values.get(key)] if self._begun else []
-        changes = [Change(key, values.get(key), self.revision, before.get(key)) for key in differing]
+        changes = self._process([Change(key, values.get(key), self.revision, before.get(key)) for key in differing])
         if self._begun and not self._was_beyond_quota:
             self._succeeded()
         self._report(changes)
@@ -152,7 +152,11 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
         for key in deleted:
             values.pop(key, None)
         self._values, self.revision = values, changes[0].revision
-        self._report(changes)
+        self._report(self._process(changes))
+
+    def _process(self, changes: list[Change]) -> list[Change]:
+        """Return the changes to report. Called after each revision, and after all keys have been read."""
+        return changes
 
     def _report(self, changes: list[Change]) -> None:
         if self._on_change is not None:

@@ -1,0 +1,71 @@
+"""A mirror of typed settings only ever has a valid object."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import assert_type
+
+from twisted.logger import LogLevel, capturedLogs, formatEvent
+
+from tests.support.memorycluster import MemoryClusterCase
+from twistedkv.client import Client, InvalidSettingsError, Key
+
+
+@dataclass(frozen=True)
+class Limits:
+    high: int
+    low: int = 0
+
+    def __post_init__(self) -> None:
+        if self.low > self.high:
+            raise ValueError("low exceeds high")
+
+
+class SettingsMirrorTests(MemoryClusterCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.kv = Client.over(self.channel())
+        self.seen: list[Limits] = []
+        self.settings = self.kv.mirror_settings("s/", Limits, self.seen.append)
+
+    def put(self, **values: str) -> None:
+        self.run_now(self.kv.txn(then=[Key(f"s/{name}").put(value) for name, value in values.items()]))
+        self.cluster.advance(1)
+
+    def enter(self) -> None:
+        self.put(high="10")
+        self.run_now(self.settings.__aenter__())
+        self.addCleanup(lambda: self.run_now(self.settings.__aexit__()))
+
+    def test_invalid_start(self) -> None:
+        """The block does not begin without a required key, and can be entered when the key exists."""
+        error = self.failureResultOf(self.begin(self.settings.__aenter__()), InvalidSettingsError).value
+        self.assertIn("s/high", str(error))
+        self.enter()
+        self.assertEqual(assert_type(self.settings.current, Limits), Limits(10))
+
+    def test_transaction(self) -> None:
+        """The callback gets one object for a transaction, none for an unknown key, and the default after a deletion."""
+        self.enter()
+        self.put(low="20", high="30")
+        self.put(unknown="1")
+        self.run_now(self.kv.delete("s/low"))
+        self.cluster.advance(1)
+        self.assertEqual(self.seen, [Limits(30, 20), Limits(30)])
+
+    def test_last_valid_object(self) -> None:
+        """The last valid object stays, even if nobody has read it. Each problem is logged once with its key."""
+        self.enter()
+        self.put(high="50")
+        with capturedLogs() as events:
+            self.put(high="fifty")
+            self.put(high="fifty")
+            self.put(low="60")
+            self.put(high="55")
+        typo, check = [formatEvent(event) for event in events if event["log_level"] == LogLevel.warn]
+        self.assertRegex(typo, "s/high.*integer")
+        self.assertNotIn("fifty", typo)
+        self.assertRegex(check, "s/high.*low exceeds high")
+        self.assertEqual(self.settings.current, Limits(50))
+        self.put(high="70")
+        self.assertEqual(self.seen, [Limits(50), Limits(70, 60)])

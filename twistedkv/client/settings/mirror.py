@@ -1,0 +1,130 @@
+"""A mirror that keeps the last valid settings object."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Generic, Self, TypeVar, cast
+
+from twisted.logger import Logger
+
+from twistedkv.client.awaitable import returns_deferred
+from twistedkv.client.concurrency.mirror import Mirror
+from twistedkv.client.kv.changes import Change
+from twistedkv.client.kv.values import as_text
+from twistedkv.client.settings.schema import settings_reader
+from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode
+from twistedkv.client.transport.channel import Channel
+
+T = TypeVar("T")
+
+_log = Logger()
+
+
+@dataclass(frozen=True, slots=True)
+class _SettingsChange(Change):
+    """The first change of a revision, with the object that the whole revision has resulted in."""
+
+    settings: Any
+
+
+def passing_settings(on_change: Callable[[T], object] | None) -> Callable[[Change], object] | None:
+    """Adapt a program's callback to a :class:`ValidatingMirror`."""
+    return None if on_change is None else lambda change: on_change(cast(_SettingsChange, change).settings)
+
+
+class ValidatingMirror(Mirror, Generic[T]):
+    """A mirror that creates an object from its keys at each revision, and reports one change for each new object."""
+
+    _settings: T  # set before the mirror has begun
+
+    def __init__(
+        self,
+        channel: Channel,
+        prefix: bytes,
+        read: Callable[[SettingNode], T],
+        on_change: Callable[[Change], object] | None,
+    ) -> None:
+        super().__init__(channel, prefix, on_change)
+        self._read = read
+        self._problems: dict[str, str] = {}
+
+    @property
+    def settings(self) -> T:
+        self._current()  # raises if the mirror cannot be read
+        return self._settings
+
+    def inherit(self, parent: Mirror) -> None:
+        if isinstance(parent, ValidatingMirror) and parent._begun:
+            self._settings, self._problems = parent._settings, parent._problems
+        super().inherit(parent)
+
+    def _process(self, changes: list[Change]) -> list[Change]:
+        if self._begun and not changes:
+            return []
+        try:
+            settings = self._read(SettingNode.of(self._prefix, self._values))
+        except InvalidSettingsError as error:
+            if not self._begun:
+                raise
+            self._log_problems(error.problems, changes)
+            return []
+        if self._problems:
+            _log.info("the settings in {prefix!r} are valid again", prefix=as_text(self._prefix))
+        is_new = self._begun and settings != self._settings
+        self._settings, self._problems = settings, {}
+        if not is_new:
+            return []
+        first = changes[0]
+        return [_SettingsChange(first.key, first.value, first.revision, first.previous, settings)]
+
+    def _log_problems(self, problems: dict[str, str], changes: list[Change]) -> None:
+        """Log the problems that are new, or whose key has another invalid value."""
+        changed = [as_text(change.key) for change in changes if change.value != change.previous]
+        for key, reason in problems.items():
+            if key in changed or self._problems.get(key) != reason:
+                _log.warn(
+                    "keeping the last valid settings after a change of {changed}: {key!r}: {reason}",
+                    changed=", ".join(map(repr, [key] if key in changed else changed)),
+                    key=key,
+                    reason=reason,
+                )
+        self._problems = problems
+
+
+class SettingsMirror(Generic[T]):
+    """The keys with a prefix as a dataclass or a pydantic model, up to date until the ``async with`` block ends.
+
+    Each change creates a new object, and the changes of a transaction appear together. While any key is invalid, the
+    mirror keeps the last valid object, and logs the key and the reason once. In an outage, it behaves like a
+    :class:`Mirror`. The class's own checks run in the client's event loop, so they must not block or use the client.
+
+    Raises:
+        InvalidSettingsError: a key is invalid, or a required key is missing, when the block begins.
+    """
+
+    def __init__(self, channel: Channel, prefix: bytes, kind: type[T], on_change: Callable[[T], object] | None) -> None:
+        self._raw = ValidatingMirror(channel, prefix, settings_reader(kind), passing_settings(on_change))
+        self._description = f"<mirror of {as_text(prefix)!r} as {kind.__name__}>"
+
+    def __repr__(self) -> str:
+        return self._description
+
+    @returns_deferred
+    async def __aenter__(self) -> Self:
+        await self._raw.__aenter__()
+        return self
+
+    @returns_deferred
+    async def __aexit__(self, *exception: object) -> None:
+        await self._raw.__aexit__()
+
+    @property
+    def current(self) -> T:
+        """The last valid object. Read it once for values that belong together. It is shared, so do not modify it."""
+        return self._raw.settings
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the mirror is in sync with the cluster, even if a key is invalid; see :attr:`Mirror.is_current`."""
+        return self._raw.is_current

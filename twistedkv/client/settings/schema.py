@@ -1,0 +1,325 @@
+"""Builds the function that turns a tree of keys into an instance of a dataclass or of a pydantic model."""
+
+from __future__ import annotations
+
+import inspect
+from collections import ChainMap, abc
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import MISSING, InitVar, is_dataclass
+from datetime import timedelta
+from functools import partial
+from types import NoneType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    Protocol,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+    runtime_checkable,
+)
+
+from twistedkv.client.settings.scalars import choices_of, plain_value, scalar_reader
+from twistedkv.client.settings.tree import InvalidSettingsError, SettingNode, find_member
+
+T = TypeVar("T")
+Reader = Callable[[SettingNode], Any]
+
+_SEQUENCES: Final = {list: list, abc.Sequence: list, tuple: tuple, set: set, abc.Set: set, frozenset: frozenset}
+_MAPPINGS: Final = (dict, abc.Mapping)
+_MIN_SECRET_LENGTH: Final = 6  # shorter values also occur in messages by chance
+
+
+@runtime_checkable
+class _PydanticError(Protocol):
+    def errors(self) -> list[dict[str, Any]]: ...
+    def error_count(self) -> int: ...
+
+
+def settings_reader(kind: type[T]) -> Callable[[SettingNode], T]:
+    """Return a function that creates an instance, or raises :class:`InvalidSettingsError`.
+
+    Raises:
+        TypeError: the class or the type of one of its fields is not supported.
+    """
+    if not _is_record(kind):
+        raise TypeError(f"settings must be a dataclass or a model of pydantic 2, not {kind!r}")
+    return partial(_read_root, _ReaderBuilder().reader(kind, kind.__name__))
+
+
+def _read_root(read: Reader, root: SettingNode) -> Any:
+    try:
+        return read(root)
+    except InvalidSettingsError:
+        raise
+    except Exception as error:  # such as a list in a set; no stored value may end a mirror
+        raise root.invalid(f"creating the object has raised {type(error).__name__}") from None
+
+
+class _ReaderBuilder:
+    """Builds readers for the fields of dataclasses."""
+
+    def __init__(self) -> None:
+        self._records: dict[type, Reader] = {}
+
+    def reader(self, annotation: Any, where: str) -> Reader:
+        """Return the reader for a type. ``where`` names the field for errors."""
+        annotation = _unwrapped(annotation)
+        origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+        if annotation in (Any, object):
+            return SettingNode.untyped
+        if origin in (Union, UnionType):
+            readers = [self.reader(option, where) for option in arguments if option is not NoneType]
+            read = self._union(readers)
+            return lambda node: None if NoneType in arguments and node.is_null else read(node)
+        if origin is tuple and arguments and arguments[-1] is not ...:
+            return partial(_read_tuple, [self.reader(item, where) for item in arguments])
+        if origin in _SEQUENCES:
+            return self._sequence(_SEQUENCES[origin], self.reader(arguments[0] if arguments else Any, where))
+        if origin in _MAPPINGS:
+            name, value = arguments or (str, Any)
+            return partial(_read_mapping, self.reader(name, where), self.reader(value, where))
+        if not _is_record(annotation):
+            return self._scalar(annotation, where)
+        if annotation not in self._records:
+            self._records[annotation] = partial(self._read_record, annotation)  # for a class that contains itself
+            self._records[annotation] = self._record(annotation)
+        return self._records[annotation]
+
+    def _read_record(self, kind: type, node: SettingNode) -> object:
+        return self._records[kind](node)
+
+    def _scalar(self, annotation: Any, where: str) -> Reader:
+        if (read := scalar_reader(annotation)) is None:
+            raise TypeError(f"{where} has the unsupported type {annotation!r}; use another type, or a pydantic model")
+        return read
+
+    def _union(self, readers: list[Reader]) -> Reader:
+        return partial(_read_first, readers)
+
+    def _sequence(self, kind: type, read: Reader) -> Reader:
+        return lambda node: kind(_read_all(partial(read, item) for item in node.items()))
+
+    def _record(self, kind: Any) -> Reader:
+        if _is_pydantic(kind):
+            return partial(_validate, kind, _InputBuilder().reader(kind, kind.__name__))
+        return _DataclassReader(kind, self)
+
+
+class _DataclassReader:
+    def __init__(self, kind: Any, builder: _ReaderBuilder) -> None:
+        self._kind = kind
+        self._types = _field_types(kind)
+        self._readers = {name: builder.reader(hint, f"{kind.__name__}.{name}") for name, hint in self._types.items()}
+
+    def __call__(self, node: SettingNode, default: object = MISSING) -> object:
+        """Read an instance. Missing keys keep the values of ``default``, if that is an instance."""
+        members = node.members()
+        values = _read_all(partial(self._field, node, members, name, default) for name in self._readers)
+        try:
+            return self._kind(**dict(zip(self._readers, values, strict=True)))
+        except Exception as error:  # of __post_init__
+            reason = _redacted(f"{type(error).__name__}: {error}", node)
+        raise node.invalid(reason)
+
+    def _field(self, node: SettingNode, members: dict[str, SettingNode], name: str, parent: object) -> object:
+        declared, read = self._kind.__dataclass_fields__[name], self._readers[name]
+        default = getattr(parent, name, MISSING) if isinstance(parent, self._kind) else MISSING
+        if default is MISSING:
+            default = declared.default
+        if default is MISSING and declared.default_factory is not MISSING:
+            with suppress(TypeError):  # a nested class with required fields, which the keys may provide
+                default = declared.default_factory()
+        member = find_member(members, name)
+        if member is None or not (member.has_value or _has_parts(self._types[name])):
+            return read(node.absent(name)) if default is MISSING else default
+        return read(member, default) if isinstance(read, _DataclassReader) else read(member)
+
+
+class _InputBuilder(_ReaderBuilder):
+    """Builds readers for the input of pydantic: dictionaries, lists and text, which pydantic converts and checks."""
+
+    def reader(self, annotation: Any, where: str) -> Reader:
+        read = super().reader(annotation, where)
+
+        def read_or_pass_on(node: SettingNode) -> object:
+            try:
+                return read(node)
+            except InvalidSettingsError:  # a validator may accept it, such as a list with commas
+                if node.children:
+                    raise
+                return node.raw()
+
+        return read_or_pass_on
+
+    def _scalar(self, annotation: Any, where: str) -> Reader:
+        has_numbers = any(not isinstance(plain_value(choice), str) for choice in choices_of(annotation))
+        if has_numbers or annotation in (bytes, timedelta):
+            return super()._scalar(annotation, where)
+        if _has_parts(annotation):
+            return SettingNode.untyped
+        return SettingNode.raw
+
+    def _union(self, readers: list[Reader]) -> Reader:
+        return partial(_read_alternatives, readers)
+
+    def _sequence(self, kind: type, read: Reader) -> Reader:
+        return super()._sequence(list, read)
+
+    def _record(self, kind: Any) -> Reader:
+        types = dict(_pydantic_inputs(kind)) if _is_pydantic(kind) else _field_types(kind)
+        readers = {name: self.reader(hint, f"{kind.__name__}.{name}") for name, hint in types.items()}
+        if getattr(kind, "__pydantic_root_model__", False):
+            return readers["root"]
+
+        def read(node: SettingNode) -> dict[str, object]:
+            members = node.members()
+            found = {name: member for name in readers if (member := find_member(members, name))}
+            found = {name: member for name, member in found.items() if member.has_value or _has_parts(types[name])}
+            values = _read_all(partial(readers[name], member) for name, member in found.items())
+            return _required_sections(kind) | dict(zip(found, values, strict=True))
+
+        return read
+
+
+def _read_all(reads: Iterable[Callable[[], T]]) -> list[T]:
+    """Return the results, or raise one error with the problems of all."""
+    values, problems = [], {}
+    for read in reads:
+        try:
+            values.append(read())
+        except InvalidSettingsError as error:
+            problems.update(error.problems)
+    if problems:
+        raise InvalidSettingsError(problems)
+    return values
+
+
+def _read_first(readers: list[Reader], node: SettingNode) -> object:
+    for read in readers[:-1]:
+        with suppress(InvalidSettingsError):
+            return read(node)
+    return readers[-1](node)
+
+
+def _read_tuple(readers: list[Reader], node: SettingNode) -> tuple[object, ...]:
+    if len(items := node.items()) != len(readers):
+        raise node.invalid(f"expected {len(readers)} items")
+    return tuple(_read_all(map(partial, readers, items)))
+
+
+def _read_mapping(read_name: Reader, read_value: Reader, node: SettingNode) -> dict[object, object]:
+    if not (node.has_value or node.children):
+        raise node.invalid("the key is missing")
+    members = node.members()
+    names = _read_all(partial(read_name, SettingNode(member.key, decoded=name)) for name, member in members.items())
+    return dict(zip(names, _read_all(partial(read_value, member) for member in members.values()), strict=True))
+
+
+def _read_alternatives(readers: list[Reader], node: SettingNode) -> object:
+    """Return input that suits each type of a union, so that pydantic can choose."""
+    inputs = []
+    for read in readers:
+        with suppress(InvalidSettingsError):
+            inputs.append(read(node))
+    if objects := [content for content in inputs if isinstance(content, dict)]:
+        return dict(ChainMap(*objects))
+    lists = [content for content in inputs if isinstance(content, list)]
+    return (lists or inputs)[0] if inputs else readers[0](node)
+
+
+def _validate(kind: Any, read: Reader, node: SettingNode) -> object:
+    """Create an instance of a pydantic class, and translate the locations of its errors to keys."""
+    content = read(node) if node.has_value or node.children else _required_sections(kind)
+    try:
+        return kind.__pydantic_validator__.validate_python(content, strict=False)  # every value is stored as text
+    except Exception as error:  # pydantic passes on most exceptions of validators
+        details = error.errors() if isinstance(error, _PydanticError) else [{"msg": f"{type(error).__name__}: {error}"}]
+    raise InvalidSettingsError({_key_of(detail, node): _redacted(detail["msg"], node) for detail in details})
+
+
+def _key_of(detail: dict[str, Any], node: SettingNode) -> str:
+    for name in map(str, detail.get("loc", ())):
+        if member := find_member(node.children, name):
+            node = member
+        elif detail["type"] == "missing" and not node.has_value and name not in node.texts():  # not a union's tag
+            node = node.absent(name)
+    return node.key
+
+
+def _redacted(message: str, node: SettingNode) -> str:
+    """Remove stored values from a message of the program's own checks."""
+    for text in sorted(node.texts(), key=len, reverse=True):
+        if len(text) >= _MIN_SECRET_LENGTH:
+            message = message.replace(text, "***")
+    return message
+
+
+def _pydantic_fields(kind: Any) -> dict[str, Any]:
+    if hasattr(kind, "model_rebuild"):
+        kind.model_rebuild()  # resolves the names of classes that were defined later
+        return dict(kind.model_fields)
+    return dict(kind.__pydantic_fields__)
+
+
+def _pydantic_inputs(kind: Any) -> Iterator[tuple[str, Any]]:
+    """Yield each name that a pydantic class accepts, with its type."""
+    config = getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
+    for name, declared in _pydantic_fields(kind).items():
+        alias = declared.validation_alias or name
+        for choice in getattr(alias, "choices", [alias]):
+            yield (choice, declared.annotation) if isinstance(choice, str) else (choice.path[0], Any)
+        if config.get("populate_by_name") or config.get("validate_by_name"):
+            yield name, declared.annotation
+
+
+def _required_sections(kind: Any) -> dict[str, object]:
+    """Return empty input for nested models without a default, so that their own defaults apply."""
+    fields = _pydantic_fields(kind) if _is_pydantic(kind) else {}
+    return {
+        declared.validation_alias or name: _required_sections(declared.annotation)
+        for name, declared in fields.items()
+        if declared.is_required() and _is_record(declared.annotation)
+        if isinstance(declared.validation_alias, str | None)
+    }
+
+
+def _field_types(kind: Any) -> dict[str, Any]:
+    """Return the types of a dataclass's arguments."""
+    try:
+        hints = get_type_hints(kind)
+    except NameError as error:
+        raise TypeError(f"cannot resolve the types of {kind.__name__}: {error}; define it at module level") from None
+    return {name: hints[name] for name in inspect.signature(kind).parameters if name in kind.__dataclass_fields__}
+
+
+def _unwrapped(annotation: Any) -> Any:
+    """Return the type behind ``Annotated``, ``Final``, ``InitVar``, ``NewType`` and the ``type`` statement."""
+    if get_origin(annotation) in (Annotated, Final):
+        return _unwrapped(get_args(annotation)[0])
+    if isinstance(annotation, InitVar):
+        return _unwrapped(annotation.type)
+    inner = getattr(annotation, "__supertype__", None) or getattr(annotation, "__value__", None)
+    return annotation if inner is None else _unwrapped(inner)
+
+
+def _has_parts(annotation: Any) -> bool:
+    """Whether keys below a field's key can belong to the field."""
+    annotation = _unwrapped(annotation)
+    origin = get_origin(annotation) or annotation
+    if origin in (Union, UnionType):
+        return any(map(_has_parts, get_args(annotation)))
+    is_collection = isinstance(origin, type) and issubclass(origin, abc.Collection)
+    return origin in (Any, object) or _is_record(origin) or (is_collection and not issubclass(origin, str | bytes))
+
+
+def _is_record(kind: object) -> bool:
+    return isinstance(kind, type) and (is_dataclass(kind) or _is_pydantic(kind))
+
+
+def _is_pydantic(kind: object) -> bool:
+    return hasattr(kind, "__pydantic_validator__")
