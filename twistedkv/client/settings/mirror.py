@@ -83,12 +83,9 @@ class ValidatingMirror(Mirror, Generic[T]):
         changed = [as_text(change.key) for change in changes if change.value != change.previous]
         for key, reason in problems.items():
             if key in changed or self._problems.get(key) != reason:
-                _log.warn(
-                    "keeping the last valid settings after a change of {changed}: {key!r}: {reason}",
-                    changed=", ".join(map(repr, [key] if key in changed else changed)),
-                    key=key,
-                    reason=reason,
-                )
+                # The key of a failed check is a prefix, which does not say what to correct.
+                cause = "" if key in changed else f" (after a change of {', '.join(map(repr, changed))})"
+                _log.warn("keeping the last valid settings: {key!r}: {reason}", key=key, reason=reason + cause)
         self._problems = problems
 
 

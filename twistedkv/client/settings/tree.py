@@ -65,7 +65,7 @@ class SettingNode:
         """Whether the value stands for None."""
         if self.children or self.stored is None:
             return not self.children and self.decoded is None
-        return self.stored.decode("utf-8-sig", "replace").strip() in ("", "null")
+        return self.stored.decode("utf-8-sig", "replace").strip() in ("", "null", "~")  # as in YAML
 
     def invalid(self, reason: str) -> InvalidSettingsError:
         return InvalidSettingsError({self.key: reason})

@@ -65,7 +65,7 @@ class SettingsMirrorTests(MemoryClusterCase):
         typo, check = [formatEvent(event) for event in events if event["log_level"] == LogLevel.warn]
         self.assertRegex(typo, "s/high.*integer")
         self.assertNotIn("fifty", typo)
-        self.assertRegex(check, "s/high.*low exceeds high")
+        self.assertRegex(check, "low exceeds high.*s/high")
         self.assertEqual(self.settings.current, Limits(50))
         self.put(high="70")
         self.assertEqual(self.seen, [Limits(50), Limits(70, 60)])

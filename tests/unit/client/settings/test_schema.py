@@ -97,6 +97,7 @@ class SchemaTests(SynchronousTestCase):
             (Literal["a", 3], "3", 3),
             (int | None, "", None),
             (int | None, "null", None),
+            (int | None, "~", None),
             (int | None, "0", 0),
             (int | str, "auto", "auto"),
             (list[int], "[1, 2]", [1, 2]),
