@@ -9,15 +9,15 @@ from __future__ import annotations
 import base64
 import json
 import shutil
+import signal
 import ssl
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from os import PathLike
 from pathlib import Path
-from signal import SIGCONT, SIGSTOP
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
@@ -68,6 +68,16 @@ class Server:
         from twistedkv.client import Client  # see _call
 
         return Client(self.url, **self._files() | options)
+
+    def as_default(self) -> AbstractContextManager[None]:
+        """Make this server the default during a ``with`` block, as the pytest fixtures do during a test.
+
+        Clients without URLs then use this server, even if they exist already, and so does ``tkv`` in a subprocess. The
+        variables ``TWISTEDKVCTL_*`` and ``ETCDCTL_*`` are replaced until the end of the block.
+        """
+        from twistedkv.client.config.redirection import Redirection, redirected  # see _call
+
+        return redirected(Redirection(self.url, *map(str, (self.ca_file, self.cert_file, self.key_file))))
 
     def close_clients(self) -> None:
         """Close all clients that :meth:`client` has returned."""
@@ -132,6 +142,8 @@ class ServerProcess(Server):
     """
 
     def __init__(self, directory: Path, tls: bool, options: Mapping[str, Any]) -> None:
+        if not hasattr(signal, "SIGSTOP"):
+            raise ServerError("the test server does not run on Windows; run these tests in WSL or in a container")
         self._directory = directory
         self._tls = tls
         self._process, url = self._launch(options)
@@ -182,11 +194,11 @@ class ServerProcess(Server):
 
     def pause(self) -> None:
         """Suspend the server. Its connections stay open, but it does not respond until :meth:`resume`."""
-        self._process.send_signal(SIGSTOP)
+        self._process.send_signal(signal.SIGSTOP)
 
     def resume(self) -> None:
         """Continue after :meth:`pause`."""
-        self._process.send_signal(SIGCONT)
+        self._process.send_signal(signal.SIGCONT)
 
     def _launch(self, options: Mapping[str, Any]) -> tuple[subprocess.Popen[bytes], str]:
         """Start a process. Returns it with its URL when clients can connect."""
