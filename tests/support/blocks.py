@@ -1,5 +1,7 @@
 """The context managers of both clients, for the tests that cancel or interrupt each of them."""
 
+from dataclasses import dataclass
+
 from twistedkv.client import Instance
 
 TTL_S = 600  # Nothing expires during a test.
@@ -16,8 +18,14 @@ BLOCKS = {
     "watch": lambda kv, lease: kv.watch(prefix="config/"),
     "mirror": lambda kv, lease: kv.mirror("config/"),
     "text mirror": lambda kv, lease: kv.mirror_text("config/"),
+    "settings": lambda kv, lease: kv.mirror_settings("config/", _Settings),
     "catalog": lambda kv, lease: kv.catalog("web"),
 }
+
+
+@dataclass
+class _Settings:
+    size: int = 1
 
 
 async def _passes():

@@ -8,6 +8,8 @@ from datetime import datetime, timedelta
 from itertools import count
 from typing import Any, TypeVar, cast, overload
 
+from twisted.internet.defer import Deferred
+
 from twistedkv.client.asyncioreactor import ChannelPerLoop
 from twistedkv.client.awaitable import AwaitableDeferred, returns_deferred
 from twistedkv.client.concurrency.decoded import DecodedMirror
@@ -44,6 +46,7 @@ from twistedkv.pb.rpc_pb2 import (
     WatchCreateRequest,
 )
 from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.scheduling.deferreds import shielded
 from twistedkv.scheduling.durations import in_seconds, in_whole_seconds
 from twistedkv.scheduling.reactor import Reactor
 
@@ -488,7 +491,7 @@ class Client:
     @returns_deferred
     async def close(self) -> None:
         """Close the connections of this event loop, as the end of ``async with`` does. Calls in progress fail."""
-        await self.channel.close()
+        await shielded(Deferred.fromCoroutine(self.channel.close()))  # Otherwise its leases would still be renewed.
 
     @returns_deferred
     async def __aenter__(self) -> Client:

@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 
 from twistedkv.client.asyncioreactor import LoopReactor
 from twistedkv.client.awaitable import AwaitableDeferred, Iteration, running_loop
-from twistedkv.client.transport.cleanup import FINISH_TIMEOUT_S, CleanupQueue
+from twistedkv.scheduling.cleanup import FINISH_TIMEOUT_S, CleanupQueue
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.durations import in_seconds
 

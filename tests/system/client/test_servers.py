@@ -86,7 +86,7 @@ class ApplicationCase(SynchronousTestCase):
         """The server ends by itself, has logged no exception, and leaves no lock or registration."""
         self.process.terminate()
         self.assertIn(self.process.wait(HANG_S), (0, -signal.SIGTERM), self.log())
-        self.assertIsNone(re.search("Traceback|Exception ignored|SIGKILL", self.log()), self.log())
+        self.assertIsNone(re.search("Traceback|Exception ignored|MonkeyPatchWarning|SIGKILL", self.log()), self.log())
         self.assertEqual([pair.key for pair in self.kv.get_prefix("") if pair.lease], [])
 
     def assert_django_works(self):

@@ -8,10 +8,10 @@ from twisted.internet.defer import CancelledError, Deferred
 from tests.support.blocks import BLOCKS, TTL_S
 from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, KVError
-from twistedkv.client.transport.cleanup import FINISH_TIMEOUT_S
 from twistedkv.pb.methods import LEASE_LEASES, TXN
 from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest
 from twistedkv.protocols.rpc import ServerMethod
+from twistedkv.scheduling.cleanup import FINISH_TIMEOUT_S
 
 
 async def use(block):

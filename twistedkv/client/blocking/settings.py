@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, Self, TypeVar, cast
+from typing import Generic, TypeVar, cast
 
+from twisted.internet.defer import Deferred
+
+from twistedkv.client.blocking.context import BlockingContext
 from twistedkv.client.blocking.wrappers import BlockingMirror
 from twistedkv.client.client import Client
 from twistedkv.client.concurrency.mirror import Mirror
@@ -44,7 +47,7 @@ class BlockingValidatingMirror(BlockingMirror, Generic[T]):
         return ValidatingMirror(client.channel, as_bytes(self._prefix), self._read, on_change)
 
 
-class BlockingSettingsMirror(Generic[T]):
+class BlockingSettingsMirror(BlockingContext, Generic[T]):
     """A :class:`SettingsMirror` that starts, survives a fork and calls ``on_change`` as a :class:`BlockingMirror` does.
 
     Raises:
@@ -57,12 +60,11 @@ class BlockingSettingsMirror(Generic[T]):
     def __repr__(self) -> str:
         return repr(self._raw)
 
-    def __enter__(self) -> Self:
-        self._raw.__enter__()
-        return self
+    def _acquire(self) -> None:
+        self._raw._acquire()
 
-    def __exit__(self, *exception: object) -> None:
-        self._raw.__exit__()
+    def _release(self) -> Deferred[None]:
+        return self._raw._release()
 
     @property
     def current(self) -> T:

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
-from twistedkv.client.awaitable import call_async, is_cancellation, runs_in_task
+from twistedkv.client.awaitable import call_async, is_cancellation
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.kv.changes import Change, change_of
 from twistedkv.client.kv.rangereader import RangeReader
@@ -57,7 +57,6 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
         self._values: dict[bytes, bytes] = {}
         self._unreported: deque[Change] = deque()
         self._reporting: Deferred[None] | None = None
-        self._in_task = False  # the program is written for asyncio
         self._watcher: Watcher | None = None
         self.revision = 0
 
@@ -110,10 +109,6 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
         if not self._begun:
             raise RuntimeError("this mirror has not read the keys yet; use it in an `async with` block")
         return self._values
-
-    async def _persist(self) -> None:
-        self._in_task = runs_in_task()
-        await super()._persist()
 
     async def _attempt(self) -> None:
         reader = RangeReader(self._channel, self._prefix)

@@ -11,7 +11,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from twistedkv.client.awaitable import enters_block, is_cancellation, returns_deferred
+from twistedkv.client.awaitable import enters_block, is_cancellation, returns_deferred, runs_in_task
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import is_lasting
@@ -41,6 +41,7 @@ class PersistentTask(ABC):
         self._what = what
         self._identity = object()  # It names the cleanup, because a mirror is not hashable.
         self._work: Deferred[None] | None = None
+        self._in_task = False  # Whether the program's `async` functions are written for asyncio.
         self._begun = False
         self._has_tried = False  # an attempt has succeeded or failed
         self._failure: Failure | None = None  # why the work has ended, if it has
@@ -65,6 +66,7 @@ class PersistentTask(ABC):
 
     @enters_block
     async def __aenter__(self) -> Self:
+        in_task = runs_in_task()  # This is only known before the first wait.
         await self._channel.cleanup.wait_for(self._identity)  # An earlier block may still be ending.
         if self._failure is not None:  # each test of a web application runs its startup code again
             self._work = self._failure = self._last_error = None
@@ -72,6 +74,7 @@ class PersistentTask(ABC):
         if self._work is not None:
             raise RuntimeError("this object is in use by another `with` block; make another one")
         try:
+            self._start(in_task)
             await self.begin()
         except BaseException:
             await self.__aexit__()
@@ -96,9 +99,13 @@ class PersistentTask(ABC):
     async def begin(self) -> None:
         """Start the work, unless it was started, and wait until it has succeeded for the first time."""
         if self._work is None:
-            self._work = Deferred.fromCoroutine(self._persist())
-            self._work.addErrback(self._ended)
+            self._start(runs_in_task())
         await self._until(lambda: self.has_begun)
+
+    def _start(self, in_task: bool) -> None:
+        self._in_task = in_task
+        self._work = Deferred.fromCoroutine(self._persist())
+        self._work.addErrback(self._ended)
 
     async def _stop(self) -> None:
         if self._work is not None:

@@ -8,7 +8,7 @@ from typing import Any, Generic, Self, TypeVar, cast
 
 from twisted.logger import Logger
 
-from twistedkv.client.awaitable import returns_deferred
+from twistedkv.client.awaitable import enters_block, returns_deferred
 from twistedkv.client.concurrency.mirror import Mirror
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.values import as_text
@@ -107,7 +107,7 @@ class SettingsMirror(Generic[T]):
     def __repr__(self) -> str:
         return self._description
 
-    @returns_deferred
+    @enters_block
     async def __aenter__(self) -> Self:
         await self._raw.__aenter__()
         return self

@@ -13,7 +13,6 @@ from twisted.internet.task import deferLater
 
 from twistedkv.client.methods import API_VERSION
 from twistedkv.client.transport.autosync import AutoSync, KnownMembers
-from twistedkv.client.transport.cleanup import CleanupQueue
 from twistedkv.client.transport.clock import steady
 from twistedkv.client.transport.connection import GrpcClient, SecuringContext
 from twistedkv.client.transport.endpoints import CertificateRevokedError, ConnectError, Endpoint, SettingNames
@@ -42,6 +41,7 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ClientContext, ReloadingContext
 from twistedkv.scheduling.backoff import Backoff
+from twistedkv.scheduling.cleanup import CleanupQueue
 
 if TYPE_CHECKING:
     from OpenSSL import SSL

@@ -84,12 +84,6 @@ class CertificateRules:
         return ""
 
 
-class CheckedContext(ssl.SSLContext):
-    """A context whose handshakes fail if the other side's certificates violate :attr:`rules`."""
-
-    rules: CertificateRules | None = None
-
-
 class _CheckedObject(ssl.SSLObject):
     def do_handshake(self) -> None:
         super().do_handshake()
@@ -102,12 +96,26 @@ class _CheckedSocket(ssl.SSLSocket):
         _check(self)
 
 
-CheckedContext.sslobject_class = _CheckedObject
-CheckedContext.sslsocket_class = _CheckedSocket
+def checked_context(protocol: int) -> ssl.SSLContext:
+    """Return a context whose handshakes fail if the other side's certificates violate the context's rules."""
+    # A subclass would recurse endlessly if gevent patches `ssl` after this import, as with `gunicorn --preload`.
+    context = ssl.SSLContext(protocol)
+    context.sslobject_class, context.sslsocket_class = _CheckedObject, _CheckedSocket
+    return context
+
+
+def set_rules(context: ssl.SSLContext, rules: CertificateRules) -> None:
+    """Replace the rules of a context from :func:`checked_context`."""
+    vars(context)["rules"] = rules
+
+
+def rules_of(context: ssl.SSLContext) -> CertificateRules | None:
+    """Return the rules of a context, if it has any."""
+    return vars(context).get("rules")
 
 
 def _check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
-    check_handshake(connection, getattr(connection.context, "rules", None))
+    check_handshake(connection, rules_of(connection.context))
     if connection.server_side:
         _check_issued_directly(connection)
 

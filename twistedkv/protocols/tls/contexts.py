@@ -13,7 +13,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from twistedkv.protocols.tls.certificates import CertificateRules, CheckedContext, read_crl, trusted_authorities
+from twistedkv.protocols.tls.certificates import (
+    CertificateRules,
+    checked_context,
+    read_crl,
+    set_rules,
+    trusted_authorities,
+)
 
 SERVER_ALPN: Final = ("h2", "http/1.1")
 CLIENT_ALPN: Final = ("h2",)
@@ -47,7 +53,7 @@ class TLSConfig:
         return self.client_cert_auth or bool(self.trusted_ca_file)
 
 
-def server_context(config: TLSConfig, alpn: tuple[str, ...] = SERVER_ALPN) -> CheckedContext:
+def server_context(config: TLSConfig, alpn: tuple[str, ...] = SERVER_ALPN) -> ssl.SSLContext:
     """The context of a listener.
 
     Args:
@@ -70,7 +76,7 @@ def server_context(config: TLSConfig, alpn: tuple[str, ...] = SERVER_ALPN) -> Ch
     return context
 
 
-def client_context(config: TLSConfig, alpn: tuple[str, ...] = CLIENT_ALPN, verify: bool = True) -> CheckedContext:
+def client_context(config: TLSConfig, alpn: tuple[str, ...] = CLIENT_ALPN, verify: bool = True) -> ssl.SSLContext:
     """The context of outgoing connections. Without a trusted CA file, the system's CAs are used.
 
     Args:
@@ -93,8 +99,8 @@ def client_context(config: TLSConfig, alpn: tuple[str, ...] = CLIENT_ALPN, verif
     return context
 
 
-def _new_context(protocol: int, config: TLSConfig) -> CheckedContext:
-    context = CheckedContext(protocol)
+def _new_context(protocol: int, config: TLSConfig) -> ssl.SSLContext:
+    context = checked_context(protocol)
     context.minimum_version, context.maximum_version = config.min_version, config.max_version
     context.options |= ssl.OP_NO_COMPRESSION
     context.hostname_checks_common_name = False  # RFC 9525 §2; Go ignores it, too
@@ -108,7 +114,7 @@ def _new_context(protocol: int, config: TLSConfig) -> CheckedContext:
             revoked = read_crl(config.crl_file) if config.crl_file else frozenset()
         except (OSError, ValueError) as error:
             raise CertificateError(f"revocation list {config.crl_file}: {error}") from error
-        context.rules = CertificateRules(config.allowed_common_names, config.allowed_hosts, revoked, keys)
+        set_rules(context, CertificateRules(config.allowed_common_names, config.allowed_hosts, revoked, keys))
     return context
 
 

@@ -31,11 +31,12 @@ from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import CLOSING, OPEN, TRANSITIONS, WRITABLE, DirectTransport, ProtocolFactory
 from twistedkv.protocols.tls.certificates import (
     CertificateRules,
-    CheckedContext,
     RevokedKeyError,
     check_handshake,
     common_name,
     peer_chain,
+    rules_of,
+    set_rules,
 )
 from twistedkv.protocols.tls.contexts import (
     CLIENT_ALPN,
@@ -127,9 +128,9 @@ class ReloadingContext(Generic[Context]):
         return context
 
     def _add_revoked_keys(self, context: Context | None) -> None:
-        if self._revoked and isinstance(context, CheckedContext):
-            rules = context.rules or CertificateRules((), (), ())
-            context.rules = rules.with_revoked_keys(self._revoked)
+        if self._revoked and isinstance(context, ssl.SSLContext):
+            rules = rules_of(context) or CertificateRules((), (), ())
+            set_rules(context, rules.with_revoked_keys(self._revoked))
 
     def _reload(self) -> None:
         stamps = self._stamps()  # read first, so that the next check notices a file that changes while we load it
@@ -149,7 +150,7 @@ class ReloadingContext(Generic[Context]):
         return [_stamp(name) for name in self._files]
 
 
-class ServerContext(ReloadingContext[CheckedContext]):
+class ServerContext(ReloadingContext[ssl.SSLContext]):
     """The TLS side of a listener.
 
     Args:
@@ -165,7 +166,7 @@ class ServerContext(ReloadingContext[CheckedContext]):
         return self.current().wrap_bio(incoming, outgoing, server_side=True)
 
 
-class ClientContext(ReloadingContext[CheckedContext]):
+class ClientContext(ReloadingContext[ssl.SSLContext]):
     """The TLS side of outgoing connections.
 
     Without a trusted CA file, the system's CAs are used.

@@ -11,7 +11,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from twistedkv.errors import StoppedError
-from twistedkv.protocols.tls.certificates import CertificateRules, foreign_issuer
+from twistedkv.protocols.tls.certificates import CertificateRules, foreign_issuer, rules_of
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.protocols.tls.layer import ServerContext, TLSTransport
 from twistedkv.protocols.tls.refusals import ConnectionOrigin
@@ -52,7 +52,7 @@ class RevocationWatch(PeriodicTask):
         Raises:
             CertificateError: the certificate files cannot be used.
         """
-        self._enforced = self._context.current().rules
+        self._enforced = rules_of(self._context.current())
         _check_issuer(self._context.config)
         self._context.enforcement.add(self.check)
         super().startService()
@@ -65,7 +65,7 @@ class RevocationWatch(PeriodicTask):
 
     async def check(self) -> None:
         """Close the connections that new rules refuse."""
-        rules = self._context.current().rules
+        rules = rules_of(self._context.current())
         if rules is None or rules is self._enforced:
             return
         with suppress(StoppedError):  # the member is stopping, which closes all connections

@@ -6,7 +6,7 @@ from queue import Queue
 
 import django
 from django.conf import settings
-from django.db import connection
+from django.db import connections
 from django_maintenance import kv, site
 
 settings.configure(
@@ -21,7 +21,8 @@ len(site)  # The client's thread then already runs when the server forks its wor
 
 
 def query():
-    with connection.cursor() as cursor:
+    # Django's shared connection is not local to a greenlet if gevent patches the process after the import.
+    with connections.create_connection("default").cursor() as cursor:
         cursor.execute("SELECT 1")
     return True
 

@@ -12,7 +12,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from twistedkv.client.awaitable import returns_deferred, runs_in_task
+from twistedkv.client.awaitable import returns_deferred
 from twistedkv.client.concurrency.task import PersistentTask
 from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance
@@ -46,7 +46,6 @@ class _Registrar(PersistentTask):
         self._ttl_s = ttl_s
         self._writer = RegistrationWriter(channel, ttl_s)
         self._is_running = False
-        self._in_task = False
         self._has_failed_to_leave = False
         self._by_key: dict[bytes, RegistrationState] = {}  # by each key that is watched
         self._key_watches = RegistrationWatches(channel, self._key_changed, self._changes_missed)
@@ -71,7 +70,6 @@ class _Registrar(PersistentTask):
                 raise
 
     async def _persist(self) -> None:
-        self._in_task = runs_in_task()
         self._writer = RegistrationWriter(self._channel, self._ttl_s)
         self._has_failed_to_leave = False
         if any(spec.checks for spec in self._specs):

@@ -18,6 +18,7 @@ from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.signing import Issuer, is_signed_by
 from twistedkv.errors import Code, StoppedError
 from twistedkv.pb import certificates_pb2 as pb
+from twistedkv.protocols.tls.certificates import rules_of
 from twistedkv.protocols.tls.issued import CA_NAME, DER, key_pem, new_key
 from twistedkv.server.peersite import PeerSite
 from twistedkv.state.cluster.certificates import revocation
@@ -179,7 +180,7 @@ class StepTests(KeeperCase):
         self.writer(1).propose([revocation(self.registry.issued(id_of(self.shop)))])
         self.run_for(INTERVAL_S)
         self.assertEqual([sharing.called for sharing in self.sharing], [False])
-        self.assertIn("revoked", self.contexts[1].current().rules.violation([self.shop]))
+        self.assertIn("revoked", rules_of(self.contexts[1].current()).violation([self.shop]))
 
     def test_stop_while_a_step_hangs(self) -> None:
         """Stopping cancels the step without a warning, and the next start repeats it."""

@@ -18,6 +18,7 @@ from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.app.pki.files.issuing import ensure_certificates, issue_user_certificate
 from twistedkv.errors import Code, StoppedError, UserNotFoundError
 from twistedkv.pb import certificates_pb2 as pb
+from twistedkv.protocols.tls.certificates import rules_of
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, new_key
 from twistedkv.protocols.tls.refusals import GRACE_S, ConnectionOrigin
 from twistedkv.server.peersite import PeerSite
@@ -40,7 +41,7 @@ class _Case(KeeperCase):
         return [each.outcome for each in self.answer("Revoke", request, at=at).confirmations]
 
     def refuses(self, member_id: int, certificate: x509.Certificate) -> bool:
-        rules = self.contexts[member_id].current().rules
+        rules = rules_of(self.contexts[member_id].current())
         return rules is not None and rules.has_revoked_key([certificate])
 
 

@@ -20,7 +20,7 @@ _RETRY_S: Final = 1.0
 
 
 class CleanupQueue:
-    """Runs the cleanup work of one channel. Work with the same name runs in order, one piece at a time.
+    """Runs the cleanup work of one client. Work with the same name runs in order, one piece at a time.
 
     The order keeps a late release from undoing the next acquisition of the same thing.
     """
