@@ -47,7 +47,8 @@ _TOPICS: Final = {
     "BlockingSettingsMirror BlockingLease BlockingLock BlockingLeading BlockingElection "
     "BlockingRegistration BlockingCatalog",
     "Errors": "KVError Code ConnectError SetupError CompactedError ContentionError LockLostError NotElectedError "
-    "NobodyElectedError QuotaExceededError RateLimitedError TooEarlyError NoTimesError InvalidSettingsError",
+    "NobodyElectedError PermissionDeniedError QuotaExceededError RateLimitedError TooEarlyError NoTimesError "
+    "InvalidSettingsError",
     "Twisted and asyncio": "AwaitableDeferred Iteration http_agent",
     "A member for tests": "server ServerProcess Server ServerError",
     "A member in your application": "member MemberService use_monotonic_time",

@@ -54,6 +54,7 @@ if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
     from twistedkv.errors import Code as Code
     from twistedkv.errors import CompactedError as CompactedError
     from twistedkv.errors import KVError as KVError
+    from twistedkv.errors import PermissionDeniedError as PermissionDeniedError
     from twistedkv.errors import QuotaExceededError as QuotaExceededError
     from twistedkv.errors import RateLimitedError as RateLimitedError
     from twistedkv.pb.kv_pb2 import KeyValue as KeyValue
@@ -97,7 +98,7 @@ _MODULES = {
     "client.settings.tree": ["InvalidSettingsError"],
     "client.transport.endpoints": ["ConnectError"],
     "client.transport.http": ["http_agent"],
-    "errors": ["Code", "CompactedError", "KVError", "QuotaExceededError", "RateLimitedError"],
+    "errors": ["Code", "CompactedError", "KVError", "PermissionDeniedError", "QuotaExceededError", "RateLimitedError"],
     "pb.kv_pb2": ["KeyValue"],
     "pb.rpc_pb2": ["Compare", "RequestOp"],
 }
