@@ -38,6 +38,12 @@ def interrupt(*_):
     raise Interrupted
 
 
+def report_unraisable(unraisable):
+    """Python drops an exception that a signal handler raises in any ``__del__`` method, which is not our fault."""
+    if unraisable.exc_type is not Interrupted:
+        sys.__unraisablehook__(unraisable)
+
+
 def check(what):
     deadline_s = monotonic() + HANG_S
     while True:
@@ -124,6 +130,7 @@ def at_random(try_once, lease):
             return interruptions
 
 
+sys.unraisablehook = report_unraisable
 with kv.lease(TTL_S) as lease:
     if method == "steps":
         print(at_every_step(lease))

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from itertools import count
 from typing import Any, TypeVar, cast, overload
-from weakref import WeakValueDictionary
+from weakref import ref
 
 from twisted.internet.defer import Deferred
 
@@ -439,7 +439,7 @@ class _LocalCopies:
     def __init__(self, opener: ChannelOpener) -> None:
         self._opener = opener
         self._redirection = opener.redirection
-        self._copies: WeakValueDictionary[int, BlockingMirror | BlockingCatalog] = WeakValueDictionary()
+        self._copies: dict[int, ref[BlockingMirror | BlockingCatalog]] = {}  # A mirror is not hashable.
         if opener.can_be_redirected:
             OBSERVERS.add(self)
 
@@ -447,12 +447,15 @@ class _LocalCopies:
         return type(self), (self._opener,)  # weak references cannot be pickled
 
     def add(self, copy: Copy) -> Copy:
-        self._copies[id(copy)] = copy  # a mapping is not hashable
+        # The callback of a WeakValueDictionary is Python code, which would swallow a signal handler's exception.
+        self._copies[id(copy)] = ref(copy, partial(self._copies.pop, id(copy)))
         return copy
 
     def redirection_changed(self) -> None:
         previous, self._redirection = self._redirection, self._opener.redirection
-        for copy in list(self._copies.values()):
+        for reference in list(self._copies.values()):
+            if (copy := reference()) is None:
+                continue
             if not (isinstance(copy, BlockingMirror) and copy._on_change and copy._mirrors):
                 copy.__exit__()  # the next read starts it again
             elif previous != self._redirection:  # the program waits for callbacks, and may never read it again
