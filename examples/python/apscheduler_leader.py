@@ -7,18 +7,19 @@ from socket import gethostname
 
 from apscheduler.schedulers.background import BackgroundScheduler
 
-from twistedkv.client import BlockingClient
+from twistedkv.client import BlockingClient, Compare, Key
 
 kv = BlockingClient()
 
 
-def report() -> None:
+def report(is_same_term: Compare) -> None:
     print("reporting", flush=True)
+    kv.txn(when=[is_same_term], then=[Key("last-report").put(gethostname())])
 
 
 def schedule() -> None:
     scheduler = BackgroundScheduler()  # a new one for each term, so that it does not repeat another leader's runs
-    scheduler.add_job(report, "cron", minute=0)
+    scheduler.add_job(report, "cron", minute=0, args=[leading.held])
     scheduler.start()
     try:
         leading.when_lost()

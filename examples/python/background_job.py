@@ -1,7 +1,7 @@
 """A Flask application in which only one process runs a background job. If that process exits, another takes over.
 
-Run ``gunicorn --workers=3 background_job:app``. With ``--preload``, start the thread in gunicorn's ``post_worker_init``
-hook instead, because threads do not survive a fork.
+Run ``gunicorn --workers=3 'background_job:create_app()'``. The import starts nothing, so tests do not join the real
+election. With ``--preload``, start the thread in gunicorn's ``post_worker_init`` hook, because a fork ends threads.
 """
 
 import os
@@ -33,4 +33,6 @@ def in_background() -> None:
         leading.run(clean_up)
 
 
-Thread(target=in_background, daemon=True).start()
+def create_app() -> Flask:
+    Thread(target=in_background, daemon=True).start()
+    return app

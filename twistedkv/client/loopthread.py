@@ -155,14 +155,23 @@ class LoopThread:
         raise error
 
     def _serve(self, creator: int) -> None:
-        if threading.get_native_id() == creator:
-            self._hide_loop()
-        self._loop.run_forever()
+        if threading.get_native_id() != creator:
+            self._loop.run_forever()
+            return
+        while True:  # This thread is a greenlet, as with gevent, so signal handlers can run in it.
+            try:
+                self._hide_loop()
+                self._loop.run_forever()
+            except (KeyboardInterrupt, SystemExit, Exception) as error:
+                if "gevent" not in sys.modules:
+                    raise
+                # This raises it in the main greenlet, which needs the loop to leave its `with` blocks.
+                sys.modules["gevent"].get_hub().handle_system_error(type(error), error)
 
     def _hide_loop(self) -> None:
-        """Keep the loop from becoming asyncio's running loop, because this thread is a greenlet, as with gevent.
+        """Keep the loop from becoming asyncio's running loop, which is a setting that all greenlets share.
 
-        All greenlets share that setting. Django would refuse their queries, and they could not call ``asyncio.run``.
+        Django would refuse the queries of the other greenlets, and they could not call ``asyncio.run``.
         The setting is restored when the loop first polls its sockets, before any other greenlet can run.
         """
         selector: Any = self._selector

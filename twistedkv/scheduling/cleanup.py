@@ -53,15 +53,27 @@ class CleanupQueue:
         """Like :meth:`run`, but nobody waits for the work, and its error is ignored."""
         self.run(name, work).addErrback(lambda _: None)
 
-    def retry(self, name: object, work: Callable[[], Coroutine[Any, Any, object]]) -> None:
-        """Repeat the running work after a pause, unless newer work with its name is waiting or the queue finishes."""
+    def run_until_done(
+        self, name: object, work: Callable[[], Coroutine[Any, Any, object]], is_temporary: Callable[[Exception], bool]
+    ) -> Deferred[None]:
+        """Like :meth:`run`, but after a temporary error, the work is repeated in the background.
+
+        The result is that of the first attempt. The attempts end when newer work has this name, or the queue finishes.
+        """
+
+        async def attempt() -> None:
+            try:
+                await work()
+            except Exception as error:
+                if is_temporary(error) and not (self._is_finishing or self._turns[name].waiting):
+                    self.start(name, after_pause)
+                raise
 
         async def after_pause() -> None:
             await first_of(deferLater(self.clock, _RETRY_S), self._pauses.add())
-            await work()
+            await attempt()
 
-        if not (self._is_finishing or self._turns[name].waiting):
-            self.start(name, after_pause)
+        return self.run(name, attempt)
 
     async def wait_for(self, name: object) -> None:
         """Wait until the present work with this name has ended."""

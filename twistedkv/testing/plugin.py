@@ -44,6 +44,8 @@ def _uses_server(item: pytest.Item | None) -> bool:
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
     if _uses_server(item):
+        # pytest sets fixtures up in this order. Another session fixture must not run before the server exists.
+        item.fixturenames.sort(key=lambda name: name != "etcd_server")  # type: ignore[attr-defined]
         _switch.turn_on()
     yield
     if not _uses_server(nextitem):  # otherwise the application's threads could reach its cluster between two tests

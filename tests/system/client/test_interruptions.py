@@ -4,6 +4,7 @@ import signal
 
 from tests import ROOT
 from tests.support.blocks import BLOCKS
+from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 
 ROUNDS = 2000
@@ -14,6 +15,18 @@ from twistedkv.client import BlockingClient
 
 with BlockingClient(sys.argv[1]).lock("job", ttl_s=600):
     pass
+"""
+# The handler runs while the client's greenlet is the current one.
+_EXITS_UNDER_GEVENT = """
+from gevent import monkey; monkey.patch_all()
+import signal, sys, threading
+from twistedkv.client import BlockingClient
+from twistedkv.client.loopthread import LoopThread
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))
+with BlockingClient(sys.argv[1]).lock("job", ttl_s=600):
+    LoopThread.current()._loop.call_soon_threadsafe(signal.raise_signal, signal.SIGTERM)
+    threading.Event().wait()
 """
 
 
@@ -39,6 +52,10 @@ class InterruptionTests(ProgramCase):
 
     def test_gevent_timeouts_at_random_moments(self):
         self.assertEqual(self.interrupt("gevent"), ROUNDS)
+
+    def test_signal_in_the_greenlet_of_the_client_ends_the_program(self):
+        program = self.python("-c", _EXITS_UNDER_GEVENT, self.server.endpoint)
+        self.assertEqual((program.wait(HANG_S), self.kv.count("job/")), (7, 0))
 
     def test_program_that_ends_leaves_the_queue(self):
         """The program does not close its client, and the lease would last for ten minutes."""

@@ -132,7 +132,7 @@ class GeventGunicornTests(SyncGunicornTests):
 
     def test_background_job(self):
         """The job's thread is a greenlet, and its keys are deleted when the workers stop."""
-        self.gunicorn("background_job:app")
+        self.gunicorn("background_job:create_app()")
         until("both workers are registered", lambda: len(json.loads(self.page())) == 2)
         until("one of them does the job", lambda: "cleaning up" in self.log())
         self.process.terminate()

@@ -116,7 +116,7 @@ print(page.status_code, page.text)
     def test_background_job(self) -> None:
         """One process runs the job. When that is killed, the other one takes over."""
         self.copy(example("python/background_job.py"))
-        program = "import background_job, threading; threading.Event().wait()"
+        program = "import background_job, threading; background_job.create_app(); threading.Event().wait()"
         first = self.start("-c", program)
         self.assertEqual(self.line(first.stdout), "cleaning up\n")
         second = self.start("-c", program)

@@ -31,6 +31,10 @@ kv = flask_settings.kv
 assert flask_settings.settings["motto"] == "production"
 made = []
 
+@pytest.fixture(scope="session", autouse=True)
+def migrated():
+    kv.put("schema", "1")
+
 @pytest.fixture(scope="module")
 def seeded(etcd_server):
     kv.put("seed", "1")

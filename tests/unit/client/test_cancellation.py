@@ -172,6 +172,21 @@ class CancellationTests(MemoryClusterCase):
         self.cluster.advance(5)
         self.assert_nothing_is_held()
 
+    def test_block_that_fails_during_an_outage_keeps_its_error_and_is_released_later(self):
+        async def fail_in(block, waiting):
+            async with block:
+                await waiting
+
+        for name, make in BLOCKS.items():
+            running = self.begin(fail_in(make(self.kv, self.lease), waiting := Deferred()))
+            self.cluster.stop(1)
+            waiting.errback(ZeroDivisionError())
+            self.cluster.advance(10)
+            self.failureResultOf(running, ZeroDivisionError)
+            self.cluster.down.clear()
+            self.cluster.advance(5)
+            self.assert_nothing_is_held(name)
+
     def test_repeated_release_spares_the_next_acquisition(self):
         self.fail_to_release()
         lock = self.kv.lock("job", self.lease)

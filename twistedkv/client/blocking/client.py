@@ -14,7 +14,6 @@ from twisted.internet.defer import Deferred
 
 from twistedkv.client.awaitable import Iteration, returns_deferred
 from twistedkv.client.blocking.catalog import BlockingCatalog
-from twistedkv.client.blocking.context import BlockingContext
 from twistedkv.client.blocking.settings import BlockingSettingsMirror, BlockingValidatingMirror
 from twistedkv.client.blocking.wrappers import (
     BlockingChanges,
@@ -43,7 +42,6 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.pb.rpc_pb2 import Compare, RequestOp
 from twistedkv.protocols.tls.contexts import TLSConfig
-from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.durations import in_seconds
 from twistedkv.scheduling.reactor import Reactor
 
@@ -51,7 +49,7 @@ T = TypeVar("T")
 Copy = TypeVar("Copy", bound=BlockingMirror | BlockingCatalog)
 
 
-class BlockingClient(BlockingContext):
+class BlockingClient:
     """A client for Flask, Django and scripts: ``with BlockingClient("https://10.0.0.1:2379") as kv``.
 
     It accepts the arguments of :class:`Client`, except ``reactor``. Its methods return when they are done, and Ctrl-C
@@ -405,15 +403,16 @@ class BlockingClient(BlockingContext):
 
     def close(self) -> None:
         """Close the connections of this process. Calls in progress fail, and later ones, too."""
-        self.__exit__()
-
-    def _acquire(self) -> None:
-        """Do nothing, because the first call connects."""
-
-    @returns_deferred
-    async def _release(self) -> None:
         thread, _ = self._connect()
-        await all_of([client.close() for (owner, _), client in list(self._clients.items()) if owner is thread])
+        for (owner, _redirection), client in list(self._clients.items()):
+            if owner is thread:
+                thread.run(client.close)
+
+    def __enter__(self) -> BlockingClient:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
 
     def _run(self, call: Callable[[Client], Deferred[T]]) -> T:
         thread, client = self._connect()

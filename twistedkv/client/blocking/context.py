@@ -12,6 +12,7 @@ from weakref import ref
 from twisted.internet.defer import Deferred, succeed
 
 from twistedkv.client.loopthread import LoopThread
+from twistedkv.client.transport.retry import keeping_error_of_block
 
 _starting = threading.local()  # Its `statement` is the one whose `__exit__` this thread has looked up last.
 
@@ -39,7 +40,8 @@ class _WithStatement:
     def exit(self, *exception: object) -> None:
         """Release the block. It is released only once, because another thread may have acquired it since."""
         if not self.context._is_inherited:
-            LoopThread.current().run(self._release_once)
+            with keeping_error_of_block(exception):
+                LoopThread.current().run(self._release_once)
         self._method = None
 
     def _release_once(self) -> Deferred[None]:
@@ -57,7 +59,7 @@ class _ExitDescriptor:
 
     def __get__(self, context: BlockingContext | None, owner: type | None = None) -> Callable[..., None]:
         if context is None:  # ExitStack takes the method from the class.
-            return lambda self, *exception: _WithStatement(self).exit()
+            return lambda self, *exception: _WithStatement(self).exit(*exception)
         statement = _WithStatement(context)
         _starting.statement = ref(statement)
         return statement.exit_method()

@@ -17,8 +17,8 @@ from twisted.logger import Logger
 
 from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.retry import LASTING, is_outage
-from twistedkv.errors import CompactedError, KVError, QuotaExceededError, RateLimitedError
+from twistedkv.client.transport.retry import LASTING, is_temporary
+from twistedkv.errors import CompactedError, KVError, PermissionDeniedError, QuotaExceededError
 from twistedkv.pb.keys import created_at, prefix_end
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.methods import RANGE, TXN
@@ -76,8 +76,9 @@ class Contender:
         try:
             if not (await self._enter(value) or await self._until_first()):
                 raise lost
-        except (KVError, CancelledError):
-            self._leave().addErrback(lambda _: None)  # A cancelled caller cannot wait for it.
+        except (KVError, CancelledError) as error:
+            if self.revision or not isinstance(error, PermissionDeniedError):  # Otherwise there is no key.
+                self._leave().addErrback(lambda _: None)  # A cancelled caller cannot wait for it.
             raise
 
     async def _enter(self, value: bytes) -> bool:
@@ -128,16 +129,14 @@ class Contender:
             try:
                 header = (await channel.unary(_SAFE_TXN, request)).header
             except KVError as error:
-                if is_outage(error) or isinstance(error, RateLimitedError):
-                    channel.cleanup.retry(key, attempt)
-                else:
+                if not is_temporary(error):
                     name = key.decode(errors="replace")
                     _log.warn("cannot delete {key!r}, it remains until its lease ends: {error}", key=name, error=error)
                 raise
             if key == self.key:
                 self.header = header
 
-        return channel.cleanup.run(key, attempt)
+        return channel.cleanup.run_until_done(key, attempt, is_temporary)
 
     async def _oldest(self) -> RangeResponse:
         return await self._channel.unary(RANGE, self._range(limit=1, sort_order=RangeRequest.ASCEND))

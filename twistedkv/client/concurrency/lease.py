@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
-from contextlib import suppress
 from typing import Final
 
 from twisted.internet.defer import Deferred, TimeoutError
@@ -12,18 +11,17 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import AwaitableDeferred, acquires, enters_block, is_cancellation, returns_deferred
-from twistedkv.client.kv.grants import grant_lease
+from twistedkv.client.kv.grants import grant_lease, revoke_lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError
-from twistedkv.client.transport.retry import is_transient
+from twistedkv.client.transport.retry import is_transient, keeping_error_of_block
 from twistedkv.client.transport.stream import StreamingCall
-from twistedkv.errors import Code, KVError, LeaseNotFoundError, RPCError
-from twistedkv.pb.methods import LEASE_KEEP_ALIVE, LEASE_REVOKE
+from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.pb.methods import LEASE_KEEP_ALIVE
 from twistedkv.pb.rpc_pb2 import (
     LeaseGrantRequest,
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
-    LeaseRevokeRequest,
 )
 from twistedkv.scheduling.backoff import Backoff
 
@@ -99,9 +97,7 @@ class Lease:
         """Revoke the lease, and delete its keys. Does nothing if it is already expired or revoked."""
         if self._keeping is not None:
             self._keeping.cancel()
-            request = LeaseRevokeRequest(ID=self.id)
-            with suppress(LeaseNotFoundError):
-                await self._channel.cleanup.run(self, lambda: self._channel.unary(LEASE_REVOKE, request))
+            await revoke_lease(self._channel, self.id)
 
     def when_lost(self) -> AwaitableDeferred[None]:
         """Wait until the lease has ended, or may have ended because no server could be reached for its TTL."""
@@ -119,7 +115,8 @@ class Lease:
 
     @returns_deferred
     async def __aexit__(self, *exception: object) -> None:
-        await self.revoke()
+        with keeping_error_of_block(exception):
+            await self.revoke()
 
     async def _keep(self, renewal: _Renewal) -> None:
         # Without a generator: if the program ends without revoking the lease, asyncio would report one as an error.

@@ -9,6 +9,7 @@ from twistedkv.client.concurrency.contender import Contender
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.kv.txn import GrantedLease
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import keeping_error_of_block
 from twistedkv.errors import KVError
 from twistedkv.pb.keys import created_at
 from twistedkv.pb.rpc_pb2 import Compare
@@ -85,7 +86,8 @@ class Lock(Contender):
 
     @returns_deferred
     async def __aexit__(self, *exception: object) -> None:
-        await self.release()
+        with keeping_error_of_block(exception):
+            await self.release()
 
     async def _take(self) -> None:
         await self._acquire(b"", LockLostError)

@@ -1,10 +1,15 @@
-"""Grants a lease, and revokes it if the caller is cancelled before the response arrives."""
+"""Grants and revokes leases so that neither a cancelled caller nor an outage leaves one behind."""
 
 from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
 
 from twisted.internet.defer import CancelledError, Deferred
 
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import is_temporary
+from twistedkv.errors import LeaseNotFoundError
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_REVOKE
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest
 from twistedkv.scheduling.deferreds import shielded
@@ -17,7 +22,7 @@ async def grant_lease(channel: Channel, request: LeaseGrantRequest) -> tuple[Lea
     granting = Deferred.fromCoroutine(call)
 
     async def revoke() -> None:
-        await channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=(await granting).ID))
+        await revoke_lease(channel, (await granting).ID)
 
     try:
         return await shielded(granting), attempts_s[-1]
@@ -26,3 +31,10 @@ async def grant_lease(channel: Channel, request: LeaseGrantRequest) -> tuple[Lea
             granting.cancel()
         channel.cleanup.start(granting, revoke)
         raise
+
+
+async def revoke_lease(channel: Channel, lease_id: int) -> None:
+    """Revoke a lease if it exists. If that fails because of an outage, the attempts go on in the background."""
+    revoke = partial(channel.unary, LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id))
+    with suppress(LeaseNotFoundError):
+        await channel.cleanup.run_until_done(lease_id, revoke, is_temporary)

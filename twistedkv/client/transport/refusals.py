@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 REMEMBERED_S: Final = 30.0  # a permission may be granted at any time
 MAX_REMEMBERED: Final = 1000
+_LEASE_KEYS: Final = "the keys of lease"
 _MAX_ACTIONS: Final = 10  # in one message
 _MAX_KEY_CHARACTERS: Final = 120  # of a longer key, a message shows the start and the end
 
@@ -54,6 +55,7 @@ def action_of(*requests: object) -> str:
     for verb, keys in chain.from_iterable(map(_accesses, requests)):
         verbs.setdefault(keys, set()).add(verb)
     actions = [f"{' and '.join(sorted(needed))} {keys}" for keys, needed in verbs.items()]
+    actions.sort(key=lambda action: _LEASE_KEYS in action)  # They are the least likely cause, so they come last.
     if len(actions) <= 1:
         return "".join(actions)
     more = f", and {len(actions) - _MAX_ACTIONS} more" if len(actions) > _MAX_ACTIONS else ""
@@ -71,15 +73,15 @@ def _accesses(request: object) -> Iterator[tuple[str, str]]:
             if request.prev_kv:
                 yield "read", keys
             if isinstance(request, pb.PutRequest) and request.lease:
-                yield "write", f"the keys of lease {request.lease:x}"
+                yield "write", f"{_LEASE_KEYS} {request.lease:x}"
         case pb.TxnRequest():
             operations = (operation for op in (*request.success, *request.failure) for _, operation in op.ListFields())
             for part in (*operations, *request.compare):
                 yield from _accesses(part)
         case pb.LeaseRevokeRequest() | pb.LeaseKeepAliveRequest():
-            yield "write", f"the keys of lease {request.ID:x}"
+            yield "write", f"{_LEASE_KEYS} {request.ID:x}"
         case pb.LeaseTimeToLiveRequest():
-            yield "read", f"the keys of lease {request.ID:x}"
+            yield "read", f"{_LEASE_KEYS} {request.ID:x}"
 
 
 def _range_text(key: bytes, range_end: bytes) -> str:

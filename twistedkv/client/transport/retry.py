@@ -6,6 +6,8 @@ end calls that were proposed already, and "no leader" also ends a promotion whos
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from twistedkv.client.transport.endpoints import ConnectError
@@ -15,6 +17,7 @@ from twistedkv.errors import (
     NotForLearnerError,
     NotLeaderError,
     NotServingError,
+    RateLimitedError,
     TooManyRequestsError,
 )
 from twistedkv.protocols.grpc.client import REFUSED
@@ -50,6 +53,21 @@ def is_lasting(error: KVError) -> bool:
 def is_outage(error: KVError) -> bool:
     """Whether a call has failed because no server answers at the moment."""
     return error.code in SERVER_FAILED and not is_lasting(error)
+
+
+def is_temporary(error: Exception) -> bool:
+    """Whether a release that has failed with this error should be repeated later."""
+    return isinstance(error, RateLimitedError) or (isinstance(error, KVError) and is_outage(error))
+
+
+@contextmanager
+def keeping_error_of_block(exception: tuple[object, ...]) -> Iterator[None]:
+    """In an exit method with these arguments, a release that will be repeated does not hide the block's own error."""
+    try:
+        yield
+    except KVError as error:
+        if not (exception and exception[0] and is_temporary(error)):
+            raise
 
 
 def is_transient(error: KVError) -> bool:

@@ -129,6 +129,9 @@ class _Registrar(PersistentTask):
             await self._within(
                 _LAST_ATTEMPT_S if self._has_failed_to_leave else self._channel.timeout_s, leave_and_revoke
             )
+        except KVError:
+            self._writer.revoke_in_background()
+            raise
         finally:
             self._writer.lease.abandon()
 

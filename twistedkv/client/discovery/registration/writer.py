@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred, DeferredLock
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.discovery.registration.access import RegistrationPermissions, ServiceAccess, registration_denied
 from twistedkv.client.discovery.registration.state import RegistrationPhase, RegistrationSpec, RegistrationState
+from twistedkv.client.kv.grants import revoke_lease
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import (
     KVError,
@@ -115,6 +116,11 @@ class RegistrationWriter:
             with suppress(LeaseNotFoundError, PermissionDeniedError):
                 await self._channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id))
             self._own_leases.discard(lease_id)
+
+    def revoke_in_background(self) -> None:
+        """Revoke the remaining leases as soon as a server responds, so that the keys do not stay for a whole TTL."""
+        while self._own_leases:
+            Deferred.fromCoroutine(revoke_lease(self._channel, self._own_leases.pop())).addErrback(lambda _: None)
 
     def when_lease_is_lost(self) -> Deferred[None]:
         """Fires when the lease is lost; never if there is nothing that needs a lease."""
