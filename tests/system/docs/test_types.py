@@ -24,7 +24,7 @@ cache_dir = /dev/null
 follow_imports = silent
 strict = True
 
-[mypy-django.*,treq.*,aetcd.*,etcd3gw.*,lmdb.*,zope.*]
+[mypy-apscheduler.*,celery.*,django.*,treq.*,aetcd.*,etcd3gw.*,lmdb.*,zope.*]
 follow_imports = skip
 follow_imports_for_stubs = True
 ignore_missing_imports = True
@@ -33,6 +33,7 @@ ignore_missing_imports = True
 _EXEMPTIONS: Final = {
     "from twisted.application": "allow-untyped-calls",
     "from twisted.trial": "allow-untyped-calls",
+    "from celery": "allow-untyped-decorators",
     "reactor.stop": "disable-error-code=misc",
 }
 
