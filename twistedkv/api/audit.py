@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
+from weakref import WeakSet
 
 import orjson
 from google.protobuf.message import DecodeError, Message
@@ -18,6 +19,7 @@ from twistedkv.errors import Code
 from twistedkv.pb import methods as api
 from twistedkv.pb.quotas_pb2 import SetQuotaRequest
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
+from twistedkv.pb.v3election_pb2 import ProclaimRequest, ResignRequest
 from twistedkv.protocols.http import CompleteResponse
 from twistedkv.protocols.rpc import Call, CallObserver, CallPeer
 from twistedkv.state.apply import Applier
@@ -34,11 +36,14 @@ _READING: Final = frozenset(
     )
 )
 # Methods that are answered when their log entry has been applied, and before the next one is.
-_WRITING: Final = frozenset(method.path for method in (api.PUT, api.DELETE_RANGE, api.TXN, api.LEASE_REVOKE))
+_WRITING: Final = frozenset(
+    method.path
+    for method in (api.PUT, api.DELETE_RANGE, api.TXN, api.LEASE_REVOKE, api.UNLOCK, api.PROCLAIM, api.RESIGN)
+)
 _V2_READING: Final = ("GET", "HEAD", "OPTIONS")
 _V2_REFUSALS: Final = (401, 403)
 _REFUSALS: Final = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED)
-# Fields that say what an administrator's request is about.
+# These fields say what a request without keys is about.
 _SUBJECTS: Final = ("name", "user", "role", "ID", "TTL", "peerURLs", "revision", "action", "targetID")
 
 
@@ -62,10 +67,13 @@ class AuditRecorder:
         self._write = write
         self._wall_s = wall_s
         self._dropped = 0  # lines since the last one that was accepted
+        self._denied: WeakSet[Call] = WeakSet()  # calls of Lock and Election, whose code is UNKNOWN as in etcd
 
     def handled(self, call: Call, code: int) -> None:
         """Record that the call has ended with this gRPC code."""
         self._count(call, code)
+        if code == Code.UNKNOWN and call in self._denied:
+            code = Code.PERMISSION_DENIED
         if not self._matters(call, code):
             return
         # A call that has changed nothing, such as a transaction whose comparison failed, has another call's revision.
@@ -75,7 +83,10 @@ class AuditRecorder:
         self._record(call.caller.user, call.peer, _name(call), Code(code).name, self._revision, subject)
 
     def denied(self, call: Call, key: bytes, range_end: bytes) -> None:
-        """A watch was refused or has ended, because the user has no permission. Its stream stays open."""
+        """Record a lack of permission that the call's code will not show. A stream of watches even stays open."""
+        if call.method.path != api.WATCH.path:
+            self._denied.add(call)
+            return
         keys = [_text(bound) for bound in (key, range_end) if bound]
         self._record(
             call.caller.user, call.peer, _name(call), Code.PERMISSION_DENIED.name, self._revision, {"keys": keys}
@@ -88,9 +99,8 @@ class AuditRecorder:
         credentials = basic_credentials(request.field("authorization"))
         user = credentials.user if credentials else ""
         index = dict(answer.fields.pairs).get(b"X-Etcd-Index", b"0")
-        self._record(
-            user, request.peer, f"v2/{request.method}", str(answer.status), int(index), {"keys": [request.path]}
-        )
+        keys = [_text(request.path.encode("utf-8", "surrogateescape"))]
+        self._record(user, request.peer, f"v2/{request.method}", str(answer.status), int(index), {"keys": keys})
 
     @property
     def _revision(self) -> int:
@@ -112,7 +122,7 @@ class AuditRecorder:
         if self._dropped:
             line["dropped_before"] = self._dropped
         # orjson's result has a buffer of at least 1 KiB, however short it is. A copy has not.
-        is_accepted = self._write(bytes(memoryview(orjson.dumps(line))))
+        is_accepted = self._write(bytes(memoryview(orjson.dumps(line, default=_text))))
         self._dropped = 0 if is_accepted else self._dropped + 1
 
     def _matters(self, call: Call, code: int) -> bool:
@@ -151,8 +161,7 @@ def _subject(call: Call) -> dict[str, Any]:
 def _quota_change(request: SetQuotaRequest) -> dict[str, Any]:
     """The subject and the new limits; None for a limit that is lifted."""
     lifted = dict.fromkeys(name for name in LIMITS if name in request.lifted)
-    fields = request.quota.ListFields()
-    return {field.name: _text(value) if isinstance(value, bytes) else value for field, value in fields} | lifted
+    return {field.name: value for field, value in request.quota.ListFields()} | lifted
 
 
 def _keys(request: Message) -> Iterator[bytes]:
@@ -168,6 +177,8 @@ def _keys(request: Message) -> Iterator[bytes]:
         yield request.key
         if request.range_end:
             yield request.range_end
+    elif isinstance(request, ProclaimRequest | ResignRequest):
+        yield request.leader.key
     elif key := getattr(request, "key", b""):
         yield key
 

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
+from random import Random
 from typing import Any
 
 from google.protobuf.message import Message
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
+from tests.support.messages import filled
 from tests.support.services import ServingMember
 from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.v2.interfaces import V2Request
-from twistedkv.errors import Code
+from twistedkv.errors import Code, KVError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.certificates_pb2 import AdoptRequest
-from twistedkv.pb.methods import KEYS, Method
+from twistedkv.pb.methods import KEYS, OPEN, Method, StreamingKind
+from twistedkv.pb.v3election_pb2 import ProclaimRequest
+from twistedkv.pb.v3lock_pb2 import LockRequest
 from twistedkv.protocols.http import CompleteResponse, HeaderFields
 from twistedkv.protocols.rpc import CallPeer, ServerMethod
 from twistedkv.server.metrics.metrics import Metrics
@@ -127,6 +131,97 @@ class AuditTests(SynchronousTestCase):
         self.assertEqual((put["revision"], refused["result"]), (7, "401"))
         self.assertNotIn("secret", str(self.lines))
 
+    def test_v2_path_that_is_not_utf8(self) -> None:
+        request = V2Request("PUT", "/v2/keys/\udcff", "", (), b"", CallPeer("192.0.2.7", 4711, None, True))
+        self.audit.answered_v2(request, CompleteResponse(201, HeaderFields([]), b""))
+        self.assertEqual(self.lines[0]["keys"], ["/v2/keys/\\xff"])
+
+    def test_locks_and_elections_are_recorded_with_their_names(self) -> None:
+        lock = self.end("/v3lockpb.Lock/Lock", LockRequest(name=b"job\xff"))
+        self.assertEqual(lock["subject"], {"name": "job\\xff"})
+        proclaim = ProclaimRequest(leader={"key": b"job/1"}, value=b"secret")
+        self.assertEqual(self.end("/v3electionpb.Election/Proclaim", proclaim)["keys"], ["job/1"])
+
     def test_health_checks(self) -> None:
         """Health checks are never recorded."""
         self.assertIsNone(self.end("/grpc.health.v1.Health/Check", pb.StatusRequest()))
+
+
+_SECRET = "a-secret"
+_SECRET_FIELDS = ("value", "password", "hashedPassword", "private_key")
+_READS = {
+    *("Range", "RangeStream", "Watch", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status"),
+    *("Hash", "HashKV", "Leader", "Observe", "AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList", "List"),
+    *("Times", "Authors", "Inspect", "Quotas/List"),
+}
+
+
+def _hide_secrets_in(message: Message) -> None:
+    for field in message.DESCRIPTOR.fields:
+        if field.name in _SECRET_FIELDS:
+            setattr(message, field.name, _SECRET if field.type == field.TYPE_STRING else _SECRET.encode())
+    for field, value in message.ListFields():
+        if field.message_type is not None:
+            for part in value if field.is_repeated else [value]:
+                _hide_secrets_in(part)
+
+
+class EveryMethodTests(SynchronousTestCase):
+    """Random requests to every method of a member with authentication."""
+
+    def start(self) -> ServingMember:
+        member = ServingMember(on_denied=lambda call, key, end: self.audit.denied(call, key, end))  # noqa: PLW0108
+        member.add_user("ann")
+        member.enable_auth()
+        member.member.metrics.count_calls_of([])
+        self.lines: list[bytes] = []
+        self.audit = AuditRecorder(member.member.metrics, member.applier, self.write, lambda: 0.0)
+        return member
+
+    def write(self, line: bytes) -> bool:
+        self.lines.append(line)
+        return True
+
+    def check(self, member: ServingMember, name: str, user: str, dice: Random) -> str:
+        """Make a call, and check its line. Returns the result in that line; empty if there is none."""
+        method = member.methods[name]
+        request = filled(method.request(), dice)
+        _hide_secrets_in(request)
+        call = member.call(name, request, user)
+        if method.kind is StreamingKind.BIDI and not call.done:
+            call.on_message(request.SerializeToString())
+            member.turn()
+        self.lines.clear()  # those of single watches are tested above
+        error = call.error
+        if not call.done and call.on_cancel is not None:
+            call.leave()
+        call.began_s = 0.0
+        self.audit.handled(call, error.code if isinstance(error, KVError) else Code.OK)
+
+        is_denied = str(error) in (PermissionDeniedError.text, UserEmptyError.text)
+        case = f"{name} by {user!r}: {request}: {error!r}"
+        self.assertEqual(len(self.lines), int(is_denied or name not in _READS), case)
+        if not self.lines:
+            return ""
+        self.assertNotIn(_SECRET.encode(), self.lines[0], case)
+        line = json.loads(self.lines[0])
+        if str(error) == PermissionDeniedError.text:
+            self.assertEqual(line["result"], "PERMISSION_DENIED", case)
+        if method.access is not OPEN and member.access.enabled:
+            self.assertEqual(line["user"], user, case)
+        return line["result"]
+
+    def test_each_change_and_each_denied_call_has_one_line_without_secrets(self) -> None:
+        dice, results, users = Random(0), {}, [""] * 5 + ["ann"] * 20 + ["root"] * 5
+        member = self.start()
+        member.stop()
+        for name in member.methods:
+            member = self.start()  # a call by root may change anything
+            try:
+                results[name] = {self.check(member, name, user, dice) for user in users}
+            finally:
+                member.stop()
+        for name in ("Put", "UserAdd", "Lock", "Campaign", "Leader", "Observe"):
+            self.assertIn("PERMISSION_DENIED", results[name], name)
+        for name in ("Put", "UserAdd", "Lock", "Campaign"):
+            self.assertIn("OK", results[name], name)

@@ -89,7 +89,7 @@ def key_methods(
     )
     watch = WatchService(requests.hub, applier.auth, identify, on_denied, quotas.users.count_watches)
     methods = [*kv.methods(), *lease.methods()]
-    services = KeyServices(methods, requests.hub, headers)
+    services = KeyServices(methods, requests.hub, headers, on_denied)
     return [*methods, *watch.methods(), *lock_methods(services), *election_methods(services)]
 
 

@@ -5,16 +5,15 @@ from __future__ import annotations
 import base64
 import json
 import random
-import string
 from collections.abc import Iterator
 
 from google.protobuf import json_format, message_factory
-from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.messages import filled
 from twistedkv.api.http.jsonpb import MAX_NESTING, from_json, stream_from_json, to_json
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.pb import auth_pb2, kv_pb2, lease_pb2, membership_pb2, rpc_pb2, v3election_pb2, v3lock_pb2
@@ -25,13 +24,6 @@ CLASSES: list[type[Message]] = [
     for module in MODULES
     for descriptor in module.DESCRIPTOR.message_types_by_name.values()
 ]
-TEXT = string.ascii_letters + '<>&"\\/\n\t\x01\x7fé\u2028😀'
-RANGES = {
-    FieldDescriptor.CPPTYPE_INT32: (-(1 << 31), (1 << 31) - 1),
-    FieldDescriptor.CPPTYPE_INT64: (-(1 << 63), (1 << 63) - 1),
-    FieldDescriptor.CPPTYPE_UINT32: (0, (1 << 32) - 1),
-    FieldDescriptor.CPPTYPE_UINT64: (0, (1 << 64) - 1),
-}
 
 _FIELDS = ("key", "limit", "sort_order", "sortOrder", "serializable", "range_end", "other")
 _TEXTS = st.text(max_size=4) | st.sampled_from(
@@ -42,39 +34,6 @@ _VALUES = st.recursive(
     _PLAIN | _TEXTS, lambda inner: st.lists(inner, max_size=3) | st.dictionaries(_TEXTS, inner, max_size=2)
 )
 _BODIES = st.dictionaries(st.sampled_from(_FIELDS), _VALUES, max_size=3)
-
-
-def scalar(field: FieldDescriptor, dice: random.Random) -> object:
-    """A value for ``field``; zero now and then."""
-    if field.cpp_type in RANGES:
-        low, high = RANGES[field.cpp_type]
-        return dice.choice((0, 1, low, high, dice.randint(low, high)))
-    if field.cpp_type == FieldDescriptor.CPPTYPE_BOOL:
-        return dice.random() < 0.5
-    if field.cpp_type == FieldDescriptor.CPPTYPE_ENUM:
-        return dice.choice((*(value.number for value in field.enum_type.values), 99))
-    if field.type == FieldDescriptor.TYPE_BYTES:
-        return dice.randbytes(dice.randrange(8))
-    return "".join(dice.choice(TEXT) for _ in range(dice.randrange(6)))
-
-
-def filled(message: Message, dice: random.Random, depth: int = 0) -> Message:
-    """``message`` with some of its fields set."""
-    for field in message.DESCRIPTOR.fields:
-        if dice.random() < 0.4:
-            continue
-        if field.message_type is not None:
-            if depth < 4:
-                part = getattr(message, field.name)
-                for _ in range(dice.randrange(3) if field.is_repeated else 1):
-                    element = part.add() if field.is_repeated else part
-                    element.SetInParent()
-                    filled(element, dice, depth + 1)
-        elif field.is_repeated:
-            getattr(message, field.name).extend(scalar(field, dice) for _ in range(dice.randrange(3)))
-        else:
-            setattr(message, field.name, scalar(field, dice))
-    return message
 
 
 def messages(seed: int, rounds: int = 1) -> Iterator[Message]:

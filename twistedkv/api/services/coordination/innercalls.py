@@ -59,9 +59,17 @@ class KeyServices:
     Args:
         methods: must include those of KV and Lease.
         hub: reports changes of keys.
+        on_denied: is told of each call from a client that fails for lack of permission.
     """
 
-    def __init__(self, methods: Iterable[ServerMethod], hub: WatchHub, headers: ResponseHeaders) -> None:
+    def __init__(
+        self,
+        methods: Iterable[ServerMethod],
+        hub: WatchHub,
+        headers: ResponseHeaders,
+        on_denied: Callable[[Call, bytes, bytes], None] | None = None,
+    ) -> None:
+        self.on_denied = on_denied
         self.hub = hub
         self.headers = headers
         self._methods = {method.path: method for method in methods}
@@ -162,6 +170,8 @@ def methods_with_inner_calls(services: KeyServices, steps: Mapping[Method[Any, A
             except (QuotaExceededError, RateLimitedError):
                 raise
             except KVError as error:
+                if error.code is Code.PERMISSION_DENIED and services.on_denied is not None:
+                    services.on_denied(call, b"", b"")
                 raise RPCError(Code.UNKNOWN, str(error)) from error
 
         return replying(work)
