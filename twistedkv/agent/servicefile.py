@@ -25,6 +25,8 @@ from twistedkv.agent.messages import say
 from twistedkv.client.discovery.checks import Check, in_thread
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.registration import RegistrationSpec
+from twistedkv.files.home import expand_home
+from twistedkv.files.lines import control_character_line, undecodable_line
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.keyspace.yamlloader import LOADER, YAMLNode, load_nodes
 from twistedkv.scheduling.reactor import Reactor
@@ -216,9 +218,7 @@ def _decoded(content: bytes) -> str:
     try:
         return content.decode(encoding)
     except UnicodeDecodeError as error:
-        raise _LineError(
-            content.count(b"\n", 0, error.start) + 1, "this is not UTF-8; save the file as UTF-8"
-        ) from None
+        raise _LineError(undecodable_line(error), "this is not UTF-8; save the file as UTF-8") from None
 
 
 def _document(text: str) -> Node:
@@ -230,9 +230,8 @@ def _document(text: str) -> Node:
         hint = _syntax_hint(text.split("\n")[max(0, line - 1) : line + 1])
         raise _LineError(line + 1, f"this is not YAML or JSON: {error.problem or error.context}{hint}") from None
     except yaml.YAMLError:
-        control = re.search(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f]", text)
-        line = text.count("\n", 0, control.start() if control else 0)
-        raise _LineError(line + 1, "there is a control character; save the file as plain text in UTF-8") from None
+        line = control_character_line(text)
+        raise _LineError(line, "there is a control character; save the file as plain text in UTF-8") from None
     if not documents:
         raise _LineError(1, "the file is empty; to register nothing, write services: []")
     if len(documents) > 1:
@@ -335,7 +334,7 @@ def _check(node: Node, directory: Path) -> Check:
             raise _error(fields["insecure"], "a check with a cacert cannot be insecure; remove one of the two")
         options["verify"] = False
     if "cacert" in fields:
-        options["verify"] = str(directory / _text(fields["cacert"], "cacert"))
+        options["verify"] = str(directory / expand_home(_text(fields["cacert"], "cacert")))
     with _at(node):
         return Check(target, **options)
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 import click
 
 from twistedkv.cli.failures import CommandError, ExitStatus
-from twistedkv.cli.options import complete_file
+from twistedkv.cli.options import ANY_PATH
 
 prefix_option: Final = click.option("--prefix", is_flag=True, help="Select all keys that start with KEY.")
 from_key_option: Final = click.option("--from-key", is_flag=True, help="Select KEY and all keys after it.")
@@ -25,6 +25,7 @@ consistency_option: Final = click.option(
 storage_option: Final = click.option(
     "--storage",
     metavar="URL",
+    type=ANY_PATH,
     default="",
     help="Database URL of the member, if the database is not in its data directory.",
 )
@@ -43,6 +44,7 @@ ignored_timeout_option: Final = click.option(
 ignored_arguments: Final = click.argument("arguments", nargs=-1, metavar="", expose_value=False)
 """For a command that accepts any arguments and ignores them, as some of etcdctl's do."""
 
+_WITH_PATHS: Final = ("FILE", "LOCATION", "URL", "FROM TO")  # an SQLite URL has a path, too
 _HEX: Final = re.compile(r"[0-9a-fA-F]+", re.ASCII)
 _MAX_ID: Final = (1 << 64) - 1
 
@@ -53,6 +55,7 @@ def key_options(command: Callable[..., None]) -> Callable[..., None]:
         command = click.option(
             f"--encryption-key-{name}",
             metavar=metavar,
+            type=ANY_PATH if metavar == "PATH" else str,
             default="",
             help=f"{text} the keys for encryption at rest.",
         )(command)
@@ -70,9 +73,7 @@ def exact_arguments(
     """
 
     def decorate(command: Callable[..., None]) -> Callable[..., None]:
-        @click.argument(
-            "arguments", nargs=-1, metavar=metavar, shell_complete=complete_file if metavar == "FILE" else None
-        )
+        @click.argument("arguments", nargs=-1, metavar=metavar, type=ANY_PATH if metavar in _WITH_PATHS else str)
         @wraps(command)
         def checked(arguments: tuple[str, ...], **options: Any) -> None:
             if len(arguments) != len(metavar.split()):

@@ -12,7 +12,7 @@ import click
 import twistedkv
 from twistedkv.cli.arguments import ignored_arguments
 from twistedkv.cli.command import PROGRAM_NAMES, Command
-from twistedkv.cli.options import GLOBAL_OPTIONS
+from twistedkv.cli.options import GLOBAL_OPTIONS, UserPath
 
 API_VERSION = "3.7"  # as reported by etcdctl
 
@@ -81,7 +81,7 @@ def options() -> None:
     "--directory",
     default="data-cluster",
     show_default=True,
-    type=click.Path(file_okay=False, path_type=Path),
+    type=UserPath(file_okay=False, path_type=Path),
     help="Directory for data, logs and certificates.",
 )
 @click.option(
@@ -106,7 +106,7 @@ def cluster(directory: Path, port: int | None) -> None:
 
 
 @click.command(cls=Command)
-@click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
+@click.argument("directory", type=UserPath(file_okay=False, path_type=Path))
 def manual(directory: Path) -> None:
     """Write man pages for all commands to DIRECTORY. Each has two names, such as tkv-put and twistedkvctl-put.
 

@@ -11,7 +11,7 @@ import click
 from click.core import ParameterSource
 
 from twistedkv.cli.failures import CommandError, ExitStatus
-from twistedkv.cli.options import complete_file
+from twistedkv.cli.options import ANY_PATH
 
 if TYPE_CHECKING:
     from twistedkv.config.sources import RawSetting
@@ -34,8 +34,8 @@ def member_options(*flags: str) -> Decorator:
         @click.option(
             "--config-file",
             metavar="PATH",
+            type=ANY_PATH,
             default="",
-            shell_complete=complete_file,
             help="The member's configuration file. Unset options are read from it and from the member's environment "
             "variables.",
         )

@@ -12,13 +12,15 @@ import click
 from click.shell_completion import CompletionItem
 
 from twistedkv.client.config.options import PREFIXES, ConnectionOptions
-from twistedkv.gocompat.durations import duration_text, parse_duration_s
+from twistedkv.files.home import expand_home
+from twistedkv.gocompat.durations import duration_text, parse_duration_s, parse_whole_seconds
 
 if TYPE_CHECKING:
     _Seconds = click.ParamType[float]
+    _Whole = click.ParamType[int]
     _Texts = click.ParamType[tuple[str, ...]]
 else:  # click 8.1's class takes no type arguments
-    _Seconds = _Texts = click.ParamType
+    _Seconds = _Whole = _Texts = click.ParamType
 
 FORMATS: Final = ("simple", "json", "fields", "table", "protobuf")
 
@@ -53,7 +55,29 @@ class Duration(_Seconds):
         try:
             return parse_duration_s(value)
         except ValueError:
-            self.fail(f"{value!r} is not a duration such as 5s or 1m30s", param, ctx)
+            self.fail(f"{value!r} is not a duration such as 5s, 1m30s or 7d", param, ctx)
+
+
+class WholeSeconds(_Whole):
+    """A number of seconds, or a duration of whole seconds."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        try:
+            return parse_whole_seconds(str(value))
+        except ValueError:
+            self.fail(f"{value!r} is not a whole number of seconds, or a duration such as 5m", param, ctx)
+
+
+class UserPath(click.Path):
+    """A path in which ``~`` is the home directory."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return super().convert(expand_home(value) if isinstance(value, str) else value, param, ctx)
+
+
+ANY_PATH: Final = UserPath(readable=False)  # the command reports what is wrong with the file
 
 
 class CommaSeparated(_Texts):
@@ -114,7 +138,7 @@ class GlobalOption(click.Option):
 
 
 def _file(name: str, text: str) -> GlobalOption:
-    return GlobalOption(name, metavar="FILE", shell_complete=complete_file, help=text)
+    return GlobalOption(name, metavar="FILE", type=ANY_PATH, help=text)
 
 
 def _flag(name: str, text: str, can_be_off: bool = False) -> GlobalOption:

@@ -17,6 +17,7 @@ from twisted.logger import Logger
 
 from twistedkv.config.sources import ConfigError, Option, Options, nearest, one_line
 from twistedkv.config.types import BOOL, DURATION
+from twistedkv.files.lines import control_character_line, toml_problem, undecodable_line
 
 _SIDE: Final = (
     *("cert-file", "key-file", "client-cert-file", "client-key-file"),
@@ -112,7 +113,9 @@ def _read(file_name: str) -> str:
     except OSError as error:
         raise ConfigError(f"cannot read the configuration file {file_name}: {error.strerror}") from error
     except UnicodeDecodeError as error:
-        raise ConfigError(f"the configuration file {file_name} is not text: {error}") from error
+        raise ConfigError(
+            f"the configuration file {file_name} is not UTF-8 at line {undecodable_line(error)}"
+        ) from error
 
 
 def _typed(value: object, option: Option) -> object:
@@ -158,16 +161,19 @@ def _yaml(text: str, file_name: str, toml_error: Exception) -> dict[Any, Any]:
 
 def _not_toml(text: str, file_name: str, error: Exception) -> ConfigError:
     """Describe an error in TOML. The usual one is text without quotes, which the parser's message does not mention."""
-    found = re.search(r"at line (\d+)", str(error))
-    line = text.splitlines()[int(found[1]) - 1].strip() if found else ""
+    problem = toml_problem(error, text)
+    found = re.search(r"at line (\d+)", problem)
+    line = text.split("\n")[int(found[1]) - 1].strip() if found else ""
     bare = re.match(r"([\w.-]+)\s*=\s*[^\s\"'\[{#]", line)  # the value may be a password, so it is not shown
     advice = f'; text needs quotes: {bare[1]} = "…"' if bare else ""
-    return ConfigError(f"the configuration file {file_name} is not TOML: {one_line(error)}{advice}")
+    return ConfigError(f"the configuration file {file_name} is not TOML: {one_line(problem)}{advice}")
 
 
 def _fault_in_yaml(text: str, error: Exception) -> str:
     """Describe an error in YAML and its place, without the parser's name for the text."""
     problem, mark = getattr(error, "problem", None), getattr(error, "problem_mark", None)
+    if hasattr(error, "character"):  # a ReaderError, which counts characters or bytes
+        return f"there is a control character (at line {control_character_line(text)})"
     if problem is None or mark is None:
         return one_line(error)
     advice = "; indent with spaces" if text[mark.index :].startswith("\t") else ""

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.redaction import TOKEN_PREFIX
 from twistedkv.config.urls import MemberURL, is_address, parse_url
+from twistedkv.files.home import expand_home
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.pb.certificates_pb2 import Invitation
@@ -150,7 +151,7 @@ def _checksum(content: bytes) -> bytes:
 
 def _read_file(name: str) -> str:
     try:
-        with open(name, "rb") as file:
+        with open(expand_home(name), "rb") as file:
             return file.read(_MAX_FILE_BYTES).replace(b"\0", b"").decode("ascii", "ignore")  # also UTF-16
     except OSError as error:
         may_be_secret = re.search(_PIECE, name) is not None

@@ -497,8 +497,8 @@ class Config:
         default="simple",
     )
     auth_token_ttl_s: int = _users(
-        types.integer("S", "seconds", 0, _MAX_UINT),
-        "Time after which an unused simple token expires, in seconds; 0 means the default.",
+        types.SECONDS,
+        "Time after which an unused simple token expires, in seconds or as a duration; 0 means the default.",
         default="300",
     )
     bcrypt_cost: int = _users(

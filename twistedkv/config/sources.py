@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 from twisted.logger import Logger
 
 from twistedkv.config.redaction import TOKEN_PREFIX, without_secrets
-from twistedkv.config.types import BOOL, ValueType
+from twistedkv.config.types import BOOL, PATH, PATHS, STORAGE_URL, ValueType
+from twistedkv.files.home import expand_home
 
 ENVIRONMENT_PREFIXES = ("TWISTEDKV_", "ETCD_")  # in order of precedence
 DEFAULT_PREFIX = "TWISTEDKV_DEFAULT_"  # for container images: all other sources override these variables
@@ -89,7 +90,7 @@ def gather(
     for variable in sorted(unknown):
         _log.warn("unrecognized environment variable {variable}", variable=variable)
     file_name = next((layer[flag].text for layer in layers for flag in FILE_FLAGS if flag in layer), "")
-    if file_name:
+    if file_name := expand_home(file_name):
         texts = read_file(names, file_name)
         layers.insert(-1, {name: RawSetting(text, f"{name} in {file_name}", file_name) for name, text in texts.items()})
     settings: dict[str, RawSetting] = {}
@@ -148,8 +149,14 @@ def _by_flag(names: Options, layer: Mapping[str, RawSetting]) -> dict[str, RawSe
         if flag in found:
             both = f"{found[flag].source} and {setting.source}"
             raise ConfigError(f"{both} are the same option: set only one of them")
-        found[flag] = setting
+        found[flag] = setting._replace(text=_with_home(names[name].kind, setting.text))
     return found
+
+
+def _with_home(kind: ValueType[Any], text: str) -> str:
+    if kind is PATHS:
+        return ",".join(expand_home(path.strip()) for path in text.split(","))
+    return expand_home(text) if kind is PATH or kind is STORAGE_URL else text
 
 
 def nearest(options: Iterable[str], name: str, dashes: str) -> str:

@@ -23,7 +23,7 @@ from twistedkv.config.urls import (
     parse_origins,
     parse_urls,
 )
-from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.gocompat.durations import parse_duration_s, parse_whole_seconds
 from twistedkv.gocompat.forms import parse_bool
 
 T = TypeVar("T")
@@ -151,6 +151,14 @@ def parse_duration_or_zero_s(text: str) -> float:
     return 0.0 if text.startswith("-") else duration_s
 
 
+def parse_seconds(text: str) -> int:
+    """Parse a number of seconds, or a duration of whole seconds."""
+    value = parse_whole_seconds(text, parse_integer)
+    if not 0 <= value < 2**64:
+        raise ValueError
+    return value
+
+
 def parse_domain(text: str) -> str:
     """Parse a DNS name, which may be empty."""
     if text and not is_host_name(text):
@@ -231,13 +239,14 @@ ENDPOINTS = ValueType("URLS", "comma-separated URLs such as https://10.0.0.1:237
 TOKEN = ValueType("TOKEN", "a token without spaces and slashes", matching(r"[^\s/]*"))
 STORAGE_URL = ValueType("URL", "a database URL such as sqlite:///path/to/file.db", parse_storage_url)
 BOOL = ValueType("true|false", "true or false", parse_bool)
-DURATION = ValueType("DURATION", "a duration such as 300ms, 5s or 1h30m", parse_duration_s)
+DURATION = ValueType("DURATION", "a duration such as 300ms, 5s, 1h30m or 7d", parse_duration_s)
+SECONDS = ValueType("S", "a number of seconds, or a duration such as 5m or 1d", parse_seconds)
 DURATION_OR_ZERO = ValueType(DURATION.metavar, DURATION.expected, parse_duration_or_zero_s)
 SIZE = ValueType("BYTES", "a number of bytes such as 1572864 or 512MiB", parse_size)
 QUOTA = ValueType("BYTES", "a number of bytes such as 8589934592 or 8GiB, or a negative one", parse_quota)
 RETENTION = ValueType("DURATION|N", "a duration, a number of hours or a number of revisions", matching(r"(?s).+"))
 # --auto-compaction-mode says which of these two is meant.
-PERIOD = ValueType("DURATION", "a duration such as 30m or 1h30m, or a number of hours", parse_period_s)
+PERIOD = ValueType("DURATION", "a duration such as 30m or 7d, or a number of hours", parse_period_s)
 REVISIONS = ValueType("N", "a number of revisions", parse_count)
 ORIGINS = ValueType("*|URLS", "* or URLs such as https://example.com:443, separated by commas", parse_origins)
 URLS = ValueType("URLS", _URL_EXPECTED, parse_urls)

@@ -1,1 +1,1 @@
-"""Creates files with the right permissions: private ones, and replacements that keep the rules of the old file."""
+"""Handles files: their permissions, ``~`` in their paths, and the lines of their errors."""

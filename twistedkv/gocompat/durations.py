@@ -1,18 +1,20 @@
-"""Durations as Go reads and prints them."""
+"""Durations as Go reads and prints them. Unlike Go, the parser also accepts days, which have 24 hours."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 _NS_PER_S: Final = 1_000_000_000
 _SMALL_UNITS: Final = ((1_000_000, "ms"), (1_000, "µs"), (1, "ns"))
-_UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+_UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86_400}
 _PART: Final = re.compile(rf"([0-9]+\.?[0-9]*|\.[0-9]+)({'|'.join(_UNITS_S)})")
 
 
 def parse_duration_s(text: str) -> float:
-    """Parse a duration like Go's ``time.ParseDuration``, but without a sign: ``1h30m``, ``1.5s``, ``0``.
+    """Parse a duration like Go's ``time.ParseDuration``, but without a sign: ``1h30m``, ``1.5s``, ``7d``, ``0``.
 
     Raises:
         ValueError: ``text`` is not a duration.
@@ -23,6 +25,18 @@ def parse_duration_s(text: str) -> float:
     if not parts or "".join(part[0] for part in parts) != text:
         raise ValueError
     return sum(float(part[1]) * _UNITS_S[part[2]] for part in parts)
+
+
+def parse_whole_seconds(text: str, parse_number: Callable[[str], int] = int) -> int:
+    """Parse a number of seconds, or a duration of whole seconds: ``90``, ``1m30s``, ``1d``.
+
+    Raises:
+        ValueError: that of ``parse_number``, if ``text`` is neither.
+    """
+    with suppress(ValueError):
+        if (seconds := parse_duration_s(text)).is_integer() and seconds < 2**63:
+            return int(seconds)
+    return parse_number(text)
 
 
 def duration_text(duration_s: float) -> str:

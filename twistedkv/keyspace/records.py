@@ -14,6 +14,7 @@ import io
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import chain, islice
 from typing import Any, Final
 
 from twistedkv.keyspace.formats import RecordError, Warn
@@ -25,6 +26,11 @@ __all__ = ["ExportFormat", "Format", "RecordError", "json_format", "read_records
 _KEY_FIELDS: Final = {"key", "key_base64"}
 _VALUE_FIELDS: Final = {"value", "value_base64"}
 _ETCD_FIELDS: Final = {"mod_revision", "modrevision"}  # the second is from the gateway's clients
+# These are all fields that the records of twistedkv, etcd and Consul have, in lower case and without underscores.
+_RECORD_FIELDS: Final = {
+    *("key", "keybase64", "value", "valuebase64", "lease", "createrevision", "modrevision", "version"),
+    *("flags", "createindex", "modifyindex", "lockindex", "session", "namespace", "partition"),
+}
 _RESPONSE_FIELDS: Final = {"header", "kvs", "more", "count"}  # of a RangeResponse
 
 
@@ -76,9 +82,11 @@ def read_records(
     Raises:
         RecordError: the file is invalid. This may be known only after its last record.
     """
-    reader = _Reader(nested)
     try:
-        for entry in read_entries(file, name, warn):
+        entries = read_entries(file, name, warn)
+        first = list(islice(entries, 2))
+        reader = _Reader(nested, warn, has_one_entry=len(first) == 1)
+        for entry in chain(first, entries):
             try:
                 yield from reader.read(entry)
             except UnicodeEncodeError as error:
@@ -92,8 +100,11 @@ def read_records(
 class _Reader:
     """Decides what the entries of one file mean."""
 
-    def __init__(self, nested: str | None) -> None:
+    def __init__(self, nested: str | None, warn: Warn, *, has_one_entry: bool) -> None:
         self._nested = nested
+        self._warn = warn
+        self._has_one_entry = has_one_entry
+        self._has_warned = False
         self._is_encoded: bool | None = None  # whether records of etcd or Consul are still in Base64
         self._names: set[str | bytes] = set()  # of the previous mapping in a list
         self.lacks_values: bool | None = None  # etcd omits empty values; None before the first of its records
@@ -105,10 +116,17 @@ class _Reader:
             raise RecordError(f"{entry.where} is not an object with a key and a value")
         if _is_response(content):
             yield from self._response(entry)
-        elif (fields := _record_fields(entry)) is not None:
-            yield self._record(fields, entry)
-        else:
+            return
+        fields = _record_fields(entry)
+        unknown = [name for name in fields or () if str(name).lower().replace("_", "") not in _RECORD_FIELDS]
+        are_settings = unknown and self._has_one_entry and not entry.is_listed  # two are named "key" and "value"
+        if fields is None or are_settings:
             yield from self._mapping(entry)
+            return
+        if unknown and not self._has_warned:
+            self._has_warned = True
+            self._warn(f"{entry.where} has the field {unknown[0]!r}, but only keys and values are imported")
+        yield self._record(fields, entry)
 
     def _response(self, entry: ParsedItem) -> Iterator[KeyValue]:
         pairs = entry.content.get("kvs") or []

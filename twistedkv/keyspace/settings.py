@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final
 
+from twistedkv.files.lines import toml_problem
 from twistedkv.keyspace.formats import RecordError, Warn
 
 _TOML_TOKEN: Final = re.compile(
@@ -35,7 +36,7 @@ def read_toml(text: str) -> dict[str, Any]:
     try:
         tomllib.loads(text)
     except ValueError as error:
-        raise RecordError(f"invalid TOML: {error}") from None
+        raise RecordError(f"invalid TOML: {toml_problem(error, text)}") from None
     return tomllib.loads(_quote_values(text))
 
 

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TextIO
 
+from twistedkv.files.lines import CONTROL_CHARACTER
 from twistedkv.keyspace.formats import RecordError, Warn, explain_failure, refuse_foreign
 from twistedkv.keyspace.settings import read_ini, read_properties, read_toml
 
@@ -44,6 +45,7 @@ _SECTION: Final = re.compile(r"""^[ \t]*\[\[?(?!\s*["\d-].*,)[^][{}\n]+\]\]?[ \t
 _TOML_ONLY: Final = re.compile(r"""^[ \t]*(?:\[\[|[^#;=\n]+=[ \t]*["'[{])""", re.MULTILINE)  # seldom in INI
 _INI_SUFFIXES: Final = (".cfg", ".conf", ".cnf")  # such files may also have any other syntax
 _YAML_SUFFIXES: Final = (".yaml", ".yml")
+_UNDECODED: Final = re.compile("\N{REPLACEMENT CHARACTER}")
 _HEAD_BYTES: Final = 4096  # by which other formats are recognized
 
 
@@ -67,36 +69,54 @@ def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[Par
     path = PurePath(name.lower())
     sample = (start.encode() if encoding == "utf-16" else head.removeprefix(BOM_UTF8))[:_HEAD_BYTES]
     has_sections = _has_sections(path, start)
-    is_json = start.startswith(("[", "{")) and not has_sections
+    is_json = _is_json(path, start)
     refuse_foreign(sample, "" if is_json else path.suffix)
     may_be_latin_1 = path.suffix == ".properties" and not head.startswith((BOM_UTF8, BOM_UTF16_LE, BOM_UTF16_BE))
     try:
         with _utf_8_or_latin_1(file.read(), warn) if may_be_latin_1 else io.TextIOWrapper(file, encoding) as text:
-            if is_json:
-                yield from _read_json(text)
-            elif has_sections or path.suffix in (".toml", ".ini", ".properties") or _is_env(path, start):
-                for content in _read_settings(text.read(), path.suffix, has_sections, warn):
-                    yield ParsedItem(content, "the file", is_listed=False)
-            elif path.suffix in (".csv", ".tsv"):  # a value with a colon would make it valid YAML
-                explain_failure(b"", path.suffix)
-            else:
-                yield from _read_yaml(text, warn)
-    except UnicodeDecodeError as error:
-        raise RecordError(f"the file is not UTF-8: {error}") from None
+            yield from _read_text(text, path, start, warn)
     except RecordError:
         if not (is_json or has_sections or path.suffix in (*_YAML_SUFFIXES, ".toml", ".ini", ".env")):
             explain_failure(re.sub(rb"\r\n?", b"\n", sample), path.suffix)
         raise
 
 
-def _utf_8_or_latin_1(data: bytes, warn: Warn) -> TextIO:
+def _read_text(text: io.TextIOWrapper, path: PurePath, start: str, warn: Warn) -> Iterator[ParsedItem]:
+    """The entries of an open file that begins with ``start``."""
+    has_sections = _has_sections(path, start)
+    try:
+        if _is_json(path, start):
+            yield from _read_json(text)
+        elif has_sections or path.suffix in (".toml", ".ini", ".properties") or _is_env(path, start):
+            for content in _read_settings(text.read(), path.suffix, has_sections, warn):
+                yield ParsedItem(content, "the file", is_listed=False)
+        elif path.suffix in (".csv", ".tsv"):  # a value with a colon would make it valid YAML
+            explain_failure(b"", path.suffix)
+        else:
+            yield from _read_yaml(text, warn)
+    except UnicodeDecodeError:
+        raise RecordError(f"line {_first_line_with(_UNDECODED, text)} is not UTF-8") from None
+
+
+def _first_line_with(pattern: re.Pattern[str], text: io.TextIOWrapper) -> int:
+    """Read a file again to find a character, because it was read in pieces whose lines were not counted."""
+    text.seek(0)
+    text.reconfigure(errors="replace")
+    return next((number for number, line in enumerate(text, 1) if pattern.search(line)), 1)
+
+
+def _is_json(path: PurePath, start: str) -> bool:
+    return start.startswith(("[", "{")) and not _has_sections(path, start)
+
+
+def _utf_8_or_latin_1(data: bytes, warn: Warn) -> io.TextIOWrapper:
     """Decode as UTF-8, or else as Latin-1. Source: ``java.util.PropertyResourceBundle``."""
     try:
-        text = data.decode()
+        data.decode()
     except UnicodeDecodeError:
         warn("the file is not UTF-8, so it is read as Latin-1")
-        text = data.decode("latin-1")
-    return io.StringIO(text, newline=None)
+        return io.TextIOWrapper(io.BytesIO(data), "latin-1")
+    return io.TextIOWrapper(io.BytesIO(data), "utf-8")
 
 
 def _has_sections(path: PurePath, start: str) -> bool:
@@ -152,6 +172,7 @@ def _read_json(file: TextIO) -> Iterator[ParsedItem]:
     """Values in an array, or in sequence."""
     text, at, number = "", 0, 0
     open_lists = 0
+    first_line = 1  # of ``text``
     problem = ""
     while True:
         while at < len(text) and text[at] in " \t\n,[]":
@@ -161,8 +182,9 @@ def _read_json(file: TextIO) -> Iterator[ParsedItem]:
             try:
                 value, end = _DECODER.raw_decode(text, at)
             except json.JSONDecodeError as error:
-                problem = error.msg.removesuffix(" at").removesuffix(" starting")
-                if error.pos < len(text) - _LONGEST_TOKEN and not problem.startswith("Unterminated"):
+                reason = error.msg.removesuffix(" at").removesuffix(" starting")
+                problem = f"line {first_line + error.lineno - 1}: invalid JSON: {reason}"
+                if error.pos < len(text) - _LONGEST_TOKEN and not reason.startswith("Unterminated"):
                     break  # the next chunk cannot complete this record
             else:
                 number += 1
@@ -171,17 +193,21 @@ def _read_json(file: TextIO) -> Iterator[ParsedItem]:
                 continue
         # All keys of a response of etcd are in one value. Doubling the text keeps the time to parse it linear.
         chunk = file.read(max(CHUNK, len(text) - at))
+        first_line += text.count("\n", 0, at)
         text, at = text[at:] + chunk, 0
         if not chunk:
             break
     if text:
-        raise RecordError(f"record {number + 1} is damaged: {problem}")
+        raise RecordError(f"{problem}, in record {number + 1}" if number else problem)
     if open_lists > 0:
-        raise RecordError(f"the file is incomplete: it ends after record {number}, without the ] of its list")
+        raise RecordError(
+            f"line {first_line}: the file is incomplete: it ends after record {number}, without the ] of its list"
+        )
 
 
-def _read_yaml(file: TextIO, warn: Warn) -> Iterator[ParsedItem]:
+def _read_yaml(file: io.TextIOWrapper, warn: Warn) -> Iterator[ParsedItem]:
     from yaml import YAMLError
+    from yaml.reader import ReaderError
 
     from twistedkv.keyspace.yamlloader import load_nodes
 
@@ -223,6 +249,8 @@ def _read_yaml(file: TextIO, warn: Warn) -> Iterator[ParsedItem]:
                 yield ParsedItem(content_of(root), f"the mapping in line {root.line}", is_listed=False)
             elif content_of(root):  # a document may be empty
                 raise RecordError(f"line {root.line}: expected JSON, YAML, TOML, INI, or lines of NAME=value")
+    except ReaderError:
+        raise RecordError(f"line {_first_line_with(CONTROL_CHARACTER, file)} has a control character") from None
     except YAMLError as error:
         raise RecordError(" ".join(str(error).split())) from None
 

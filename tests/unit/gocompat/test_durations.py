@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.gocompat.durations import duration_text, parse_duration_s
+from twistedkv.gocompat.durations import duration_text, parse_duration_s, parse_whole_seconds
 
 
 class ParseDurationTests(SynchronousTestCase):
@@ -15,14 +15,20 @@ class ParseDurationTests(SynchronousTestCase):
             ("300ms", 0.3),
             ("1.5s", 1.5),
             ("2h45m", 9900),
+            ("1d12h", 129_600),
             (".5s", 0.5),
             ("10us", 1e-5),
             ("10µs", 1e-5),
             ("10μs", 1e-5),
         ):
             self.assertAlmostEqual(parse_duration_s(text), seconds)
-        for text in ("", "5", "s", "1h 5m", "1d", "-1s", "1s2", "٣s"):
+        for text in ("", "5", "s", "1h 5m", "1y", "-1s", "1s2", "٣s"):
             self.assertRaises(ValueError, parse_duration_s, text)
+
+    def test_whole_seconds(self) -> None:
+        self.assertEqual([parse_whole_seconds(text) for text in ("90", "1m30s", "0.5d", "0")], [90, 90, 43_200, 0])
+        for text in ("1.5s", "1.5", "", "9" * 400 + "d"):
+            self.assertRaises(ValueError, parse_whole_seconds, text)
 
 
 class DurationTextTests(SynchronousTestCase):

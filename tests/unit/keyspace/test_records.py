@@ -110,10 +110,38 @@ class RecordTests(SynchronousTestCase):
         for style in (json_format(), yaml_format()):
             self.assertEqual(read(codecs.BOM_UTF8 + written(style, pairs).replace(b"\n", b"\r\n")), pairs)
 
+    def test_syntax_errors_name_their_line(self) -> None:
+        """That also holds beyond the first piece of the file that is read."""
+        record, item = b'{"key": "a", "value": "b"},\n', b"- {key: a, value: b}\n"
+        for text, line in (
+            (b'{\r\n  "a": "1"\r\n  "b": "2"\r\n}', 3),
+            (b'{\n  "a": "1",\n  "b": "2}', 3),
+            (b"[\n" + record * 12_000 + b'{"key": a}]', 12_002),
+            (b"[\n" + record * 12_000 + b'{"key": "\xe4"}]', 12_002),
+            (item * 2_000 + b"- \xe4", 2_001),
+            (item * 2_000 + b"- \x07", 2_001),
+            (b"a: 1\nb: c: d", 2),
+            (b'[a]\nb = "1"\nc = "2', 3),
+            (b"A=1\nB=\xe4\n", 2),
+        ):
+            error = self.assertRaises(RecordError, read, text)
+            self.assertRegex(str(error), rf"line {line}\b", text[-20:])
+
+    def test_settings_named_key_and_value_are_not_a_record(self) -> None:
+        found = values('{"key": "abc123", "value": "x", "timeout": 5}')
+        self.assertEqual(found, {"key": "abc123", "value": "x", "timeout": "5"})
+        self.assertEqual(values('{"key": "a", "value": "x", "lease": 5}'), {"a": "x"})
+
+    def test_other_fields_of_records_get_one_warning(self) -> None:
+        warnings = []
+        file = io.BufferedReader(io.BytesIO(b'{"key": "a", "value": "x", "note": 1}\n' * 2))
+        self.assertEqual([pair.key for pair in read_records(file, warn=warnings.append)], [b"a", b"a"])
+        self.assertEqual(["note" in text for text in warnings], [True])
+
     def test_damaged(self) -> None:
         """The error says where."""
         for text, where in (
-            (b'[{"key": "a", "value": "b"}, {"key": ', "record 2 is damaged"),
+            (b'[{"key": "a", "value": "b"}, {"key": ', "record 2"),
             (b'[{"key": "a", "value": "b"},\n', "incomplete: it ends after record 1"),
             (b'[{"key": "a", "value_base64": "b"}]', "record 1 has invalid base64"),
             (b'[{"key": "a", "value_base64": 5}]', "record 1 has invalid base64"),

@@ -21,6 +21,7 @@ from twistedkv.agent.templates.functions import TemplateFunctions
 from twistedkv.agent.templates.lines import END_LINE, end_line, with_whole_lines
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.errors import KVError
+from twistedkv.files.lines import undecodable_line
 from twistedkv.keyspace.printable import printable
 from twistedkv.scheduling.reactor import Reactor
 
@@ -140,8 +141,8 @@ class _Files(BaseLoader):
                 raise TemplateNotFound(str(path), f"cannot read {path}: {error.strerror}") from None
             except OSError as error:
                 raise CommandError(f"cannot read {path}: {error.strerror}") from None
-            except UnicodeDecodeError:
-                raise CommandError(f"cannot read {path}: it is not text in UTF-8") from None
+            except UnicodeDecodeError as error:
+                raise CommandError(f"{path}:{undecodable_line(error)}: this line is not text in UTF-8") from None
         return self.sources[str(path)]
 
     def location_of(self, error: Exception) -> str:

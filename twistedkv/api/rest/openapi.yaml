@@ -454,14 +454,14 @@ components:
       name: ttl
       in: query
       description: >-
-        The key expires after this time: a number of seconds, or a duration such as `30s` or `1h30m`. It is rounded up
+        The key expires after this time: a number of seconds, or a duration such as `30s` or `7d`. It is rounded up
         to whole seconds and to the member's minimum, which is one and a half election timeouts, or 2 s by default.
         Repeat the request to renew it; if the value is the same, that creates no revision and notifies no watchers. A
         PUT without `ttl` makes the key permanent.
       schema:
         anyOf:
           - {type: integer, format: int64, minimum: 1, maximum: 9000000000}
-          - {type: string, pattern: "^[1-9][0-9]{0,5}(ms|s|m|h)([0-9]{1,6}(ms|s|m)){0,3}$"}
+          - {type: string, pattern: "^([1-9][0-9]{0,3}d([0-9]{1,2}h)?|[1-9][0-9]{0,5}(ms|s|m|h))([0-9]{1,6}(ms|s|m)){0,3}$"}
       example: 30s
     If-Match:
       name: If-Match

@@ -18,6 +18,7 @@ from twistedkv.cli.admin import clustercerts
 from twistedkv.cli.command import Group, settings
 from twistedkv.cli.connections.target import DEFAULT_ENDPOINT, fill_in
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
+from twistedkv.cli.options import UserPath
 from twistedkv.cli.terminal import show_table
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.protocols.tls.certificates import common_name
@@ -57,7 +58,7 @@ _authority_option = click.option(
     "--ca",
     "authority",
     metavar="DIRECTORY",
-    type=click.Path(file_okay=False),
+    type=UserPath(file_okay=False),
     help="Directory of the CA to sign with: ca.crt and ca.key, or ca.pem and ca-key.pem.",
 )
 
@@ -130,7 +131,7 @@ for _command in (clustercerts.list_certificates, clustercerts.revoke, clustercer
 
 
 @certs.command()
-@click.argument("directory", type=click.Path(file_okay=False))
+@click.argument("directory", type=UserPath(file_okay=False))
 @_authority_option
 @_host_option
 @click.option(
@@ -199,7 +200,7 @@ def _create_for_member(directory: str, authority: str | None, hosts: tuple[str, 
 
 
 @certs.command()
-@click.argument("directory", required=False, type=click.Path(file_okay=False))
+@click.argument("directory", required=False, type=UserPath(file_okay=False))
 @_authority_option
 @_host_option
 @click.option("--force", is_flag=True, help="Without DIRECTORY: renew the certificate even if it is not due.")

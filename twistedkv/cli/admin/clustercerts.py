@@ -15,7 +15,7 @@ import click
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
-from twistedkv.cli.options import Duration
+from twistedkv.cli.options import Duration, UserPath
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import live, show_table
@@ -332,7 +332,7 @@ async def _are_closed(channel: Channel, urls: Sequence[str]) -> bool:
 
 
 @click.command(cls=Command, example="certs adopt ca")
-@click.argument("directory", required=False, type=click.Path(file_okay=False))
+@click.argument("directory", required=False, type=UserPath(file_okay=False))
 @connected
 async def adopt(channel: Channel, directory: str | None) -> None:
     """Let a cluster that was set up with `certs create` manage its certificates.

@@ -14,6 +14,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twistedkv.agent.supervisor import KILL_AFTER_S, Program, SignalForwarder
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError
+from twistedkv.cli.options import WholeSeconds
 from twistedkv.cli.output import show_response
 from twistedkv.cli.services.options import signal_group_option
 from twistedkv.cli.session import run_connected
@@ -34,7 +35,12 @@ _ELECTION_TTL_S: Final = 60  # etcd client/v3/concurrency/session.go, defaultSes
 @click.command(cls=Command, example="lock backup --stop-if-lost -- ./backup.sh --full")
 @click.argument("arguments", nargs=-1, metavar="NAME [PROGRAM [ARGUMENT]...]")
 @click.option(
-    "--ttl", "ttl_s", type=int, default=10, show_default=True, help="Seconds until the lock expires after a crash."
+    "--ttl",
+    "ttl_s",
+    type=WholeSeconds(),
+    default=10,
+    show_default=True,
+    help="Time until the lock expires after a crash, such as 60 (seconds) or 5m.",
 )
 @click.option("--no-wait", is_flag=True, help="If another client holds the lock, exit immediately with status 75.")
 @click.option(

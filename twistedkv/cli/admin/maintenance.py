@@ -19,6 +19,7 @@ from twistedkv.cli.arguments import (
 from twistedkv.cli.command import Command, Group
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.memberoptions import member_options
+from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.output import UnquotedText, header_fields, id_value, show
 from twistedkv.cli.session import ask, connected, run_connected
 from twistedkv.client import methods
@@ -57,7 +58,7 @@ async def disarm(channel: Channel) -> None:
 
 @click.command(cls=Command, example="defrag --cluster --command-timeout 60s")
 @cluster_option
-@click.option("--data-dir", metavar="DIR", help="Defragment the data directory of a stopped member.")
+@click.option("--data-dir", metavar="DIR", type=ANY_PATH, help="Defragment the data directory of a stopped member.")
 @storage_option
 @password_command_option
 @ignored_arguments

@@ -5,14 +5,13 @@ Sources: etcd ``etcdctl/ctlv3/command/snapshot_command.go``, ``etcdutl/etcdutl/{
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING
 
 import click
 
@@ -35,7 +34,7 @@ from twistedkv.cli.memberoptions import (
     member_settings,
     show_taken_settings,
 )
-from twistedkv.cli.options import Duration
+from twistedkv.cli.options import ANY_PATH, Duration, UserPath
 from twistedkv.cli.output import UnquotedText, show, write_lines
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.signals import unwinding_on_signals
@@ -63,17 +62,9 @@ _skip_hash_check_option = click.option(
 _ca_option = click.option(
     "--ca",
     metavar="DIR",
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    type=UserPath(exists=True, file_okay=False, path_type=Path),
     help="Directory with the CA and its key, such as an old member's pki. Not needed for encrypted automatic backups.",
 )
-
-
-class _Age(Duration):
-    """A duration that may also be a number of days."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        days = re.fullmatch(r"([0-9]{1,5})d", str(value))
-        return int(days[1]) * 86_400.0 if days else super().convert(value, param, ctx)
 
 
 def _restore_point_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -294,8 +285,12 @@ def snapshot_status(file: str, series: str, skip_hash_check: bool, **keys: str) 
 @snapshot.command(example="snapshot restore backup.db --data-dir data --bump-revision 1000000000 --mark-compacted")
 @exact_arguments("FILE", "snapshot restore requires exactly one argument")
 @_restore_point_options
-@click.option("--data-dir", metavar="DIR", default="", help="Data directory to create.  [default: NAME.twistedkv]")
-@click.option("--wal-dir", metavar="DIR", help="Directory for the write-ahead log. [default: the data directory]")
+@click.option(
+    "--data-dir", metavar="DIR", type=ANY_PATH, default="", help="Data directory to create.  [default: NAME.twistedkv]"
+)
+@click.option(
+    "--wal-dir", metavar="DIR", type=ANY_PATH, help="Directory for the write-ahead log. [default: the data directory]"
+)
 @storage_option
 @password_command_option
 @log_in_storage_option
@@ -382,7 +377,7 @@ def restore(
 @exact_arguments("LOCATION", "snapshot verify requires a directory, s3://BUCKET/PREFIX or a file")
 @_restore_point_options
 @_ca_option
-@click.option("--max-age", "max_age_s", type=_Age(), help="Fail if the newest backup is older, such as 2h or 1d.")
+@click.option("--max-age", "max_age_s", type=Duration(), help="Fail if the newest backup is older, such as 2h or 1d.")
 @ignored_timeout_option
 @key_options
 @member_options(*KEY_OPTIONS)
@@ -461,7 +456,7 @@ def hashkv(file: str, rev: int, series: str, **keys: str) -> None:
 
 
 @click.command(cls=Command)
-@click.option("--data-dir", metavar="DIR", help="Ignored.")
+@click.option("--data-dir", metavar="DIR", type=ANY_PATH, help="Ignored.")
 @click.option("--target-version", metavar="X.Y", help="Ignored.")
 @click.option("--force", is_flag=True, help="Ignored.")
 @ignored_timeout_option

@@ -29,6 +29,7 @@ from twistedkv.cli.memberoptions import (
     show_taken_settings,
     with_member_login,
 )
+from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.signals import unwinding_on_signals
 from twistedkv.cli.terminal import key_count, progress
@@ -45,15 +46,23 @@ def storage() -> None:
 
 
 @storage.command("import", example="storage import /var/lib/etcd /var/lib/twistedkv")
-@click.argument("arguments", nargs=-1, metavar="[ETCD-DATA-DIR|SNAPSHOT] TO")
+@click.argument("arguments", nargs=-1, type=ANY_PATH, metavar="[ETCD-DATA-DIR|SNAPSHOT] TO")
 @click.option(
-    "--kine", metavar="URL", help="Import from k3s or kine: its --datastore-endpoint, or the path of state.db."
+    "--kine",
+    metavar="URL",
+    type=ANY_PATH,
+    help="Import from k3s or kine: its --datastore-endpoint, or the path of state.db.",
 )
 @storage_option
 @password_command_option
 @log_in_storage_option
 @key_options
-@click.option("--wal-dir", metavar="DIR", help="etcd's --wal-dir; for a snapshot, where to create the write-ahead log.")
+@click.option(
+    "--wal-dir",
+    metavar="DIR",
+    type=ANY_PATH,
+    help="etcd's --wal-dir; for a snapshot, where to create the write-ahead log.",
+)
 @member_options(*KEY_OPTIONS, *STORAGE_OPTIONS)
 def import_data(
     arguments: tuple[str, ...],
@@ -116,7 +125,10 @@ def import_data(
 @storage.command(example="storage copy sqlite:////var/lib/twistedkv/twistedkv.db postgresql://kv@db.example/kv")
 @exact_arguments("FROM TO", "storage copy needs the URLs of two databases, FROM and TO")
 @click.option(
-    "--data-dir", metavar="DIR", help="If FROM contains the write-ahead log, copy the log to this data directory."
+    "--data-dir",
+    metavar="DIR",
+    type=ANY_PATH,
+    help="If FROM contains the write-ahead log, copy the log to this data directory.",
 )
 @click.option("--from-password-command", metavar="COMMAND", default="", help="Command that prints FROM's password.")
 @click.option("--storage-password-command", metavar="COMMAND", default="", help="Command that prints TO's password.")

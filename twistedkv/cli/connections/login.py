@@ -16,7 +16,7 @@ from twistedkv.cli.connections.invitation import accept, invitation_in, pinned_i
 from twistedkv.cli.connections.profilecheck import authority_ids_of, check_replaceable
 from twistedkv.cli.connections.target import ask_password_command, get_profile, load_profiles, save_profiles
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
-from twistedkv.cli.options import GlobalSettings
+from twistedkv.cli.options import GlobalSettings, UserPath
 from twistedkv.cli.session import open_channel, process_reactor, run_reactor
 from twistedkv.cli.terminal import prompting, show_table
 from twistedkv.client import methods
@@ -32,7 +32,7 @@ from twistedkv.scheduling.reactor import Reactor
 @click.command(cls=Command)
 @click.argument("urls", metavar="TOKEN|URL...", nargs=-1, required=True, envvar="TWISTEDKVCTL_INVITATION")
 @click.option(
-    "--directory", type=click.Path(file_okay=False), help="With a token: the directory for the key and certificates."
+    "--directory", type=UserPath(file_okay=False), help="With a token: the directory for the key and certificates."
 )
 @click.option("--password-command", metavar="COMMAND", default="", help="Command that prints the password.")
 def login(urls: tuple[str, ...], directory: str | None, password_command: str) -> None:

@@ -23,6 +23,7 @@ from twistedkv.cli.terminal import prompting
 from twistedkv.client import methods
 from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
+from twistedkv.files.home import expand_home
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
@@ -102,7 +103,7 @@ class _EditSession:
         editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
         reactor = self._channel.reactor
         try:
-            command = [*shlex.split(editor), str(path)]
+            command = [*map(expand_home, shlex.split(editor)), str(path)]
             # Ignore Ctrl-C, which the terminal sends to us, too. The editor does not inherit this.
             with prompting(on_interrupt=lambda number, frame: None):
                 status = await deferToThreadPool(reactor, reactor.getThreadPool(), subprocess.call, command)

@@ -16,6 +16,7 @@ from twistedkv.cli.command import Command, settings
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_later_keys
+from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.session import open_channel, run_connected
 from twistedkv.cli.terminal import progress
@@ -45,9 +46,9 @@ _NO_LEASES: Final = (
 @click.option("--max-txn-ops", type=click.IntRange(1), default=128, show_default=True, help="Changes per transaction.")
 @click.option("--dest-prefix", default="", metavar="PREFIX", help="Replace --prefix with this prefix.")
 @click.option("--no-dest-prefix", is_flag=True, help="Remove --prefix from the keys.")
-@click.option("--dest-cacert", default="", metavar="FILE", help="Like --cacert, for the destination.")
-@click.option("--dest-cert", default="", metavar="FILE", help="Like --cert, for the destination.")
-@click.option("--dest-key", default="", metavar="FILE", help="Like --key, for the destination.")
+@click.option("--dest-cacert", default="", metavar="FILE", type=ANY_PATH, help="Like --cacert, for the destination.")
+@click.option("--dest-cert", default="", metavar="FILE", type=ANY_PATH, help="Like --cert, for the destination.")
+@click.option("--dest-key", default="", metavar="FILE", type=ANY_PATH, help="Like --key, for the destination.")
 @click.option(
     "--dest-insecure-transport/--no-dest-insecure-transport",
     default=True,

@@ -31,6 +31,7 @@ from twistedkv.cli.keyspace.review import (
 from twistedkv.cli.keyspace.revisions import parse_past_time, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_overlap
+from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import run_connected
 from twistedkv.cli.terminal import key_count, progress, prompting
 from twistedkv.client.transport.channel import Channel
@@ -48,7 +49,14 @@ _BATCH_KEYS: Final = 2000  # that are read from a file at a time
 
 @click.command(cls=Command)
 @click.argument("prefix", default="")
-@click.option("-o", "--output", metavar="FILE", default=STREAM, help="Output file; appears only when it is complete.")
+@click.option(
+    "-o",
+    "--output",
+    metavar="FILE",
+    type=ANY_PATH,
+    default=STREAM,
+    help="Output file; appears only when it is complete.",
+)
 @click.option("--yaml/--json", "as_yaml", default=None, help="Write YAML or JSON. [default: by the file's name]")
 @revision_option
 @click.option("--at", "time", metavar="TIME", help='Export the data as of this time, such as "1 hour ago".')
@@ -140,8 +148,8 @@ class _ImportMessages(ReviewMessages):
     def _advice(self, plan: Plan, folder: bytes) -> str:
         old, new = self._source.old, self._source.new
         if folder not in plan.shared_folders or not folder.startswith(new):
-            return "If they are no longer needed, delete them with `tkv del`."
-        if self._prefix:
+            return "The import leaves them unchanged."
+        if folder == self._prefix:
             return "To delete such keys, add --prune."
         options = [f"--from={printable(old + folder.removeprefix(new))}"]
         options += [f"--to={printable(folder)}"] if old != new else []
@@ -149,7 +157,7 @@ class _ImportMessages(ReviewMessages):
 
 
 @click.command("import", cls=Command)
-@click.argument("file", default=STREAM)
+@click.argument("file", type=ANY_PATH, default=STREAM)
 @click.option("-y", "--yes", is_flag=True, help="Import without a preview or confirmation.")
 @dry_run_option
 @click.option("--from", "old", default="", metavar="PREFIX", help="Import only keys that start with this prefix.")
@@ -176,8 +184,8 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
     stops if someone changes one of its keys in the meantime. To resume it, repeat the command.
 
     Existing keys that are not in the file, such as an item that was removed from a list, are kept unless you add
-    --prune. A warning lists such keys below --to or --from, or otherwise below the prefixes in the file. Keys with a
-    lease are ignored. --prune rejects a file that contains none of the existing keys below the prefix.
+    --prune. A warning lists such keys in the folders of the file. Keys with a lease are ignored.
+    --prune rejects a file that contains none of the existing keys below the prefix.
 
     Keys that had a lease in the export, and existing keys with a live lease, are skipped. The exit status is then 1,
     unless you pass --without-leases.

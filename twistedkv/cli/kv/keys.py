@@ -29,7 +29,7 @@ from twistedkv.cli.session import ask, ask_first_server, run_connected
 from twistedkv.client import methods
 from twistedkv.client.transport.retry import is_transient
 from twistedkv.errors import Code, CompactedError, KVError, RateLimitedError
-from twistedkv.gocompat.durations import parse_duration_s
+from twistedkv.gocompat.durations import parse_whole_seconds
 from twistedkv.gocompat.words import parse_int
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
@@ -79,14 +79,14 @@ def put(
 
     if request.lease or ignore_lease:
         raise _exclusive("--ttl", "--lease" if request.lease else "--ignore-lease")
-    ttl_s = 0.0
+    ttl_s = 0
     with suppress(ValueError):
-        ttl_s = int(ttl) if ttl.isdecimal() else parse_duration_s(ttl)
-    if not 1 <= ttl_s < 2**63 or ttl_s % 1:
+        ttl_s = parse_whole_seconds(ttl)
+    if not 1 <= ttl_s < 2**63:
         raise CommandError(
             f"--ttl needs whole seconds, at least 1, such as 90 or 5m, not {ttl!r}", ExitStatus.BAD_ARGUMENTS
         )
-    show_response(run_connected(lambda channel: put_expiring(channel, request, int(ttl_s))))
+    show_response(run_connected(lambda channel: put_expiring(channel, request, ttl_s)))
 
 
 @click.command(cls=Command)

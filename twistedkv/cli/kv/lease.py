@@ -13,6 +13,7 @@ from twistedkv.cli.output import Fields, Line, header_fields, id_value, json_fie
 from twistedkv.cli.session import ask, run_connected
 from twistedkv.client import methods
 from twistedkv.errors import KVError, LeaseNotFoundError
+from twistedkv.gocompat.durations import parse_whole_seconds
 from twistedkv.gocompat.words import parse_int
 from twistedkv.pb import rpc_pb2 as pb
 
@@ -37,9 +38,9 @@ def lease() -> None:
 @lease.command(example="lease grant 60")
 @exact_arguments("TTL", "lease grant command needs TTL argument")
 def grant(ttl: str) -> None:
-    """Create a lease that expires after TTL seconds unless it is renewed."""
+    """Create a lease that expires after TTL, such as 60 (seconds) or 1h, unless it is renewed."""
     with as_command_error(ValueError, text="bad TTL ({})", status=ExitStatus.BAD_ARGUMENTS):
-        ttl_s = parse_int(ttl)
+        ttl_s = parse_whole_seconds(ttl, parse_int)
     with as_command_error(KVError, text="failed to grant lease ({})"):
         response = ask(methods.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_s))
     line = f"lease {response.ID:016x} granted with TTL({response.TTL}s)"

@@ -14,7 +14,7 @@ from twistedkv.agent.servicefile import ServiceFile, instance_with_port
 from twistedkv.agent.supervisor import find_program
 from twistedkv.cli.command import Command, arguments_after_dashes
 from twistedkv.cli.failures import ExitStatus, as_command_error
-from twistedkv.cli.options import Duration
+from twistedkv.cli.options import ANY_PATH, Duration
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.services.options import NonNegativeDuration, signal_group_option, stop_timeout_option
 from twistedkv.cli.session import run_connected
@@ -29,7 +29,9 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
     cls=Command, example="service register web 10.0.0.5:8080 --check http://127.0.0.1:8080/health -- ./server"
 )
 @click.argument("words", nargs=-1, metavar="[NAME ADDRESS] [-- PROGRAM...]")
-@click.option("--file", metavar="FILE", help="Register the instances in this YAML file, and reload it on changes.")
+@click.option(
+    "--file", metavar="FILE", type=ANY_PATH, help="Register the instances in this YAML file, and reload it on changes."
+)
 @click.option("--tag", "tags", multiple=True, metavar="TAG", help="Tag of the instance. Can be repeated.")
 @click.option("--meta", multiple=True, metavar="NAME=VALUE", help="Metadata of the instance. Can be repeated.")
 @click.option("--weight", type=int, default=1, show_default=True, help="Relative share of the requests.")
@@ -57,7 +59,7 @@ _INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all t
     metavar="'NAME: VALUE'",
     help="Header for HTTP and gRPC checks. Host also sets the expected certificate name. Can be repeated.",
 )
-@click.option("--check-cacert", metavar="FILE", help="CA of an https:// check, instead of the system's.")
+@click.option("--check-cacert", metavar="FILE", type=ANY_PATH, help="CA of an https:// check, instead of the system's.")
 @click.option("--check-insecure", is_flag=True, help="Do not verify the certificate of an https:// check.")
 @click.option(
     "--ttl",

@@ -16,6 +16,7 @@ from twistedkv.agent.templates.output import OutputFile
 from twistedkv.agent.templates.renderer import follow_until_stopped, render_once
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.options import UserPath
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.services.options import NonNegativeDuration, program_argument, settle_option
 from twistedkv.cli.session import connected
@@ -33,8 +34,8 @@ def _octal(_: click.Context, __: click.Parameter, text: str | None) -> int | Non
 @click.command(
     "render", cls=Command, example="render web.conf.j2 /etc/nginx/conf.d/web.conf --watch -- nginx -s reload"
 )
-@click.argument("template", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.argument("output", type=click.Path(dir_okay=False, allow_dash=True))
+@click.argument("template", type=UserPath(exists=True, dir_okay=False, path_type=Path))
+@click.argument("output", type=UserPath(dir_okay=False, allow_dash=True))
 @program_argument
 @click.option("--watch", is_flag=True, help="Render again when keys or the template change, and on SIGHUP.")
 @click.option(

@@ -6,6 +6,8 @@ import os
 from dataclasses import dataclass, field, fields
 from typing import Final, Literal
 
+from twistedkv.files.home import expand_home
+
 PREFIXES: Final = ("TWISTEDKVCTL_", "ETCDCTL_")
 _YES: Final = ("1", "true", "t", "yes", "y", "on")
 _NO: Final = ("0", "false", "f", "no", "n", "off")
@@ -53,6 +55,8 @@ def from_environment(**options: str) -> ConnectionOptions:
         value: object = text
         if name == "endpoints":
             value = tuple(filter(None, map(str.strip, text.split(","))))
+        elif name in ("cacert", "cert", "key"):
+            value = expand_home(text)
         elif name == "auto_sync" or isinstance(getattr(chosen, name), bool):
             if (word := text.strip().lower()) not in _YES + _NO:
                 raise SetupError(f"the variable for {name.upper()} must be true or false, not {text!r}")

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from twistedkv.errors import Code, KVError
+from twistedkv.files.home import expand_home
 
 if TYPE_CHECKING:  # Twisted is slow to import, and single calls of the command line do without it
     from twisted.internet.interfaces import IStreamClientEndpoint
@@ -89,7 +90,7 @@ class Endpoint:
 
 def file_names(*files: FileName) -> list[str]:
     """Each file's name as a string, which is empty if there is no file."""
-    return [os.fsdecode(file or "") for file in files]
+    return [expand_home(os.fsdecode(file or "")) for file in files]
 
 
 def split_endpoints(given: Iterable[str | Iterable[str]]) -> list[str]:

@@ -311,7 +311,13 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
         return
     keys = map(records.key, numbers)
     key, has_deleted = next(keys, None), False
-    for folder in [scope.prefix] if scope.prefix else await _folders_of(planner, records, numbers):
+    if prunes:
+        folders = [scope.prefix]
+    elif scope.prefix:  # a file with only shop/ says nothing about the other folders below the prefix
+        folders = [max(scope.prefix, _common_folder(records, numbers), key=len)]
+    else:
+        folders = await _folders_of(planner, records, numbers)
+    for folder in folders:
         try:
             reader = RangeReader(planner.channel, folder, await planner.begin(folder), keys_only=not prunes)
             async with aclosing(reader.pages()) as pages:
@@ -340,15 +346,20 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
         )
 
 
-async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int]) -> list[bytes]:
-    """The deepest folder that has all keys of a file, or else its top folders, in order."""
+def _common_folder(records: _Records, numbers: Sequence[int]) -> bytes:
+    """The deepest folder that has all keys of a file."""
     first, last = (records.key(number).split(b"/")[:-1] for number in (numbers[0], numbers[-1]))
     common = b""
     for one, other in zip(first, last, strict=False):
         if one != other or one == b"0":  # a list with one item may have had more
             break
         common += one + b"/"
-    if common.strip(b"/"):
+    return common
+
+
+async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int]) -> list[bytes]:
+    """The deepest folder that has all keys of a file, or else its top folders, in order."""
+    if (common := _common_folder(records, numbers)).strip(b"/"):
         return [common]
     folders: set[bytes] = set()
     for count, number in enumerate(numbers, 1):

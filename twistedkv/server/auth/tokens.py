@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from twistedkv.errors import Code, RPCError
+from twistedkv.files.home import expand_home
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.state.auth.caller import Caller
 
@@ -219,7 +220,7 @@ def _load_keys(method: str, settings: Mapping[str, str]) -> tuple[Any, Any]:
     from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-    private, public = settings.get("priv-key"), settings.get("pub-key")
+    private, public = (expand_home(settings.get(name, "")) for name in ("priv-key", "pub-key"))
     if method.startswith("HS"):
         if not private:
             raise ValueError(f"{method} needs priv-key, a file with the secret")

@@ -12,6 +12,7 @@ from threading import Event, Lock
 from time import monotonic
 from typing import Final
 
+from twistedkv.files.home import expand_home
 from twistedkv.scheduling.commands import run_command
 
 TIMEOUT_S: Final = 10.0
@@ -110,9 +111,8 @@ def run_password_command(command: str, interrupted: Event, is_one_line: bool = T
         ValueError: there is no password. The message has neither the output nor the arguments, which may be secret.
     """
     try:
-        done = run_command(
-            shlex.split(command) or [""], timeout_s=TIMEOUT_S, interrupted=interrupted, keeps_output=True
-        )
+        words = [expand_home(word) for word in shlex.split(command)]
+        done = run_command(words or [""], timeout_s=TIMEOUT_S, interrupted=interrupted, keeps_output=True)
     except subprocess.TimeoutExpired:
         reason = "was interrupted" if interrupted.is_set() else f"has not ended within {TIMEOUT_S:g} s"
         raise ValueError(reason) from None

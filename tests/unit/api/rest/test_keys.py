@@ -179,7 +179,7 @@ class RefusalTests(RestCase):
             "GET": "/kv /kv?key= /kv/a?key=b /kv/a?recursive /kv/a?Rev=1 /kv/a?rev=0 /kv/a?rev=-1 /kv/a?rev=1&rev=1 "
             "/kv/a?at= /kv/a?at=%FF /kv/a?wait=soon /kv/a?wait=2h /kv/100% /kv?key=%z "
             "/kv/a/?limit=10001 /kv/a/?recursive=maybe /kv/a?ttl=1 /openapi.json?a",
-            "PUT": "/kv/a?ttl=0 /kv/a?ttl= /kv/a?ttl=-1 /kv/a?ttl=1d /kv/a?ttl=9000000001 /kv/a?rev=1 /kv/a?value=1",
+            "PUT": "/kv/a?ttl=0 /kv/a?ttl= /kv/a?ttl=-1 /kv/a?ttl=1y /kv/a?ttl=9000000001 /kv/a?rev=1 /kv/a?value=1",
             "DELETE": "/kv/a/ /kv/ /kv/a/?recursive=false /kv/a?recursive /kv/?recursive&prefix=",
         }
         for method, texts in targets.items():

@@ -50,6 +50,14 @@ class DifferenceTests(ImportCase):
         self.tkv("revert", "--yes", *shlex.split(said.partition("tkv revert ")[2]))
         self.assertEqual(self.data(), before)
 
+    def test_other_folders_below_the_prefix_are_not_offered_for_deletion(self) -> None:
+        self.put("teams/bank/a", "1")
+        self.assertNotIn("bank", self.said("[shop]\nx = 1\ny = 2", "--to=teams/", "--yes"))
+        said = self.said("[shop]\nx = 1", "--to=teams/", "--yes")
+        self.assertNotIn("bank", said)
+        self.said("[shop]\nx = 1", *re.findall(r"--(?:from|to)=\S+|--prune", said), "--yes")
+        self.assertEqual(set(self.data()), {"teams/bank/a", "teams/shop/x"})
+
     def test_without_a_prefix(self) -> None:
         """The import looks into the file's folders, and the options that it offers delete only that key."""
         self.put("other/a", "1")

@@ -8,6 +8,8 @@ from contextlib import suppress
 from typing import Final
 from weakref import WeakValueDictionary
 
+from twistedkv.files.home import expand_home
+
 # Loading the system's CAs takes tens of milliseconds and about a megabyte, so equal checks share a context.
 _CONTEXTS: Final[WeakValueDictionary[object, ssl.SSLContext]] = WeakValueDictionary()
 
@@ -25,7 +27,7 @@ class TLSContextCache:
 
     def __init__(self, verify: bool | str | os.PathLike[str], protocol: str) -> None:
         self._verifies = verify is not False  # also for an empty name, as from a variable that is not set
-        self._ca_file = os.path.abspath(verify) if verify and verify is not True else None
+        self._ca_file = os.path.abspath(expand_home(os.fspath(verify))) if verify and verify is not True else None
         self._protocol = protocol
         try:
             self._context = self._shared_context()
