@@ -37,6 +37,13 @@ COMPONENT_TESTS := \
 	$(addprefix tests.mysql.,test_contract test_member) \
 	tests.console.test_tree
 
+# The tests of the APIs and of a cluster's life, for `make test-production`.
+PRODUCTION_TESTS := \
+	$(addprefix tests.system.,cluster api v2 console \
+		$(addprefix client.test_,blockingclient catalog expiring outages) \
+		$(addprefix cli.test_,curl doctor endpoints key_space locks members mirror serve snapshot streams)) \
+	$(addprefix tests.compat.,cluster api $(addprefix tools.test_,autobackup backup etcdctl maintenance plans services))
+
 # For `make dist`.
 BUILD := build/dist/bin/python -m build --quiet --outdir=dist --dependency-constraints-txt=constraints/dev.txt
 
@@ -90,11 +97,12 @@ vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, a
 test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
 	$(TIER) $(COMPONENT_TESTS)
 
-test-all: ## Run all checks and tests except test-long, test-install and test-kubernetes, in about half an hour.
+test-all: ## Run all checks and tests except test-long, test-install and test-kubernetes, in about 35 minutes.
 	@"$(PYTHON)" -m tools.ci --keep-going install-tools install-programs check check-console test coverage test-lowest \
-		test-system test-postgresql test-mysql test-console test-compat compiled instructions bench-worst-cases
+		test-system test-postgresql test-mysql test-console test-compat test-production compiled instructions \
+		bench-worst-cases
 
-test-system: .venv/.dev helm seaweedfs consul openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, HAProxy, dig, acl and Node.js.
+test-system: .venv/.dev helm seaweedfs consul openapi-tools ## Test real processes and the manual's examples. Needs etcdctl, curl, faketime, Prometheus, nginx, HAProxy, dig, Unbound, acl and Node.js.
 	$(TIER) tests.system
 
 test-postgresql: .venv/.dev helm ## Test with PostgreSQL and PgBouncer.
@@ -111,6 +119,9 @@ pictures: .venv/.dev ## Renew the pictures of the console in docs/images. Needs 
 
 test-compat: .venv/.dev .venv/.protoc etcd ## Compare with three releases of etcd, and run clusters of both. Needs Go.
 	$(TRIAL) -j 6 tests.compat
+
+test-production: .venv/.dev .venv/.protoc install-programs ## Test the APIs and clusters again, with authentication, encryption, the audit log, quotas and backups on.
+	TWISTEDKV_PRODUCTION=1 $(TRIAL) -j 6 $(PRODUCTION_TESTS)
 
 test-long: .venv/.dev etcd seaweedfs ## Run the long tests: chaos, crashes, soaks, upgrades and more comparisons with etcd.
 	$(PY) -m tests.support.released.program

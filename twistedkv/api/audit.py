@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError, Message
 
 from twistedkv.api.v2.access import basic_credentials
 from twistedkv.api.v2.interfaces import V2Request
+from twistedkv.config.redaction import without_tokens
 from twistedkv.errors import Code
 from twistedkv.pb import methods as api
 from twistedkv.pb.quotas_pb2 import SetQuotaRequest
@@ -151,11 +152,16 @@ def _subject(call: Call) -> dict[str, Any]:
     if keys:
         return {"keys": keys}
     subject = {
-        field.name: list(value) if field.is_repeated else value
+        field.name: list(map(_shown, value)) if field.is_repeated else _shown(value)
         for field, value in request.ListFields()
         if field.name in _SUBJECTS
     }
     return {"subject": subject} if subject else {}
+
+
+def _shown(value: object) -> object:
+    """A field of a subject, without an invitation's token that an administrator has typed in place of a name."""
+    return without_tokens(value) if isinstance(value, str) else value
 
 
 def _quota_change(request: SetQuotaRequest) -> dict[str, Any]:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from tests.support.comparison.responses import ResponseCase
+from tests.support.servers.production import AUTHENTICATION
 
 
 class ResponseTests(ResponseCase):
+    not_preset = (AUTHENTICATION,)
+
     def test_responses_differ_only_as_allowed(self) -> None:
         """Hundreds of requests over gRPC and the gateway get the responses of etcd 3.5 and 3.7, except for the allowed
         differences, which all occur."""

@@ -8,6 +8,7 @@ from tests.support.clients.library import client_of
 from tests.support.clients.users import PASSWORD, enable_users
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.client import Client, KVError
 from twistedkv.pb import methods
 from twistedkv.pb import rpc_pb2 as pb
@@ -15,6 +16,8 @@ from twistedkv.pb.auth_pb2 import Permission
 
 
 class ExpiringTests(ServerCase):
+    not_preset = (AUTHENTICATION,)
+
     def test_leases(self) -> None:
         """Racing writers leave one lease, refused ones none, and a user who may only write can put and delete."""
         for server in self.start(EtcdProcess, Etcd37Process, TwistedkvProcess):

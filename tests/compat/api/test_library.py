@@ -9,6 +9,7 @@ from tests.support.clients.users import PASSWORD, enable_users
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import ClusterOfProcesses
 from tests.support.servers.processes import HANG_S, Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.client import Change, Client, Key
 from twistedkv.client.kv.changes import Changes
 from twistedkv.errors import Code, KVError
@@ -69,6 +70,8 @@ class FailoverTests(ServerCase):
 
 class LoginTests(ServerCase):
     """Servers forget their tokens when they restart."""
+
+    not_preset = (AUTHENTICATION,)
 
     def test_login(self) -> None:
         """A client logs in again automatically, for calls and for watches."""

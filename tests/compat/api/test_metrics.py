@@ -11,6 +11,7 @@ from prometheus_client.samples import Sample
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.production import BACKUPS, ENCRYPTION, QUOTAS
 
 NOT_IN_3_5 = {  # of a member alone: since which release of etcd
     "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds": "3.7",
@@ -183,6 +184,8 @@ class DashboardTests(ServerCase):
 
 class MetricsOfEtcdTests(ServerCase):
     """A dashboard made for etcd."""
+
+    not_preset = (BACKUPS, ENCRYPTION, QUOTAS)
 
     def scrape(self, server: ServerProcess) -> str:
         """Return the metrics of a server after requests of all kinds."""

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from tests.support.servers.command import CommandProcess, EtcdCommandProcess
 from tests.support.servers.commandpair import PairCase
+from tests.support.servers.production import AUTHENTICATION, QUOTAS
 
 
 class AutoTLSTests(PairCase):
+    not_preset = (AUTHENTICATION, QUOTAS)
+
     def test_auto_tls(self) -> None:
         """With --auto-tls and --peer-auto-tls, members verify neither each other nor clients, as in etcd."""
         kinds = {"one": CommandProcess, "two": EtcdCommandProcess}

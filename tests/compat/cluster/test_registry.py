@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests.support.clients.etcdctl import EtcdctlCommand, run_built
 from tests.support.etcd import V3_6
+from tests.support.servers.case import ServerCase
 from tests.support.servers.command import CommandProcess, EtcdCommandProcess
+from tests.support.servers.production import AUTHENTICATION, QUOTAS
 
 _PLAIN = (
     *("--data-dir=@D", "--listen-client-urls=http://127.0.0.1:@C", "--advertise-client-urls=http://127.0.0.1:@C"),
@@ -20,7 +20,9 @@ class _Etcd(EtcdCommandProcess):
     version = V3_6  # the first with this kind of discovery
 
 
-class RegistryTests(SynchronousTestCase):
+class RegistryTests(ServerCase):
+    not_preset = (AUTHENTICATION, QUOTAS)
+
     def server(self, kind: type[CommandProcess], *options: str) -> CommandProcess:
         server = kind(Path(self.mktemp()), (*_PLAIN, *options))
         self.addCleanup(server.stop)

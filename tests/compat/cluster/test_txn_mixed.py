@@ -11,6 +11,7 @@ from tests.support.comparison.permissions import UsersSide
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, Etcd36Process, Etcd37Process, EtcdProcess, TwistedkvProcess
+from tests.support.servers.production import QUOTAS
 from twistedkv.pb.rpc_pb2 import (
     NOSPACE,
     AlarmRequest,
@@ -38,6 +39,8 @@ def writing(revision: int) -> TxnRequest:
 
 class MixedTxnTests(ServerCase):
     """Two members of etcd and one of ours."""
+
+    not_preset = (QUOTAS,)
 
     def setUp(self) -> None:
         super().setUp()

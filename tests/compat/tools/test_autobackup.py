@@ -8,10 +8,13 @@ from tests.support.etcd import V3_7, etcd_binary
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import Etcd37Process, TwistedkvProcess
+from tests.support.servers.production import ENCRYPTION
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 
 
 class AutoBackupTests(ServerCase):
+    not_preset = (ENCRYPTION,)
+
     def test_restore(self) -> None:
         """etcdutl restores a backup, and etcd then has its keys."""
         backups = self.directory / "backups"

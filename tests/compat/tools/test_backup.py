@@ -11,9 +11,12 @@ from tests.support.comparison.moves import QUICK, MoveCase
 from tests.support.etcd import REFERENCE, V3_7
 from tests.support.servers.cluster import successor_of, until
 from tests.support.servers.processes import EtcdProcess, ServerProcess
+from tests.support.servers.production import ENCRYPTION
 
 
 class BackupTests(MoveCase):
+    not_preset = (ENCRYPTION,)
+
     def test_there_and_back(self) -> None:
         """A member restored from etcd's snapshot serves the same keys, history, hashes, leases, users and roles. So
         does an etcd restored from a snapshot of that member."""

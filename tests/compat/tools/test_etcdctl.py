@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.support.clients.etcdctl import EtcdctlCommand, run_built
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import EtcdProcess, TwistedkvProcess
+from tests.support.servers.production import AUTHENTICATION
 
 
 def _commands(*lines: str) -> list[EtcdctlCommand]:
@@ -92,6 +93,8 @@ AUTH_IS_OFF = [
 
 class EtcdctlTests(ServerCase):
     """Runs the same commands against both servers."""
+
+    not_preset = (AUTHENTICATION,)
 
     def setUp(self) -> None:
         super().setUp()

@@ -23,6 +23,7 @@ from tests.support.etcd import V3_7, etcd_binary
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.production import QUOTAS
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.health_pb2 import HealthCheckRequest
 from twistedkv.server.etcdfiles.database import OWN, TIMES, V2_NODES
@@ -64,6 +65,8 @@ def write_history(client: GrpcioClient) -> None:
 
 class SnapshotTests(ToolCase):
     """``etcdctl snapshot save`` and what becomes of the file."""
+
+    not_preset = (QUOTAS,)
 
     def test_a_real_etcd_starts_from_it(self) -> None:
         """etcd's tools can inspect and restore our snapshot. The restored etcd has the same keys, revisions and

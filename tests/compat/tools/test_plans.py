@@ -12,6 +12,7 @@ from tests.support.clients.users import PASSWORD, enable_users
 from tests.support.plans import apply_all, batches, omitted
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.client import Client
 from twistedkv.console.actions import latest
 from twistedkv.console.encoding import base64_of
@@ -135,4 +136,5 @@ class Etcd37Tests(Etcd35Tests):
 
 
 class TwistedkvTests(Etcd35Tests):
+    not_preset = (AUTHENTICATION,)
     kind = TwistedkvProcess

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.clients.v3 import GrpcioClient
+from tests.support.servers import production
 from tests.support.servers.cluster import ClusterOfProcesses, Make, start_together
 from tests.support.servers.processes import ServerProcess, TLSFiles, TwistedkvProcess
 
@@ -24,10 +26,15 @@ class ServerCase(SynchronousTestCase):
     directory: Path
     prefix = "twistedkv-"  # of the directory's name
     longest_s = 1800.0  # in the long tiers; see tests/support/timeouts.py
+    not_preset: Sequence[str] = ()  # features that these tests control; see tests/support/servers/production.py
 
     def setUp(self) -> None:
         """Create the directory, and start members from imported processes."""
         self.patch(TwistedkvProcess, "is_warm", True)
+        self.patch(production, "features", production.features.difference(self.not_preset))
+        for name, value in production.command_variables().items():
+            os.environ[name] = value
+            self.addCleanup(os.environ.pop, name, None)
         scratch = tempfile.TemporaryDirectory(prefix=self.prefix)
         self.addCleanup(scratch.cleanup)
         self.directory = Path(scratch.name)

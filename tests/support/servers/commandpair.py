@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests.support.clients.etcdctl import EtcdctlCommand, run
+from tests.support.servers.case import ServerCase
 from tests.support.servers.command import CommandProcess
 
 
-class PairCase(SynchronousTestCase):
+class PairCase(ServerCase):
     def member(self, kind: type[CommandProcess], name: str, *options: str) -> CommandProcess:
         """Create a member with TLS on both ports, without starting it."""
         urls = (

@@ -29,6 +29,7 @@ from twisted.scripts.twistd import run as run_twistd
 from tests import ROOT
 from tests.support.etcd import REFERENCE, V3_6, V3_7, etcd_binary
 from tests.support.pki import ensure_certificates
+from tests.support.servers import production
 from tests.support.servers.warm import WarmProcess
 
 HANG_S = 120.0  # only what hangs takes longer, however busy the machine is
@@ -331,14 +332,15 @@ class ServerProcess:
         """The current size of its log, for :meth:`log_since`."""
         return self.log_path.stat().st_size
 
+    def _connection(self, tls: TLSFiles | None, timeout_s: float) -> http.client.HTTPConnection:
+        if tls is None:
+            return http.client.HTTPConnection(self.host, self.http_port, timeout=timeout_s)
+        if self._context is None:  # to make one for each question costs half as much as the start
+            self._context = tls.client_context("http/1.1")
+        return http.client.HTTPSConnection(self.host, self.http_port, timeout=timeout_s, context=self._context)
+
     def _healthy(self) -> bool:
-        connection: http.client.HTTPConnection
-        if self.tls:
-            if self._context is None:  # to make one for each question costs half as much as the start
-                self._context = self.tls.client_context("http/1.1")
-            connection = http.client.HTTPSConnection(self.host, self.http_port, timeout=5, context=self._context)
-        else:
-            connection = http.client.HTTPConnection(self.host, self.http_port, timeout=5)
+        connection = self._connection(self.tls, 5)
         try:
             connection.request("GET", self.health_path)
             return connection.getresponse().status == 200
@@ -420,6 +422,22 @@ class TwistedkvProcess(ServerProcess):
     is_warm = False  # start as a fork of a process that has imported the server; not for measurements
     program: ClassVar[Callable[[], object]] = staticmethod(run_twistd)  # what a warm process runs
 
+    _is_new = False  # it founds a cluster with this start
+
+    def spawn(self) -> None:
+        joins = self.cluster_state != "new" or any(each.startswith("--join") for each in self._arguments())
+        self._is_new = not joins and not (self.directory / "data").exists()
+        super().spawn()
+
+    def wait_until_ready(self) -> None:
+        super().wait_until_ready()
+        if production.features and self._is_new:
+            self._is_new = False
+            pki = self.directory / "data" / "pki"
+            own = TLSFiles(*(pki / name for name in ("ca.crt", "peer.crt", "peer.key", "client.crt", "client.key")))
+            tls = self.tls or (own if "serving clients on https:" in self.log_since() else None)
+            production.set_up(self._connection(tls, HANG_S), has_certificate=bool(tls and self.demands_certificate))
+
     def _launch(self, output: BinaryIO, errors: BinaryIO) -> subprocess.Popen[bytes] | WarmProcess:
         if not self.is_warm:
             return super()._launch(output, errors)
@@ -437,4 +455,5 @@ class TwistedkvProcess(ServerProcess):
 
     def _environment(self) -> dict[str, str]:
         path = [str(ROOT), str(ROOT / "tap"), os.environ.get("PYTHONPATH", "")]
-        return {**super()._environment(), "PYTHONPATH": os.pathsep.join(filter(None, path))}
+        features = production.member_variables(self.directory, self._arguments())
+        return {**super()._environment(), **features, "PYTHONPATH": os.pathsep.join(filter(None, path))}

@@ -12,6 +12,7 @@ from tests.support.encryption import NEW, write_keys
 from tests.support.httpapi import ABSENT, HTTPCase, if_none_match, when_available, when_served
 from tests.support.revocation import revocation_list
 from tests.support.servers.processes import TwistedkvProcess, free_ports
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.pb.auth_pb2 import Permission
 
 VERSIONS: Final = ("--http1.1", "--http2")
@@ -95,6 +96,8 @@ class PortTests(CurlCase):
 
 
 class AccessTests(CurlCase):
+    not_preset = (AUTHENTICATION,)
+
     def test_revoked_certificate(self) -> None:
         """Polls and streams end when their client's certificate is revoked."""
         revoked, update = self.directory / "revoked", self.directory / "update"

@@ -10,6 +10,7 @@ from tests import ROOT
 from tests.support.openapi import python_with_tools
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.pb import rpc_pb2 as pb
 
 _DESCRIPTION = ROOT / "twistedkv/api/rest/openapi.json"
@@ -28,6 +29,8 @@ _TOOL_TIMEOUT_S = 900 * _SCALE
 
 class OpenAPITests(ServerCase):
     """One test for each tool."""
+
+    not_preset = (AUTHENTICATION,)
 
     def run_tool(self, *arguments: str | Path) -> str:
         """Run the tools' Python in the test's directory, check that it succeeds, and return its output."""

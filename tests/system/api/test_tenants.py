@@ -9,6 +9,7 @@ from tests.support.console import PASSWORD, ConsoleCase
 from tests.support.httpapi import HTTPCase
 from tests.support.pki import issue_user_certificate
 from tests.support.servers.cluster import until
+from tests.support.servers.production import AUTHENTICATION, QUOTAS
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
@@ -17,6 +18,8 @@ ROOT = ("--user", f"root:{PASSWORD}")
 
 
 class TenantTests(ConsoleCase, HTTPCase):
+    not_preset = (AUTHENTICATION, QUOTAS)
+
     def setUp(self):
         super().setUp()
         self.start_server()

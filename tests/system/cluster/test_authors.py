@@ -7,12 +7,15 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.pb import rpc_pb2 as pb
 
 _USERS = ("root", "ann", "bob")  # each calls another member
 
 
 class AuthorTests(CommandCase):
+    not_preset = (AUTHENTICATION,)
+
     def test_contended_key(self) -> None:
         """Of users who compete for a key, history names those who won, unless their member is down."""
         cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=["--bcrypt-cost=4"])

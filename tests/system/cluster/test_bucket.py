@@ -12,6 +12,7 @@ from tests.support.encryption import MARKER, OLD, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.production import AUTHENTICATION, ENCRYPTION
 from tests.support.servers.s3 import PLACE, s3_client, start_s3
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.server.backup.archive import BackupArchive
@@ -21,6 +22,8 @@ from twistedkv.storage.encryption.streams import MAGIC
 
 
 class BucketTests(ClusterCase):
+    not_preset = (AUTHENTICATION, ENCRYPTION)
+
     def snapshot(self, *arguments: str, status: int = 0, **variables: str) -> str:
         ended = run(TWISTEDKVCTL, ("snapshot", *arguments), {**os.environ, **variables}, ROOT)
         output = (ended.stdout + ended.stderr).decode()

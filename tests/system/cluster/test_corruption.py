@@ -6,9 +6,12 @@ from tests.support.clustercase import QUICK, ClusterCase
 from tests.support.corruption import corrupt
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import ServerFailed
+from tests.support.servers.production import ENCRYPTION
 
 
 class CorruptionTests(ClusterCase):
+    not_preset = (ENCRYPTION,)
+
     def test_faulty_disk(self) -> None:
         """With the initial check, the member refuses to start. Without it, the leader's periodic check raises the alarm
         CORRUPT for that member, and then all members refuse writes. The others can be read all the time."""

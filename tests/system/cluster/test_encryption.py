@@ -10,10 +10,13 @@ from tests.support.pki import ensure_certificates
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.encryption import SECRETS, EncryptionCase
 from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.production import ENCRYPTION
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 
 class EncryptionTests(EncryptionCase):
+    not_preset = (ENCRYPTION,)
+
     def test_existing_data(self) -> None:
         """No file keeps a secret or the former key, and a wrong key is one line."""
         (member,) = self.start(TwistedkvProcess, plaintext=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sqlite3
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -24,6 +25,12 @@ def damage(member: ServerProcess, text: bytes) -> None:
     flip_text(member.directory / "data" / "twistedkv.db", text)
 
 
+def stored_value(member: ServerProcess, key: bytes) -> bytes:
+    """The first value of a key as it is in the file, where it may be encrypted."""
+    with closing(sqlite3.connect(member.directory / "data" / "twistedkv.db")) as database:
+        return database.execute("SELECT value FROM revisions WHERE key = ? ORDER BY rowid", (key,)).fetchone()[0]
+
+
 def probe(port: int, path: str) -> tuple[int, bytes]:
     with closing(HTTPConnection("127.0.0.1", port, timeout=10)) as connection:
         connection.request("GET", path)
@@ -35,7 +42,7 @@ class SingleMemberTests(LifecycleCase):
     def test_own_log(self) -> None:
         """Damage to a value, to a key in the index or to the file's header is healed, and each file is kept."""
         self.filled(server := self.server(), 20)
-        for count, text in enumerate((b"value/7", b"key/7", b"SQLite format"), 1):
+        for count, text in enumerate((stored_value(server, b"key/7"), b"key/7", b"SQLite format"), 1):
             damage(server, text)
             server.start()
             pairs = {each.key: each.value for each in self.state(self.client(server)).kvs}
@@ -51,7 +58,7 @@ class SingleMemberTests(LifecycleCase):
             self.put(self.client(server), b"key", value)
         server.stop()
         self.index_all(server)
-        damage(server, b"former")
+        damage(server, stored_value(server, b"key"))
         server.start()
         until("it has healed", lambda: "healed" in server.log_since())
         server.wait_until_ready()
@@ -67,7 +74,7 @@ class SingleMemberTests(LifecycleCase):
     def test_backup_is_named(self) -> None:
         """If the log is too short, the member leaves the database in its place, and names the backups."""
         self.filled(server := self.server(*SHORT_LOG, f"--backup-dir={self.directory / 'backups'}"), 20)
-        damage(server, b"value/7")
+        damage(server, stored_value(server, b"key/7"))
         command = shlex.join(["tkv", "snapshot", "restore", str(self.directory / "backups")])
         self.assertIn(command, server.run_to_end().stderr)
         self.assertEqual(list(server.directory.glob("data/twistedkv.db.[dh]*")), [])
@@ -84,7 +91,7 @@ class ClusterTests(ClusterCase):
         cluster.wait_until_equal()
         member = next(each for each in cluster.members if each is not leader)
         member.stop()
-        damage(member, b"value/7")
+        damage(member, stored_value(member, b"key/7"))
         member.start()
         member.restart()  # its log and its new database fit together
         cluster.wait_until_equal()
@@ -137,7 +144,7 @@ class ClusterTests(ClusterCase):
         cluster.wait_until_equal()
         member.stop()
         other.stop()
-        damage(member, b"value/7")
+        damage(member, stored_value(member, b"key/7"))
         member.spawn()
         until("it waits", lambda: "waiting for the data from the leader" in member.log_since())
         self.assertEqual(probe(port, "/livez"), (200, b"ok\n"))

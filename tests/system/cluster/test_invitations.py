@@ -27,11 +27,13 @@ from twisted.logger import globalLogPublisher
 from tests import ROOT
 from tests.support.clients.programs import TWISTD, TWISTEDKVCTL, Ended, run
 from tests.support.documentation import blocks
+from tests.support.servers import production
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.command import CommandProcess
 from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess, free_ports
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.app.main import run as run_member
 from twistedkv.app.pki.files.directory import CertificateFiles, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer
@@ -170,6 +172,7 @@ class JoinTests(_Case):
 
     def test_two_at_once(self) -> None:
         """Two members join at the same time, although the cluster allows one learner and requires authentication."""
+        self.patch(production, "features", production.features - {AUTHENTICATION})
         self.found("--log-level=debug", "--audit-log=audit")
         self.admin("user", "add", "root:secret")
         self.admin("auth", "enable")
@@ -282,6 +285,8 @@ class JoinTests(_Case):
 
 
 class ClientTests(_Case):
+    not_preset = (AUTHENTICATION,)
+
     def test_login(self) -> None:
         """A token in an argument, a file or a variable leaves a profile whose certificate names its user."""
         self.found("--audit-log=audit", "--log-level=debug")

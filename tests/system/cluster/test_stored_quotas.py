@@ -9,6 +9,7 @@ from tests.support.flips import flip_text
 from tests.support.servers.cluster import until
 from tests.support.servers.encryption import EncryptionCase
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
+from tests.support.servers.production import ENCRYPTION, QUOTAS
 from twistedkv.errors import Code
 from twistedkv.pb.methods import HASH
 from twistedkv.pb.rpc_pb2 import AuthRoleAddRequest, PutRequest
@@ -18,6 +19,8 @@ PREFIX = b"a\0\xff".ljust(MAX_SUBJECT_BYTES, b"/")
 
 
 class StoredQuotaTests(EncryptionCase):
+    not_preset = (ENCRYPTION, QUOTAS)
+
     def member(self, name: str, *options: str) -> ServerProcess:
         member = TwistedkvProcess(self.directory / name, None, options)
         self.addCleanup(member.kill9)

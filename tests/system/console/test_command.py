@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from tests.support.console import PASSWORD, ConsoleCase
 from tests.support.servers.processes import free_ports
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.console.site import PROOF
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
@@ -24,6 +25,8 @@ print("opened", urllib.request.urlopen(sys.argv[1], timeout=20).geturl(), flush=
 
 
 class CommandTests(ConsoleCase):
+    not_preset = (AUTHENTICATION,)
+
     def start_command(self, *options: str, **environment: str) -> subprocess.Popen[str]:
         """Run ``ui``, and return its process."""
         command = [sys.executable, "-m", "twistedkv.cli", "ui", *options]

@@ -11,11 +11,14 @@ from pathlib import Path
 
 from tests.support.console import PASSWORD, MemberConsoleCase
 from tests.support.pki import issue_user_certificate
+from tests.support.servers.production import AUTHENTICATION
 from twistedkv.console.loginlimit import MAX_FAILURES
 from twistedkv.pb.rpc_pb2 import PutRequest
 
 
 class CertificateTests(MemberConsoleCase):
+    not_preset = (AUTHENTICATION,)
+
     def request(
         self, path: str, body: str = "{}", certificate: Path | None = None, cookie: str = "", address: str = ""
     ) -> HTTPResponse:

@@ -15,9 +15,10 @@ from tests.support.messages import filled
 from tests.support.services import ServingMember
 from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.v2.interfaces import V2Request
+from twistedkv.config.redaction import TOKEN_PREFIX
 from twistedkv.errors import Code, KVError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
-from twistedkv.pb.certificates_pb2 import AdoptRequest
+from twistedkv.pb.certificates_pb2 import AdoptRequest, RevokeRequest
 from twistedkv.pb.methods import KEYS, OPEN, Method, StreamingKind
 from twistedkv.pb.v3election_pb2 import ProclaimRequest
 from twistedkv.pb.v3lock_pb2 import LockRequest
@@ -93,6 +94,11 @@ class AuditTests(SynchronousTestCase):
         """The CA's private key is not mistaken for a key of the store."""
         line = self.end("/twistedkv.Certificates/Adopt", AdoptRequest(private_key=b"secret"))
         self.assertEqual(line, {"user": "ann", "method": "Certificates/Adopt", "result": "OK"})
+
+    def test_token_in_place_of_a_name_is_hidden(self) -> None:
+        secret = "Ab3-" * 30
+        line = self.end("/twistedkv.Certificates/Revoke", RevokeRequest(name=TOKEN_PREFIX + secret), Code.NOT_FOUND)
+        self.assertNotIn(secret[:20], line["subject"]["name"])
 
     def test_reads(self) -> None:
         """Reads are only recorded if they are refused."""
