@@ -16,21 +16,13 @@ from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
 
 from tests.support.logs import logged_warnings
+from tests.support.servers.network import can_use_ipv6
 from twistedkv.config.addresses import to_open
 from twistedkv.config.urls import parse_urls
 from twistedkv.protocols.sockets import sharedport
 from twistedkv.protocols.sockets.sharedport import listen_tcp
 
 reactor: Any = trial_reactor
-
-
-def _takes_ipv6() -> bool:
-    try:
-        with socket.socket(socket.AF_INET6) as probe:
-            probe.bind(("::1", 0))
-    except OSError:
-        return False
-    return True
 
 
 class _Door(Factory):
@@ -45,7 +37,7 @@ class _Door(Factory):
 
 
 class WildcardTests(TestCase):
-    if not _takes_ipv6():
+    if not can_use_ipv6():
         skip = "this machine has no IPv6"
 
     def listen(self, host: str, number: int = 0, *, shared: bool = False) -> tuple[_Door, int]:

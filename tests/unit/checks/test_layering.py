@@ -20,7 +20,7 @@ ORDER = {
     "mysql postgresql",
     "twistedkv.agent": "errors messages retries reads listening dns http supervisor templates environment "
     "servicefile registration",
-    "twistedkv.agent.dns": "wire hosts answers responder service",
+    "twistedkv.agent.dns": "wire hosts answers responder udp service",
     "twistedkv.agent.http": "blocking replies consul catalog service",
     "twistedkv.client": "methods awaitable transport asyncioreactor loopthread config kv concurrency discovery",
     "twistedkv.server": "ids waiters metrics auth integrity versions watch persistence bootstrap "

@@ -1,4 +1,4 @@
-"""Takes DNS queries over UDP and TCP, and keeps the answers until their service changes."""
+"""Answers DNS queries, reads them from TCP, and keeps the answers until their service changes."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import struct
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import lru_cache
 from ipaddress import IPv6Address, ip_address
 from typing import Any, Final
 
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.protocol import DatagramProtocol, Factory
+from twisted.internet.protocol import Factory
 from twisted.names import dns
 from twisted.protocols.basic import Int16StringReceiver
 from twisted.protocols.policies import TimeoutMixin
@@ -180,22 +180,6 @@ def _is_public(host: str) -> bool:
     if isinstance(address, IPv6Address) and address.ipv4_mapped:
         return address.ipv4_mapped.is_global
     return address.is_global
-
-
-class UDPResponder(DatagramProtocol):
-    """DNS over UDP."""
-
-    def __init__(self, responder: DNSResponder) -> None:
-        self._responder = responder
-
-    def datagramReceived(self, datagram: bytes, addr: Any) -> None:
-        host, *_ = addr
-        self._responder.respond(datagram, partial(self._send, addr), udp_client=host)
-
-    def _send(self, address: Any, message: bytes) -> None:
-        if self.transport is not None:  # the port may have been closed during a lookup
-            with suppress(OSError):  # the buffer is full; the client asks again
-                self.transport.write(message, address)
 
 
 class TCPResponder(Int16StringReceiver, TimeoutMixin):

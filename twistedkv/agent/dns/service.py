@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from twistedkv.agent.dns.responder import DNSResponder, TCPResponder, UDPResponder
+from twistedkv.agent.dns.responder import DNSResponder, TCPResponder
+from twistedkv.agent.dns.udp import UDPResponder
 from twistedkv.agent.listening import ListeningService
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.hostcache import look_up_in_thread
@@ -24,5 +25,6 @@ class DNSService(ListeningService):
 
     def startService(self) -> None:
         super().startService()
-        host, number = self.address
-        self._ports.append(self._reactor.listenUDP(number, UDPResponder(self._responder), host))
+        port = UDPResponder(self._reactor, self.address, self._responder)
+        port.startListening()
+        self._ports.append(port)

@@ -64,8 +64,8 @@ async def serve(
     the addresses can read all services. Until the services have been loaded, the responses are SERVFAIL and 503, so
     that clients keep their cached results. `tkv help discovery` lists the names and paths.
 
-    Give --dns a single address: with 0.0.0.0, a UDP response can be sent from the wrong address, and is then dropped. A
-    UDP response is as large as the client allows, but at most 1,232 bytes for a client with a public address.
+    A UDP response is as large as the client allows, but at most 1,232 bytes for a client with a public address. On
+    macOS, give --dns a single address, because with 0.0.0.0 a UDP response can come from the wrong one.
 
     Instances that are registered by host name are looked up with this machine's resolver. A service with one such host
     gets a CNAME and the host's addresses, and one with several hosts gets the addresses of all. Ask for their SRV
