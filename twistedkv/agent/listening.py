@@ -17,6 +17,7 @@ from twisted.internet.protocol import Factory
 from twisted.protocols.policies import WrappingFactory
 
 from twistedkv.agent.messages import say
+from twistedkv.protocols.sockets.deadpeers import ProbingPort
 from twistedkv.scheduling.reactor import Reactor
 
 MAX_HTTP_CONNECTIONS: Final = 10_000
@@ -88,7 +89,8 @@ class ListeningService(Service):
 
     def startService(self) -> None:
         host, number = self.address
-        port = self._reactor.listenTCP(number, self._factory, _BACKLOG, host)
+        port = ProbingPort(number, self._factory, _BACKLOG, host, self._reactor)
+        port.startListening()
         self._ports.append(port)
         self.address = (host, port.getHost().port)
         super().startService()

@@ -98,7 +98,6 @@ class AcceptedConnection(Protocol):
         self.sender = self.transport.sender
         if isinstance(self.transport.getPeer(), IPv4Address | IPv6Address):
             self.transport.setTcpNoDelay(True)
-            self.transport.setTcpKeepAlive(True)
         if self._port.grpc_factory is None:
             self._open_http1()
         else:

@@ -103,8 +103,8 @@ class OpeningTests(PortCase):
         self.assertEqual((len(self.client.lost), speaker.lost), (1, []))
 
     def test_port_wants_no_delay(self) -> None:
-        """TCP_NODELAY and TCP keepalive are set."""
-        self.assertEqual(self.connect().server.options, {"nodelay": True, "keepalive": True})
+        """TCP_NODELAY is set."""
+        self.assertEqual(self.connect().server.options, {"nodelay": True})
 
     def test_lost_before_any_data(self) -> None:
         """A connection that closes immediately leaves nothing behind."""

@@ -20,6 +20,7 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from twistedkv.config.addresses import is_wildcard
+from twistedkv.protocols.sockets.deadpeers import ProbingPort
 from twistedkv.scheduling.reactor import Reactor
 
 MAX_ACCEPTS: Final = 32  # connections in one reactor turn
@@ -31,7 +32,7 @@ _NO_FAMILY: Final = (EAFNOSUPPORT, EADDRNOTAVAIL)  # the kernel has no such addr
 _log = Logger()
 
 
-class _Port(Port):
+class _Port(ProbingPort):
     """A port for one version of IP.
 
     With both on one socket, the peers would have mapped addresses, such as ``::ffff:10.0.0.1``.
