@@ -20,7 +20,9 @@ from typing import Any, Final
 from twistedkv.server.backup.store import PART_BYTES, BackupError, digest_of
 
 SCHEME: Final = "s3://"
-UPLOAD_BYTES: Final = 8 << 20  # in one request; S3 takes 10,000 of them for an object, and each needs at least 5 MiB
+# The size of every part of an upload but the last. S3 requires at least 5 MiB, and Cloudflare R2 requires equal sizes.
+UPLOAD_BYTES: Final = 8 << 20
+MAX_PARTS = 10_000  # S3's limit for one object
 TIMEOUT_S: Final = 30  # without progress; the limit for connecting also holds while a body is sent
 ATTEMPTS: Final = 2  # of each request; a member tries again later anyway
 
@@ -87,12 +89,12 @@ class S3Store:
         def bodies() -> Iterator[dict[str, Any]]:
             body = bytearray()
             for part in parts:
-                if len(body) >= UPLOAD_BYTES:
-                    yield _with_checksum(body)
-                    body = bytearray()
                 if reread:
                     digest.update(part)
                 body += part
+                while len(body) > UPLOAD_BYTES:  # so that the last part is never empty
+                    yield _with_checksum(body[:UPLOAD_BYTES])
+                    del body[:UPLOAD_BYTES]
             yield _with_checksum(body)
 
         rest = bodies()
@@ -120,6 +122,9 @@ class S3Store:
         try:
             done = []
             for number, body in enumerate(bodies, 1):
+                if number > MAX_PARTS:
+                    limit = f"{MAX_PARTS * UPLOAD_BYTES >> 30} GiB"
+                    raise BackupError(f"{self}: a backup in S3 can have at most {limit}; back up to a directory")
                 answer = self._request("upload_part", name, UploadId=upload, PartNumber=number, **body)
                 done.append({"PartNumber": number, "ETag": answer["ETag"]})
             self._request("complete_multipart_upload", name, UploadId=upload, MultipartUpload={"Parts": done})

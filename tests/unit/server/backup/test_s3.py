@@ -11,6 +11,7 @@ from threading import Thread
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.pki import ensure_certificates
+from twistedkv.server.backup import s3
 from twistedkv.server.backup.s3 import S3Store
 from twistedkv.server.backup.store import BackupError
 
@@ -99,3 +100,34 @@ class BucketTests(SynchronousTestCase):
         for prefix in ("/kv", "a//b", "./kv", "a/../b"):
             self.assertRaises(BackupError, S3Store, f"s3://backups/{prefix}")
         self.assertEqual(str(S3Store("s3://backups/a.b/..c/")), "s3://backups/a.b/..c")
+
+
+class UploadTests(SynchronousTestCase):
+    """The requests are recorded instead of being sent, and a part has ten bytes."""
+
+    def setUp(self) -> None:
+        self.requests = []
+        self.patch(s3, "UPLOAD_BYTES", 10)
+        self.bucket = S3Store("s3://backups/kv")
+        self.patch(self.bucket, "_request", self.record)
+
+    def record(self, method, name, **arguments):
+        self.requests.append((method, bytes(arguments.get("Body", b""))))
+        return {"UploadId": "upload", "ETag": "tag"}
+
+    def test_all_parts_but_the_last_have_the_same_size(self) -> None:
+        """That holds however the data arrives, and the last part is neither empty nor larger."""
+        for sizes in ([7, 7, 7, 7, 1], [35], [10, 10], [10, 0, 1], [9, 22, 0], [1] * 30):
+            self.requests.clear()
+            pieces = [os.urandom(size) for size in sizes]
+            self.bucket.write("new", pieces, reread=False)
+            whole = b"".join(pieces)
+            expected = [whole[start : start + 10] for start in range(0, len(whole), 10)]
+            self.assertEqual([body for method, body in self.requests if method == "upload_part"], expected)
+
+    def test_too_many_parts(self) -> None:
+        """An object that S3 cannot hold is refused, and its upload is aborted."""
+        self.patch(s3, "MAX_PARTS", 3)
+        self.bucket.write("largest", [bytes(30)], reread=False)
+        self.assertRaises(BackupError, self.bucket.write, "too large", [bytes(31)], reread=False)
+        self.assertEqual(self.requests[-1][0], "abort_multipart_upload")
