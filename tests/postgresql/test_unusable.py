@@ -10,6 +10,7 @@ import psycopg
 from sqlalchemy import URL
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.logs import logged_warnings
 from tests.support.servers.postgresql import Server, connect, refusing_port
 from tests.support.servers.processes import TwistedkvProcess
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError
@@ -145,6 +146,17 @@ class UnusableTests(SynchronousTestCase):
             file.write(b"damaged!" * 100)
         self.server.start()
         self.assert_refused(url, "invalid page in block 5", "restore a backup")
+
+    def test_fsync_off_is_logged_once_except_on_neon(self) -> None:
+        """The test server has fsync off. Neon has, too, but its commits do not depend on it."""
+        warnings = logged_warnings(self)
+        self.execute("CREATE DATABASE neon", "ALTER DATABASE neon SET neon.timeline_id = '70a9'")
+        for database in ("neon", "kv", "kv"):
+            backend = SQLBackend(PostgreSQL(self.server.url.set(database=database)))
+            backend.open()
+            backend.close()
+        (warning,) = [warning for warning in warnings if "fsync" in warning]
+        self.assertIn("/kv", warning)
 
     def test_unlogged_tables(self) -> None:
         """PostgreSQL empties unlogged tables after a crash, so they are refused, and never taken for new ones."""

@@ -32,6 +32,7 @@ from twistedkv.storage.mysql.views import MySQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, DirectDialect, constant
 from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.remote.primaries import WATCH_S, PrimaryMonitor
+from twistedkv.storage.sql.remote.risks import warn_once
 from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_metadata, metadata, view_queries
 
 if TYPE_CHECKING:
@@ -125,7 +126,6 @@ class MySQL(DirectDialect):
         self._process = uuid4().hex
         self._owner: OwnerLock | None = None
         self._had_lock = False
-        self._warned: set[str] = set()
         self._ends_if_silent = False
         self._size_bytes = 0
         self._measure_at = 0  # of the session's sent_bytes
@@ -248,9 +248,8 @@ class MySQL(DirectDialect):
             for reason in advice.refusals(settings):
                 # A running member waits until the setting is changed back.
                 raise (DatabaseUnavailableError if self._had_lock else BackendError)(f"{self.display_url}: {reason}")
-            for risk in sorted(set(advice.risks(settings)) - self._warned):
-                self._warned.add(risk)
-                _log.warn("{database}: {risk}", database=self.display_url, risk=risk)
+            for risk in advice.risks(settings):
+                warn_once(self.display_url, risk)
         session.execute(_SESSION + (_MARIADB if "MariaDB" in settings["version"] else _MYSQL) + _GALERA * is_galera)
         session.execute("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
         if is_galera:

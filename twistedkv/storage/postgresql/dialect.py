@@ -62,6 +62,7 @@ from twistedkv.storage.postgresql.url import LOCATION
 from twistedkv.storage.postgresql.views import PostgreSQLExpressions
 from twistedkv.storage.sql.dialect import IN_USE, Query, SeekingDialect, constant
 from twistedkv.storage.sql.remote.lockretry import LockRetry
+from twistedkv.storage.sql.remote.risks import warn_once
 from twistedkv.storage.sql.schema import (
     DELETED,
     HEAD_BYTES,
@@ -309,11 +310,13 @@ class PostgreSQL(SeekingDialect):
         ).fetchone()
         if unlogged:
             raise BackendError(f"{self.display_url}: a crash of the server would empty unlogged tables; run {unlogged}")
-        if connection.execute("SHOW fsync").fetchone() == ("off",):
-            _log.warn(
-                "{database}: fsync is off on the server; a power failure can lose writes and damage the database",
-                database=self.display_url,
-            )
+        # Neon turns fsync off, because a commit waits for its storage servers instead of the local disk.
+        fsync, neon_timeline = connection.execute(
+            "SELECT current_setting('fsync'), current_setting('neon.timeline_id', true)"
+        ).fetchone()
+        if fsync == "off" and not neon_timeline:
+            risk = "fsync is off on the server; a power failure can lose writes and damage the database"
+            warn_once(self.display_url, risk)
 
     def _lock(self, connection: Any, lock: int, wait_s: float) -> bool:
         """Wait for a lock until there is a timeout or :meth:`interrupt` is called. Returns whether it was acquired."""

@@ -1,0 +1,15 @@
+"""Warns of settings of a database server that put the data at risk."""
+
+from __future__ import annotations
+
+from functools import cache
+
+from twisted.logger import Logger
+
+_log = Logger()
+
+
+@cache
+def warn_once(database: str, risk: str) -> None:
+    """Log a risk once for each process. The database, the WAL and the CA each have their own sessions and dialects."""
+    _log.warn("{database}: {risk}", database=database, risk=risk)
