@@ -13,12 +13,14 @@ from typing import Any
 
 from pymysql import Error as Error
 from pymysql import OperationalError as OperationalError
+from pymysql.connections import Connection
 
 from twistedkv.storage.mysql.advice import is_galera, number_of
 from twistedkv.storage.mysql.limits import MAX_PACKET_BYTES, TooLargeError, run_in_pieces
 from twistedkv.storage.mysql.prepared import PreparedStatement, PreparingConnection
 from twistedkv.storage.mysql.semisync import SemiSync
 from twistedkv.storage.mysql.url import MySQLURL, ServerAddress
+from twistedkv.storage.sql.drivers import require_names
 from twistedkv.storage.sql.remote import liveness
 from twistedkv.storage.sql.remote.liveness import LivenessMonitor, SessionStatus, traffic_of
 
@@ -31,10 +33,20 @@ _NOT_READY = 1047  # a Galera node without a quorum
 _PRIMARY = ("wsrep_cluster_status", "Primary")
 _IDENTITY = "SELECT CONNECTION_ID(), CONCAT_WS(' ', @@hostname, @@port, @@server_id)"
 _COMMAND = "SELECT command FROM information_schema.processlist WHERE id = %s"  # users see their own sessions
+# The private names of PyMySQL's Connection that this class and its base class override or use.
+_PRIVATE_METHODS = (
+    *("_process_auth", "_write_bytes", "_read_query_result", "_read_ok_packet", "_force_close"),
+    *("_execute_command", "_read_packet"),
+)
+_PRIVATE_ATTRIBUTES = ("_sock", "_secure", "_read_timeout", "_write_timeout")
 
 
 class MySQLSession(PreparingConnection):
-    """A connection in autocommit mode to one of the servers in ``url``. It begins with :meth:`start`."""
+    """A connection in autocommit mode to one of the servers in ``url``. It begins with :meth:`start`.
+
+    Raises:
+        BackendError: PyMySQL lacks a private name that this class needs, for example to protect the password.
+    """
 
     _sock: Any
     _secure: bool  # TLS or a local socket
@@ -68,6 +80,8 @@ class MySQLSession(PreparingConnection):
             ssl_disabled=mode == "disabled" or (mode == "preferred" and not port),
             defer_connect=True,
         )
+        require_names(Connection, _PRIVATE_METHODS, "PyMySQL", "mysql")
+        require_names(self, _PRIVATE_ATTRIBUTES, "PyMySQL", "mysql")
 
     def start(self, fresh_password: Callable[[], str | None] = lambda: None) -> None:
         """Connect and log in. From then on, calls may take as long as the server is working on them.

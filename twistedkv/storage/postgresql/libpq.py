@@ -21,6 +21,7 @@ from psycopg.abc import AdaptContext, ConnMapping
 from psycopg.conninfo import conninfo_attempts, make_conninfo
 from psycopg.errors import Diagnostic, error_from_result
 
+from twistedkv.storage.sql.drivers import require_names
 from twistedkv.storage.sql.remote import liveness
 from twistedkv.storage.sql.remote.liveness import LivenessMonitor, SessionStatus, traffic_of
 
@@ -230,7 +231,9 @@ def connect(
 
     Raises:
         OperationalError: no server accepts the connection. The message is one line, with the reason for each server.
+        BackendError: psycopg lacks the method by which :class:`DriverConnection` notices a frozen server.
     """
+    require_names(psycopg.Connection, ["wait"], "psycopg", "postgres")
     try:
         attempts = conninfo_attempts(parameters)
     except UnicodeError as error:

@@ -2,11 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import shlex
+import sys
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from typing import Any
 
 from sqlalchemy import Connection, Engine
+
+from twistedkv.storage.backend import BackendError
+
+
+def require_names(owner: object, names: Iterable[str], driver: str, extra: str) -> None:
+    """Refuse a driver whose internals have changed. Our override of a renamed method would silently have no effect.
+
+    Raises:
+        BackendError: ``owner`` lacks one of the names.
+    """
+    missing = [name for name in names if not hasattr(owner, name)]
+    if missing:
+        raise BackendError(
+            f"this version of {driver} is not supported, because it lacks {', '.join(missing)}; "
+            f"run {shlex.quote(sys.executable)} -m pip install 'twistedkv[{extra}]'"
+        )
 
 
 def ignore_errors_of_close(engine: Engine) -> None:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import inspect
+import re
 import socket
 import struct
 from contextlib import closing
 
+from pymysql.connections import Connection
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.storage.mysql import driver
+from twistedkv.storage.backend import BackendError
+from twistedkv.storage.mysql import driver, prepared
 from twistedkv.storage.mysql.driver import MySQLSession, OperationalError
 from twistedkv.storage.mysql.url import parse
 
@@ -38,6 +42,21 @@ class LoginTests(SynchronousTestCase):
         with ours, server, closing(MySQLSession(parse("mysql://u@h/db?ssl-mode=required"), "h", 1)) as session:
             server.sendall(struct.pack("<HxB", len(greeting), 0) + greeting)
             self.assertIn("timed out", str(self.assertRaises(OperationalError, session.connect, ours)))
+
+
+class PrivateNameTests(SynchronousTestCase):
+    def test_missing_method_is_refused(self) -> None:
+        """If PyMySQL renames any private method that we override or call, no session is created."""
+        mentioned = set(re.findall(r"\b_[a-z]\w+", inspect.getsource(driver) + inspect.getsource(prepared)))
+        methods = {name: value for name, value in vars(Connection).items() if name in mentioned and callable(value)}
+        self.assertIn("_process_auth", methods)
+        for name, method in methods.items():
+            delattr(Connection, name)
+            try:
+                error = self.assertRaises(BackendError, MySQLSession, parse("mysql://u:secret@h/db"), "h", 1)
+            finally:
+                setattr(Connection, name, method)
+            self.assertIn(name, str(error))
 
 
 class AbortTests(SynchronousTestCase):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+import psycopg
 from sqlalchemy import MetaData, bindparam, make_url
 from sqlalchemy.dialects import postgresql as postgresql_dialect
 from sqlalchemy.schema import CreateIndex, CreateTable
@@ -36,6 +37,13 @@ class DialectTests(SynchronousTestCase):
         error = str(self.assertRaises(BackendError, backend.open))
         self.assertIn("the database driver psycopg is not installed", error)
         self.assertTrue(error.endswith(" -m pip install 'twistedkv[postgres]'"), error)
+
+    def test_psycopg_without_the_method_that_we_override(self) -> None:
+        """A frozen server would go unnoticed, so no connection is attempted."""
+        self.addCleanup(setattr, psycopg.Connection, "wait", psycopg.Connection.wait)
+        del psycopg.Connection.wait
+        backend = SQLBackend(PostgreSQL(make_url("postgresql+psycopg://user@127.0.0.1:1/database")))
+        self.assertIn("twistedkv[postgres]", str(self.assertRaises(BackendError, backend.open)))
 
     def test_unreachable_server(self) -> None:
         """If the server is unreachable, the error is one line with its name, without the password."""
