@@ -214,6 +214,7 @@ class Standby:
         former, self._state = self._state, state
         if reason != self._logged:
             self._logged = reason
-            _log.info("waiting: {reason}", reason=reason)
+            log = _log.warn if state is StandbyState.DISCONNECTED else _log.info
+            log("waiting: {reason}", reason=reason)
         if former is StandbyState.STARTING:
             self._on_waiting()

@@ -289,7 +289,10 @@ class TLSTransport(DirectTransport):
         except ssl.SSLWantReadError:
             self._flush()
         except ssl.SSLError as error:
-            self._error_log.info("TLS handshake with {peer} failed: {error}", peer=self.getPeer(), error=error)
+            # The owner of a refused certificate is referred to this log. Other failures are often only port scans.
+            is_refusal = tls.server_side and isinstance(error, ssl.SSLCertVerificationError)
+            log = self._error_log.warn if is_refusal else self._error_log.info
+            log("TLS handshake with {peer} failed: {error}", peer=self.getPeer(), error=error)
             self._handshake_over()
             self._refuse(error)
             if isinstance(error, RevokedKeyError) and self._http1_refusal:

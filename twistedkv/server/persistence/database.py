@@ -84,6 +84,7 @@ class MemberDatabase:
         self.size_bytes = 0  # at the last measurement
         self._is_measuring = False
         self._heard_s = self.clock.seconds()  # when the last call succeeded, or the current measurement began
+        self._warned_of_s: float | None = None  # the beginning of the last silence that was logged
         self._write_behind = WriteBehind(
             self.backend, self.worker, self._take_batch, self.clock, self.halt, self.metrics.backend_commit.observe
         )
@@ -166,7 +167,7 @@ class MemberDatabase:
     def ask_for_client(self, query: StorageQuery) -> Deferred[Any]:
         """Like :meth:`ask`, but fails with NoDatabaseError if the database hangs, so that the client can move on."""
         if self.silent_s >= SILENT_S:
-            return fail(NoDatabaseError())  # also keeps queries from piling up behind the call that hangs
+            return fail(self._give_up())  # also keeps queries from piling up behind the call that hangs
         asking = self.ask(query)
         has_given_up = False
         timer: IDelayedCall
@@ -182,7 +183,7 @@ class MemberDatabase:
         def ended(result: Any) -> Any:
             if timer.active():
                 timer.cancel()
-            return Failure(NoDatabaseError()) if has_given_up else result
+            return Failure(self._give_up()) if has_given_up else result
 
         timer = self.clock.callLater(SILENT_S - self.silent_s + _MARGIN_S, check)
         return asking.addBoth(ended)
@@ -279,6 +280,17 @@ class MemberDatabase:
         self.open_reads += 1
         running = self._write_behind.run_after_flush(function, self.backend, *arguments)
         return running.addBoth(self._ended).addCallbacks(self._answered, self._failed)
+
+    def _give_up(self) -> NoDatabaseError:
+        """Return the error for a client that stops waiting. It refers to the log, so log each silence once."""
+        if self._warned_of_s != self._heard_s:
+            self._warned_of_s = self._heard_s
+            _log.warn(
+                "reads fail because the database has not answered for {seconds:.0f} s; check its load, its locks, "
+                "and its disk or network",
+                seconds=self.silent_s,
+            )
+        return NoDatabaseError()
 
     def _call_ended(self, result: Any) -> Any:
         self._calls -= 1

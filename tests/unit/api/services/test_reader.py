@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.calls import RecordedCall, SlowCall
 from tests.support.grpcpeers import Counts, H2Client
 from tests.support.httpfakes import RecordingOutlet
+from tests.support.logs import logged_warnings
 from tests.support.services import ServingMember
 from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.errors import CompactedError, NoDatabaseError, PermissionDeniedError, UserEmptyError
@@ -271,6 +272,19 @@ class HungDatabaseTests(ReaderCase):
         self.member.member.state.database.measure()
         self.member.clock.pump([SILENT_S / 2] * 3)
         self.assertIsInstance(call.error, NoDatabaseError)
+
+    def test_each_silence_is_logged_once(self) -> None:
+        """The error refers to the log, so the log has a warning, but not one for each client."""
+        self.start()
+        warnings = logged_warnings(self)
+        for silences in (1, 2):
+            worker = self.member.station.slow_database()
+            self.member.member.state.database.measure()
+            self.member.clock.advance(SILENT_S)
+            for _ in range(3):
+                self.assertIsInstance(self.member.call("Times", TimesRequest(revisions=[2])).error, NoDatabaseError)
+            self.assertEqual(sum("has not answered" in warning for warning in warnings), silences)
+            worker.release()
 
 
 class TransportTests(ReaderCase):

@@ -18,6 +18,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.certificates import authority, signed_pair
 from tests.support.fakes import FakeSocket, Recorder, Wire
+from tests.support.logs import logged_warnings
 from tests.support.pki import ensure_certificates
 from tests.support.revocation import revocation_list
 from tests.unit.protocols.tls.configs import client_config, server_config
@@ -124,12 +125,14 @@ class HandshakeTests(TLSCase):
         self.assertEqual(self.reactor.getDelayedCalls(), [])
 
     def test_client_of_another_ca_is_refused(self) -> None:
-        """A client certificate from another CA is refused."""
+        """A client certificate from another CA is refused, and the server logs a warning."""
+        warnings = logged_warnings(self)
         other = ensure_certificates(self.mktemp())
         config = TLSConfig(str(other.client.certificate), str(other.client.key), str(self.made.ca.certificate))
         self.connect(self.client_end(config))
         self.assertEqual(self.server.made, 0)
         self.assertIn("UNKNOWN_CA", str(self.client.lost[0].value))
+        self.assertEqual(["CERTIFICATE_VERIFY_FAILED" in warning for warning in warnings], [True])
 
     def test_server_certificate_is_no_client_certificate(self) -> None:
         """A client cannot use a server certificate."""
