@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ctypes  # noqa: TID251 - only for system calls
 import os
-import socket
 import subprocess
 import threading
 from collections.abc import Callable
@@ -25,16 +24,6 @@ T = TypeVar("T")
 
 NETWORKS: Final = "10.98.0.0/16"  # all addresses of machines
 _CLONE_NEWNET: Final = 0x40000000  # linux/sched.h
-
-
-def can_use_ipv6() -> bool:
-    """Whether this machine has an IPv6 loopback address."""
-    try:
-        with socket.socket(socket.AF_INET6) as probe:
-            probe.bind(("::1", 0))
-    except OSError:
-        return False
-    return True
 
 
 def can_create_namespaces() -> bool:

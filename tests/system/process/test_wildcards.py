@@ -13,16 +13,29 @@ from twisted.internet.error import CannotListenError
 from twisted.internet.interfaces import IAddress, IListeningPort
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import deferLater
+from twisted.internet.threads import deferToThread
+from twisted.names import dns
 from twisted.trial.unittest import TestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.servers.network import can_use_ipv6
+from twistedkv.agent.dns.service import DNSService
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.transport.channel import Channel
 from twistedkv.config.addresses import to_open
 from twistedkv.config.urls import parse_urls
 from twistedkv.protocols.sockets import sharedport
 from twistedkv.protocols.sockets.sharedport import listen_tcp
 
 reactor: Any = trial_reactor
+
+
+def _takes_ipv6() -> bool:
+    try:
+        with socket.socket(socket.AF_INET6) as probe:
+            probe.bind(("::1", 0))
+    except OSError:
+        return False
+    return True
 
 
 class _Door(Factory):
@@ -37,7 +50,7 @@ class _Door(Factory):
 
 
 class WildcardTests(TestCase):
-    if not can_use_ipv6():
+    if not _takes_ipv6():
         skip = "this machine has no IPv6"
 
     def listen(self, host: str, number: int = 0, *, shared: bool = False) -> tuple[_Door, int]:
@@ -96,3 +109,24 @@ class WildcardTests(TestCase):
         urls = parse_urls("http://0.0.0.0:1,https://[::]:1,http://[::]:1,http://0.0.0.0:2,http://[::1]:2")
         opened = ["http://[::1]:2", "http://[::]:1", "https://[::]:1", "http://0.0.0.0:2"]
         self.assertEqual(list(map(str, to_open(urls))), opened)
+
+
+class DNSTests(TestCase):
+    async def test_response_comes_from_the_address_that_was_asked(self) -> None:
+        """On either wildcard address, a client that asks a second address of the machine gets its response."""
+        catalog = Catalog(Channel(["http://127.0.0.1:1"], reactor))  # it is never loaded, so it does not connect
+        query = dns.Message(id=7)
+        query.addQuery(b"web.service.internal")
+        cases = [("0.0.0.0", "127.0.0.1", "127.0.0.2")]
+        if _takes_ipv6():
+            cases += [("::", "127.0.0.1", "127.0.0.2"), ("::", "::1", "::1")]
+        for wildcard, source, asked in cases:
+            service = DNSService(reactor, (wildcard, 0), 10, catalog, "service.internal")
+            self.addCleanup(service.stopService)
+            service.startService()
+            with socket.socket(socket.AF_INET6 if ":" in source else socket.AF_INET, socket.SOCK_DGRAM) as client:
+                client.settimeout(30)
+                client.bind((source, 0))
+                client.sendto(query.toStr(), (asked, service.address[1]))
+                response, sender = await deferToThread(client.recvfrom, 512)
+            self.assertEqual((response[:2], sender[0]), (b"\0\7", asked))

@@ -6,6 +6,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.logs import logged_warnings
 from tests.support.workers import InlineWorker
 from twistedkv.app.member.standby import CHECK_INTERVAL_S, RECONNECT_CHECKS, Standby
 from twistedkv.storage.backend import BackendError
@@ -64,6 +65,13 @@ class StandbyTests(SynchronousTestCase):
         self.check(set())
         self.successResultOf(waiting)
         self.assertEqual((self.waits, self.standby.reason), (1, "this process is taking over"))
+
+    def test_only_an_unreachable_database_is_a_warning(self) -> None:
+        """Doctor refers to the log of a standby that cannot take over."""
+        warnings = logged_warnings(self)
+        self.begin(BOTH)
+        self.check(AWAY, 3)
+        self.assertEqual([str(AWAY) in warning for warning in warnings], [True])
 
     def test_log_is_not_locked(self) -> None:
         """A process that has lost the lock of the log gets the time to lock it again. If it is suspended, it does
