@@ -48,7 +48,7 @@ def run_checks(facts: ClusterFacts) -> list[Finding]:
 
 def replacement_command(name: str, urls: Sequence[str]) -> str:
     """The command that replaces a member by a new one with the same name, also if it has been removed already."""
-    return shlex.join(["tkv", "member", "replace", name, name, f"--peer-urls={','.join(urls)}"])
+    return shlex.join(["tkv", "member", "replace", name, f"--peer-urls={','.join(urls)}"])
 
 
 def waits_for_v2(member_id: int, statuses: Iterable[pb.StatusResponse]) -> bool:

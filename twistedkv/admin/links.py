@@ -101,8 +101,8 @@ def _advice(target: MemberFacts, url: str) -> str:
         urls = ",".join(own)
         return f"The options of {target.name} name {urls} instead. If that is its address, run `{update}{urls}`"
     return (
-        f"Check --listen-peer-urls of {target.name}, the firewalls, the peer certificates and the logs of both sides. "
-        f"If {target.name} has moved, run `{update}URL`"
+        f"Check --address or --listen-peer-urls of {target.name}, the firewalls, the peer certificates and the logs of "
+        f"both sides. If {target.name} has moved, run `{update}URL`"
     )
 
 

@@ -72,5 +72,5 @@ def explain_port(error: CannotListenError) -> str:
         case errno.EADDRINUSE:
             return f"{text}; stop the program that uses it, such as another member, or choose another port ({_URLS})"
         case errno.EADDRNOTAVAIL:
-            return f"{text}; listen on an address of this machine, or on 0.0.0.0 ({_URLS})"
+            return f"{text}; set --address to an address of this machine, or listen on one or on 0.0.0.0 ({_URLS})"
     return text

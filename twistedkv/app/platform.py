@@ -35,6 +35,7 @@ from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk, UnsafeDisk
 
 if TYPE_CHECKING:
+    from twistedkv.config.urls import MemberURL
     from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
     from twistedkv.pb.diagnosis_pb2 import Rehearsal
     from twistedkv.protocols.peer.peers import Peers
@@ -148,6 +149,13 @@ class Platform:
         from twistedkv.server.bootstrap.firststart import bootstrap_or_join
 
         return await bootstrap_or_join(config, self.reactor, client_tls)
+
+    async def responder_at(self, url: MemberURL, client_tls: ClientContext | None) -> tuple[int, int] | None:
+        """See :func:`twistedkv.server.diagnosis.links.responder_at`."""
+        from twistedkv.protocols.peer.client import PeerDialer
+        from twistedkv.server.diagnosis.links import responder_at
+
+        return await responder_at(PeerDialer(self.reactor, client_tls), url)
 
     def peers(
         self,

@@ -67,14 +67,15 @@ async def redeem(invitation: Invitation, request: RedeemRequest, scratch: Path, 
     if certificate.not_valid_after_utc <= datetime.now(UTC):
         end = f"{certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC"
         raise RPCError(Code.FAILED_PRECONDITION, f"this invitation has expired at {end}; ask for a new one")
-    endpoints = [Endpoint.parse(url) for url in invitation.endpoints]
+    endpoints = [Endpoint.parse(url) for url in (*invitation.endpoints, *invitation.proxies)]
     with TemporaryDirectory(dir=scratch) as directory:
         pair, trusted = Path(directory, "invitation.pem"), Path(directory, "ca.crt")
         pair.write_bytes(
             certificate.public_bytes(PEM) + key_pem(Ed25519PrivateKey.from_private_bytes(invitation.secret))
         )
         tls = TLSConfig(str(pair), str(pair))
-        authority = await _pinned_authority(endpoints, invitation.pins, tls, reactor)
+        reached, authority = await _pinned_authority(endpoints, invitation.pins, tls, reactor)
+        endpoints.sort(key=lambda endpoint: endpoint != reached)  # those before it would each take another timeout
         trusted.write_bytes(authority.public_bytes(PEM))
         async with Channel(
             endpoints, reactor, replace(tls, trusted_ca_file=str(trusted)), timeout_s=_TIMEOUT_S
@@ -84,8 +85,8 @@ async def redeem(invitation: Invitation, request: RedeemRequest, scratch: Path, 
 
 async def _pinned_authority(
     endpoints: Sequence[Endpoint], pins: Sequence[bytes], tls: TLSConfig, reactor: Reactor
-) -> x509.Certificate:
-    """The CA with one of the pinned keys, from the first server that sends it."""
+) -> tuple[Endpoint, x509.Certificate]:
+    """The first server that sends a CA with one of the pinned keys, and that CA."""
     errors, context = [], ClientContext(tls, reactor, verify=False)
     for endpoint in endpoints:
         chain: list[x509.Certificate] = []
@@ -104,6 +105,6 @@ async def _pinned_authority(
             await client.when_lost()
         for certificate in chain:
             if bytes.fromhex(key_id(certificate.public_key())) in pins:
-                return certificate
+                return endpoint, certificate
         errors.append(ConnectError(endpoint, "this invitation is for another cluster, with another CA", permanent=True))
     raise ConnectError.joined(errors)

@@ -54,6 +54,16 @@ def address_towards(urls: Sequence[str]) -> str:
     return ""
 
 
+def is_own(host: str) -> bool:
+    """Whether this machine has the address ``host``, or one that this host name resolves to."""
+    with suppress(OSError, UnicodeError):
+        for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM):
+            with suppress(OSError), socket.socket(family, kind) as probe:
+                probe.bind(address)
+                return True
+    return False
+
+
 def reachable(urls: Sequence[MemberURL]) -> tuple[MemberURL, ...]:
     """The URLs to advertise for a server that listens on ``urls``, with wildcards replaced by a real address.
 

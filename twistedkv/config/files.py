@@ -89,7 +89,9 @@ def read_file(options: Options, file_name: str) -> dict[str, str]:
         if key in _FORMER:
             former.append(f"{key} (now {_FORMER[key]})")
         elif name in options:
-            if value is not None:
+            if value is None and name == "join":  # a command that was to print the token may have failed
+                texts[name] = ""
+            elif value is not None:
                 texts[name] = _text_of(
                     _typed(value, options[name]) if unit else value, options[name], unit, f"{key} in {file_name}"
                 )

@@ -18,7 +18,7 @@ from typing import Any, Final, NoReturn
 from twisted.logger import Logger
 
 from twistedkv.config import types
-from twistedkv.config.addresses import address_towards, is_wildcard, reachable
+from twistedkv.config.addresses import address_towards, is_own, is_wildcard, reachable
 from twistedkv.config.files import read_file
 from twistedkv.config.gates import gate_states, open_gates
 from twistedkv.config.invitations import JoinRecord, urls_at
@@ -46,6 +46,7 @@ _ZERO_IS_DEFAULT: Final = (
 # If one of these is set, the default URLs use TLS, whatever the advertised URLs are.
 _CLIENT_TLS: Final = ("cert_file", "key_file", "trusted_ca_file", "client_cert_auth", "auto_tls")
 _PEER_TLS: Final = tuple(f"peer_{name}" for name in _CLIENT_TLS)
+_CHOOSE_CLUSTER: Final = ("initial-cluster", "initial-cluster-state", "discovery-srv", "discovery-token", "import-etcd")
 _NOT_WITH_JOIN: Final = (
     *("initial-cluster", "discovery-srv", "discovery-token", "force-new-cluster", "import-etcd", "standby"),
     *("cert-file", "trusted-ca-file", "auto-tls", "peer-cert-file", "peer-trusted-ca-file", "peer-auto-tls"),
@@ -64,7 +65,8 @@ def load_config(flags: Mapping[str, str], environment: Mapping[str, str]) -> Con
     Raises:
         ConfigError: an option is unknown, or its value is invalid.
     """
-    settings = _without_empty(gather(KNOWN, flags, environment, read_file))
+    gathered = gather(KNOWN, flags, environment, read_file)
+    settings = _without_empty(gathered)
     if gates := settings.get(_GATES.flag):
         settings = open_gates(_parse(_GATES.kind, gates), gates.source, settings)
     _explain_unused(settings)
@@ -78,7 +80,27 @@ def load_config(flags: Mapping[str, str], environment: Mapping[str, str]) -> Con
     volume = environment.get(f"{DEFAULT_PREFIX}DATA_DIR")
     if volume and "data-dir" not in flags and _has_data(volume) and not _has_data(config.data_dir):
         raise ConfigError(f"{volume} has data, but {config.data_dir} would be used: choose one with --data-dir")
+    if not config.join:
+        _check_empty_join(config, gathered, environment)
     return config
+
+
+def _check_empty_join(config: Config, gathered: Mapping[str, RawSetting], environment: Mapping[str, str]) -> None:
+    """Keep a new member from silently starting its own cluster because the command that prints its token has failed.
+
+    A variable or a file only gets a warning: a template for all members leaves the first one's empty on purpose.
+    """
+    variable = "TWISTEDKV_JOIN"
+    empty = gathered.get("join") or (RawSetting("", variable) if environment.get(variable) == "" else None)
+    is_chosen = any(flag in gathered and gathered[flag].text for flag in _CHOOSE_CLUSTER)
+    if empty is None or is_chosen or os.path.exists(config.wal_directory):
+        return
+    if empty.source == "--join" and not config.log_in_storage:  # whether the database has a WAL is not known yet
+        raise ConfigError(
+            "--join is empty: pass the token from `tkv member invite`, or add --initial-cluster-state=new to start a "
+            "new cluster"
+        )
+    _log.warn("{source} is empty, so this member starts a new cluster unless it has data", source=empty.source)
 
 
 def _has_data(directory: str | Path) -> bool:
@@ -114,12 +136,19 @@ def _with_invitation(given: Mapping[str, RawSetting]) -> Mapping[str, RawSetting
         raise ConfigError(str(error)) from error
     if joined:
         defaults = {"address": joined.address, "max-learners": str(joined.max_learners)}
+    elif "address" in given:
+        defaults = {"address": ""}
+    elif invitation.address and is_own(invitation.address):
+        defaults = {"address": invitation.address}
     else:
-        defaults = {"address": "" if "address" in given else address_towards(list(invitation.endpoints))}
+        defaults = {"address": address_towards(list(invitation.endpoints))}
     if token.is_replica:  # otherwise a replica whose line is in a file would become a voter
         defaults["replica"] = "true"
     if not defaults["address"] and "address" not in given:
-        raise ConfigError(f"this machine has no route to the cluster at {', '.join(invitation.endpoints)}")
+        raise ConfigError(
+            f"this machine has no route to the cluster at {', '.join(invitation.endpoints)}, so --address has no "
+            "default; check the network"
+        )
     return {**{flag: RawSetting(text, source) for flag, text in defaults.items()}, **given}
 
 

@@ -133,7 +133,7 @@ class InviteRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., public_key: _Optional[bytes] = ..., allows_loopback: _Optional[bool] = ..., promotes: _Optional[bool] = ...) -> None: ...
 
 class Invitation(_message.Message):
-    __slots__ = ("name", "is_member", "endpoints", "pins", "certificate", "secret", "is_replica", "stays_learner")
+    __slots__ = ("name", "is_member", "endpoints", "pins", "certificate", "secret", "is_replica", "stays_learner", "member", "address", "proxies")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IS_MEMBER_FIELD_NUMBER: _ClassVar[int]
     ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
@@ -142,6 +142,9 @@ class Invitation(_message.Message):
     SECRET_FIELD_NUMBER: _ClassVar[int]
     IS_REPLICA_FIELD_NUMBER: _ClassVar[int]
     STAYS_LEARNER_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    PROXIES_FIELD_NUMBER: _ClassVar[int]
     name: str
     is_member: bool
     endpoints: _containers.RepeatedScalarFieldContainer[str]
@@ -150,7 +153,10 @@ class Invitation(_message.Message):
     secret: bytes
     is_replica: bool
     stays_learner: bool
-    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., endpoints: _Optional[_Iterable[str]] = ..., pins: _Optional[_Iterable[bytes]] = ..., certificate: _Optional[bytes] = ..., secret: _Optional[bytes] = ..., is_replica: _Optional[bool] = ..., stays_learner: _Optional[bool] = ...) -> None: ...
+    member: int
+    address: str
+    proxies: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., is_member: _Optional[bool] = ..., endpoints: _Optional[_Iterable[str]] = ..., pins: _Optional[_Iterable[bytes]] = ..., certificate: _Optional[bytes] = ..., secret: _Optional[bytes] = ..., is_replica: _Optional[bool] = ..., stays_learner: _Optional[bool] = ..., member: _Optional[int] = ..., address: _Optional[str] = ..., proxies: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class InviteResponse(_message.Message):
     __slots__ = ("header", "invitation")
@@ -161,14 +167,18 @@ class InviteResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., invitation: _Optional[_Union[Invitation, _Mapping]] = ...) -> None: ...
 
 class RedeemRequest(_message.Message):
-    __slots__ = ("requests", "hosts", "peer_urls")
+    __slots__ = ("requests", "hosts", "peer_urls", "member", "encryption_keys")
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
     HOSTS_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
+    MEMBER_FIELD_NUMBER: _ClassVar[int]
+    ENCRYPTION_KEYS_FIELD_NUMBER: _ClassVar[int]
     requests: _containers.RepeatedScalarFieldContainer[bytes]
     hosts: _containers.RepeatedScalarFieldContainer[str]
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, requests: _Optional[_Iterable[bytes]] = ..., hosts: _Optional[_Iterable[str]] = ..., peer_urls: _Optional[_Iterable[str]] = ...) -> None: ...
+    member: int
+    encryption_keys: str
+    def __init__(self, requests: _Optional[_Iterable[bytes]] = ..., hosts: _Optional[_Iterable[str]] = ..., peer_urls: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., encryption_keys: _Optional[str] = ...) -> None: ...
 
 class RedeemResponse(_message.Message):
     __slots__ = ("header", "certificates", "authorities", "client_urls", "peer_urls", "max_learners")

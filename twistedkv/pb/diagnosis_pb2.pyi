@@ -10,22 +10,26 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class InspectRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("skips_links",)
+    SKIPS_LINKS_FIELD_NUMBER: _ClassVar[int]
+    skips_links: bool
+    def __init__(self, skips_links: _Optional[bool] = ...) -> None: ...
 
 class InspectResponse(_message.Message):
-    __slots__ = ("header", "links", "peer_urls", "key", "keys")
+    __slots__ = ("header", "links", "peer_urls", "key", "keys", "common_options")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     LINKS_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
+    COMMON_OPTIONS_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     links: _containers.RepeatedCompositeFieldContainer[Link]
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
     key: str
     keys: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., peer_urls: _Optional[_Iterable[str]] = ..., key: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ...) -> None: ...
+    common_options: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., links: _Optional[_Iterable[_Union[Link, _Mapping]]] = ..., peer_urls: _Optional[_Iterable[str]] = ..., key: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., common_options: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Link(_message.Message):
     __slots__ = ("member", "url", "error")

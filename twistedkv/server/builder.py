@@ -287,7 +287,7 @@ def _build_cluster(
     incoming = IncomingSnapshots(
         data_dir, host.worker, check_snapshot_file, host.metrics, state.database.keyring is not None
     )
-    replication = Replicator(storage.member_id, node, applier, incoming, life, wal.writer.ownership)
+    replication = Replicator(storage.member_id, node, applier, incoming, life, wal.writer.ownership, storage.keyring)
     peers = host.connect(replication)
     others = OtherVersions(applier, peers, storage.loaded.meta.get(META_LATER_MEMBERS, b""))
     release = ReportedRelease(applier, others)

@@ -134,6 +134,9 @@ class SimulatedPlatform(Platform):
     async def bootstrap_or_join(self, config: Config, client_tls: object) -> BootstrapPlan:
         return self._world.cluster.founding_of(self._machine)
 
+    async def responder_at(self, url: object, client_tls: object) -> None:
+        """No machine is ever cloned."""
+
     def peers(
         self, config: Config, *, member_id: int, receiver: Any, server_tls: Any, client_tls: Any, **options: Any
     ) -> Any:

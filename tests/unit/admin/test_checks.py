@@ -120,7 +120,7 @@ class CheckTests(SynchronousTestCase):
         """The command for a lost member is complete."""
         lost = MemberFacts("m3", 3, peer_urls=["https://10.0.0.3:2380"], error="refused")
         advice = run_checks(ClusterFacts(_NOW, [member(1), member(2), lost]))[0].advice
-        self.assertIn("`tkv member replace m3 m3 --peer-urls=https://10.0.0.3:2380`", advice)
+        self.assertIn("`tkv member replace m3 --peer-urls=https://10.0.0.3:2380`", advice)
 
     def test_member_that_has_never_started(self) -> None:
         """A new member has no data to lose; it needs the settings that were printed when it was added."""

@@ -240,7 +240,7 @@ class PlanTests(SynchronousTestCase):
         """An unknown name may be a typing error. The message has the command to continue if it is not."""
         text = self.refusal(_cluster(2), "m9", "m3", "m3")
         self.assertIn("no member has the ID or name m9; the members are m1 (1), m2 (2)", text)
-        self.assertIn("`tkv member replace m3 m3 --peer-urls=http://m3:1`", text)
+        self.assertIn("`tkv member replace m3 --peer-urls=http://m3:1`", text)
 
     def test_name_of_two_members(self) -> None:
         """If two members have the name, the one without the new peer URL is replaced, or the user must give an ID."""

@@ -225,6 +225,7 @@ class EmptyValueTests(_Case):
         super().setUp()
         self.default = self.load()
         self.names = [name for option in KNOWN.values() for name in option.names]
+        self.names.remove("join")  # see test_invitations.py
 
     def check(self, flag: str, config: Config) -> None:
         if flag == "initial-cluster-token":  # etcd takes it as it is: the cluster gets other IDs
@@ -252,7 +253,7 @@ class EmptyValueTests(_Case):
             for text in (f"{name}: ''", f'{name} = ""', f"{name}: []"):
                 path.write_text(text)
                 self.check(name, self.load(f"--config-file={path}"))
-        path.write_text("".join(f"{option.flag}:\n" for option in KNOWN.values()))
+        path.write_text("".join(f"{option.flag}:\n" for option in KNOWN.values() if option.flag in self.names))
         self.assertEqual(self.load(f"--config-file={path}"), self.default)
         self.assertEqual(self.warnings, [])
 

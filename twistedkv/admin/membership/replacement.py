@@ -7,6 +7,7 @@ its URL. An interrupted replacement continues when it is started again: :class:`
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -109,8 +110,12 @@ def with_defaults(
     old = find_member(members, old_text)
     if old is not None and old.name:
         return old_text, new_name or plain_name(old.name), urls or list(old.peerURLs)
+    is_id = re.fullmatch("[0-9a-fA-F]{10,}", old_text) is not None
+    if old is None and urls and not is_id:  # an earlier attempt has removed the member
+        return old_text, old_text, urls
+    name = new_name or ("NAME" if is_id else old_text)
     waiting = [member.peerURLs for member in members if not member.name and member.isLearner]
-    command = replacement_command(new_name or old_text, urls or (waiting[0] if len(waiting) == 1 else ["URL"]))
+    command = replacement_command(name, urls or (waiting[0] if len(waiting) == 1 else ["URL"]))
     raise MembershipError(
         f"no member that has been started has the ID or name {old_text}; the members are {names_of(members)}. If it "
         f"has already been removed, run `{command}` to add the new member"

@@ -22,6 +22,7 @@ from twistedkv.api.services.reader import ReadRunner
 from twistedkv.api.services.reflection import ReflectionService
 from twistedkv.api.services.snapshot import SnapshotStreams
 from twistedkv.api.services.watch import WatchService
+from twistedkv.config.joining import common_options
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.server.auth.passwords import PasswordHasher
@@ -145,6 +146,7 @@ def all_methods(
         headers=headers,
         links=LinkTester(member.cluster),
         peer_urls=[str(url) for url in member.config.initial_advertise_peer_urls],
+        common_options=common_options(member.config),
         keyring=database.keyring,
         verifier=verifier,
     )

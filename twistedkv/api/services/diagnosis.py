@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from twistedkv.errors import Code, RPCError
-from twistedkv.pb.diagnosis_pb2 import InspectResponse, RehearseRequest
+from twistedkv.pb.diagnosis_pb2 import InspectRequest, InspectResponse, RehearseRequest
 from twistedkv.pb.methods import INSPECT, REHEARSE
 from twistedkv.protocols.rpc import Call, ServerMethod
 from twistedkv.server.diagnosis.backupverifier import LIMIT_S, BackupVerifier
@@ -21,6 +21,7 @@ class DiagnosisService:
 
     Args:
         peer_urls: those in the member's options.
+        common_options: see :func:`twistedkv.config.joining.common_options`.
         keyring: None without encryption.
         verifier: None without ``--backup-dir``.
     """
@@ -28,6 +29,7 @@ class DiagnosisService:
     headers: ResponseHeaders
     links: LinkTester
     peer_urls: Sequence[str]
+    common_options: Sequence[str]
     keyring: Keyring | None
     verifier: BackupVerifier | None
 
@@ -37,7 +39,8 @@ class DiagnosisService:
 
     async def _inspect(self, call: Call) -> bytes:
         """Needs no leader, because a broken link may be the reason why there is none."""
-        response = InspectResponse(links=await self.links.test(), peer_urls=self.peer_urls)
+        links = [] if InspectRequest.FromString(call.message).skips_links else await self.links.test()
+        response = InspectResponse(links=links, peer_urls=self.peer_urls, common_options=self.common_options)
         if self.keyring is not None:
             response.key = self.keyring.current
             response.keys.extend(self.keyring.ids)

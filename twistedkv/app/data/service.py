@@ -23,7 +23,7 @@ from twistedkv.app.repair.state import RepairTracker
 from twistedkv.config.options import Config
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.tls.layer import ClientContext, ServerContext
-from twistedkv.server.bootstrap.firststart import continue_from_database, create_wal, force_alone
+from twistedkv.server.bootstrap.firststart import check_encryption, continue_from_database, create_wal, force_alone
 from twistedkv.server.builder import MemberStorage
 from twistedkv.server.core.installer import finish_installation
 from twistedkv.server.ids import new_history
@@ -136,7 +136,7 @@ class StorageService(Service):
         place = await self.wal_worker.run(find_wal, location, directory)
         if place is None:
             loaded = await self._load(backend)
-            log = await self._bootstrap(loaded, location)
+            log = await self._bootstrap(loaded, location, keyring)
         else:
             # Before the database, because this ends the session of a suspended process, which still locks it.
             log = await self._open_wal(place)
@@ -171,12 +171,13 @@ class StorageService(Service):
 
     # --- bootstrap -------------------------------------------------------------------------------------
 
-    async def _bootstrap(self, loaded: LoadedState, location: WALLocation) -> _OpenWAL:
+    async def _bootstrap(self, loaded: LoadedState, location: WALLocation, keyring: Keyring | None) -> _OpenWAL:
         """Create the WAL of a member that has none."""
         plan = plan_from_database(self._config, loaded, location)
         self._check_ports()  # before the bootstrap, because the next start would ignore new options for the cluster
         if plan is None:
             plan = await self._platform.bootstrap_or_join(self._config, self._client_tls)
+            check_encryption(plan, keyring)
             plan = plan._replace(history=new_history())
         self.remotes = plan.remotes
         await self.wal_worker.run(create_wal, location, plan, loaded.applied_meta)

@@ -222,6 +222,8 @@ class _Assembly:
         """Join the cluster, and catch up with its log."""
         tree, config, member, storage = self._tree, self._config, self._member, self._storage
         applier = member.state.applier
+        address = PeerAddress(member, self._reconfiguration, self._peers.is_dialled)
+        await address.check_not_cloned(partial(self._platform.responder_at, client_tls=self._peer_client_tls))
         site = peer_site(member, self._reconfiguration)
         self._managed.others.serve(site)
         self._managed.confirmations.serve(site)
@@ -234,7 +236,6 @@ class _Assembly:
         tasks = BackgroundTasks(member)
         tree.add("tasks", tasks)
         remember_replica(config, member.cluster.membership.members.get(member.cluster.member_id))
-        address = PeerAddress(member, self._reconfiguration, self._peers.is_dialled)
         await tree.start_children()
         address.explain()
         await tasks.become_ready()

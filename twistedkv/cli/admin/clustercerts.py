@@ -20,11 +20,14 @@ from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import live, show_table
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
+from twistedkv.config.addresses import is_local
+from twistedkv.config.urls import parse_url
 from twistedkv.errors import Code, KVError, UserExistsError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
 from twistedkv.pb.auth_pb2 import UserAddOptions
+from twistedkv.pb.diagnosis_pb2 import InspectRequest
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.pb.rpc_pb2 import AuthUserAddRequest
 
@@ -93,7 +96,35 @@ async def create_invitation(channel: Channel, request: pb.InviteRequest) -> pb.I
     request.public_key = secret.public_key().public_bytes_raw()
     invitation = (await _ask(channel, methods.INVITE, request)).invitation
     invitation.secret = secret.private_bytes_raw()
+    if not settings().insecure_skip_tls_verify:  # otherwise the members' certificates may not be valid there
+        invitation.proxies.extend(_proxies(channel.known_endpoints, invitation.endpoints))
     return invitation
+
+
+def _proxies(used: Sequence[Endpoint], advertised: Sequence[str]) -> list[str]:
+    """The URLs of a load balancer through which this command has reached the cluster, as the invited machine may."""
+    urls = [f"https://{endpoint.authority}" for endpoint in used if endpoint.secure and not endpoint.socket]
+    if not set(urls).isdisjoint(advertised):
+        return []
+    return [url for url in urls if not is_local(parse_url(url))]
+
+
+async def options_note(channel: Channel, name: str) -> str:
+    """Say which options of the member that answers the new member ``name`` needs too; empty if it reports none."""
+    try:
+        member = await channel.unary(methods.INSPECT, InspectRequest(skips_links=True))
+    except KVError:  # etcd has no such call
+        return ""
+    options = list(member.common_options) or (["--encryption-key-file"] if member.key else [])  # an earlier release
+    if not options:
+        return ""
+    notes = {
+        "--encryption-key-file": f"a copy of the other members' file, with the key {member.key}",
+        "--encryption-key-command": f"it has to print the key {member.key}",
+        "--auth-token": "with copies of the other members' JWT keys",
+    }
+    lines = [f"  {option} ({notes[option]})" if option in notes else f"  {option}" for option in options]
+    return "\n".join([f"{name} does not inherit these options, so add them, with the files that they name:", *lines])
 
 
 def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
@@ -115,6 +146,9 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
     The member creates its keys, gets its certificates, joins as a learner, and is promoted when it has caught up. The
     same command restarts it later, and resumes an interrupted join.
 
+    Options such as --encryption-key-file are not inherited, so the command lists those that you have to add. A member
+    without the cluster's encryption key is refused, and the invitation stays valid.
+
     If there are several invitations for one name, the first one used takes the name, and the others work only after
     that member is removed. A new invitation cancels an unfinished join under its name. To add a removed member again,
     delete its data directory, and invite it.
@@ -127,6 +161,8 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     invitation = await create_invitation(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
     invitation.is_replica = replica
+    if note := await options_note(channel, name):
+        _say(note)
     line = "twistedkv --join {} --replica" if replica else "twistedkv --join {}"
     where = "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
     _show_line(invitation, line, where)
@@ -158,8 +194,8 @@ async def invite_user(channel: Channel, name: str) -> None:
             )
             _say(f"Created the user {name}, without roles.")
             await _warn_of_earlier_certificates(channel, name)
-    is_local = all(Endpoint.parse(url).host in LOOPBACK_HOSTS for url in invitation.endpoints)
-    where = "on this machine, because the cluster listens only on loopback" if is_local else f"on the machine of {name}"
+    is_here = not invitation.proxies and all(Endpoint.parse(url).host in LOOPBACK_HOSTS for url in invitation.endpoints)
+    where = "on this machine, because the cluster listens only on loopback" if is_here else f"on the machine of {name}"
     _show_line(invitation, "tkv login {}", where)
 
 

@@ -8,16 +8,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import click
+
 from twistedkv.app.pki.files.directory import CertificateFiles, own_key
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.client.config.profiles import Profile, profiles_file
 from twistedkv.client.invitations import attempts_in, begin_attempt, name_of, redeem
 from twistedkv.client.transport.cafile import authorities_in, ids_of, issuer_ids
+from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.renewal import check_file, save_authorities
 from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.redaction import TOKEN_PREFIX
 from twistedkv.files.private import make_directory, replace_file
-from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest
+from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemResponse
 from twistedkv.protocols.tls.issued import signing_request
 from twistedkv.scheduling.reactor import Reactor
 
@@ -68,8 +71,12 @@ def _has_other_files(home: Path, invitation: Invitation) -> bool:
     return not (is_from_cluster and name_of(invitation) in attempts)
 
 
-async def accept(invitation: Invitation, directory: str | None, reactor: Reactor) -> Profile:
-    """Create a key, and get its certificate. A second attempt with the same token finds the key of the first one."""
+async def accept(invitation: Invitation, directory: str | None, reactor: Reactor, via: Sequence[str] = ()) -> Profile:
+    """Create a key, and get its certificate. A second attempt with the same token finds the key of the first one.
+
+    Args:
+        via: the URLs of a load balancer or a tunnel. If the cluster is there, they are the profile's endpoints.
+    """
     name = name_of(invitation)
     home = Path(directory).absolute() if directory else profiles_file().parent / "pki" / name
     files = CertificateFiles.at(home)
@@ -80,12 +87,28 @@ async def accept(invitation: Invitation, directory: str | None, reactor: Reactor
     make_directory(home)
     begin_attempt(invitation, home, [files.client.key])
     request = RedeemRequest(requests=[signing_request(own_key(files.client))])
-    response = await redeem(invitation, request, home, reactor)
+    response = await _redeem_via(via, invitation, request, home, reactor) if via else None
+    urls = via
+    if response is None:
+        response = await redeem(invitation, request, home, reactor)
+        urls = response.client_urls
     if not files.ca.certificate.exists():
         replace_file(files.ca.certificate, response.authorities)
     save_authorities(str(files.ca.certificate), str(files.client.certificate), response.authorities)
     replace_file(files.client.certificate, response.certificates[0])
     replace_file(check_file(files.client.certificate), b"")
-    return Profile(
-        tuple(response.client_urls), str(files.ca.certificate), str(files.client.certificate), str(files.client.key)
-    )
+    return Profile(tuple(urls), str(files.ca.certificate), str(files.client.certificate), str(files.client.key))
+
+
+async def _redeem_via(
+    urls: Sequence[str], invitation: Invitation, request: RedeemRequest, home: Path, reactor: Reactor
+) -> RedeemResponse | None:
+    """Redeem the invitation at ``urls``. None if its cluster is not reached there, but perhaps directly."""
+    redirected = Invitation()
+    redirected.CopyFrom(invitation)
+    redirected.endpoints[:], redirected.proxies[:] = urls, []
+    try:
+        return await redeem(redirected, request, home, reactor)
+    except ConnectError as error:
+        click.echo(f"Warning: {error.text}; trying the members' own addresses.", err=True)
+        return None

@@ -40,7 +40,8 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
 
     With the token from `tkv user invite`, creates a key, gets a certificate for it, and saves the connection under the
     user's name, or under --profile. The certificate is renewed automatically. The token can also be in a file,
-    or in the environment variable TWISTEDKVCTL_INVITATION.
+    or in the environment variable TWISTEDKVCTL_INVITATION. If this machine reaches the cluster through a load
+    balancer or a tunnel, specify that with --endpoints.
 
     With URLs, connects to the cluster, and prompts for missing certificates and credentials unless options such as
     --cacert and --user specify them. The connection is saved under the host name, or under --profile.
@@ -68,14 +69,16 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     auto_sync, chosen.auto_sync = chosen.auto_sync is not False, False  # the login itself tests only the given URLs
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
         invitation = invitation_in(urls)
+        via = (_with_tls(chosen.endpoints) or list(invitation.proxies)) if invitation else []
         name = chosen.profile or (invitation.name if invitation else Endpoint.parse(urls[0]).host)
     if name == LOCAL:
         raise CommandError(f"{LOCAL!r} is reserved for the member on this machine; use another --profile")
     profiles = load_profiles()
     if invitation:
-        check_replaceable(profiles, name, invitation.endpoints, pinned_ids(invitation))  # before the token is used up
-        new = run_reactor(lambda: accept(invitation, directory, reactor), reactor)
-        endpoints = [*invitation.endpoints, *new.endpoints]
+        endpoints = [*via, *invitation.endpoints]
+        check_replaceable(profiles, name, endpoints, pinned_ids(invitation))  # before the token is used up
+        new = run_reactor(lambda: accept(invitation, directory, reactor, via), reactor)
+        endpoints += new.endpoints
         authority_ids = pinned_ids(invitation)
         outcome = f"Logged in as {invitation.name}, with the files in {Path(new.cert).parent}"
     elif directory:
@@ -94,6 +97,12 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     save_profiles(profiles)
     click.echo(f"{outcome}. Saved as profile {name}, which is now the default.")
     _report_variables()
+
+
+def _with_tls(endpoints: Sequence[str]) -> list[str]:
+    """Those endpoints at which an invitation can be redeemed, as URLs."""
+    urls = (text if "://" in text else f"https://{text}" for text in endpoints)
+    return [url for url in urls if Endpoint.parse(url).secure]
 
 
 def _public_urls(members: Sequence[pb.Member]) -> list[str]:

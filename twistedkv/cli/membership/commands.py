@@ -93,7 +93,7 @@ def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool
             f"\nTo keep the quorum, {name} is a learner until it has caught up. It is then promoted automatically.",
             err=True,
         )
-    offer.show(response.members, replica=replica, stays_learner=learner and not replica)
+    offer.show(response.member, response.members, replica=replica, stays_learner=learner and not replica)
     if replica and offer.invitation is None:
         show_replica_start(peer_urls)
 
@@ -159,7 +159,7 @@ async def show_settings(channel: Channel, name: str, peer_urls: str, replica: bo
         raise CommandError(f"specify which member you mean: {urls}" if urls else "all members have started")
     show_start_settings(members, found[0], name, replica)
     offer = await offer_to_join(channel, name, found[0].peerURLs, promotes=None)
-    offer.show(members, replica=replica, stays_learner=found[0].isLearner and not replica)
+    offer.show(found[0], members, replica=replica, stays_learner=found[0].isLearner and not replica)
 
 
 @member.command("remove", example="member remove 8e9e05c52164694d")
@@ -217,13 +217,13 @@ async def promote(channel: Channel, text: str) -> None:
 def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> None:
     """Replace a member, specified by ID or name, with a new one.
 
-    Adds the new member as a learner, and prints its startup settings and, in a cluster with its own CA, the command
-    that starts it on a new machine. When the learner has caught up, promotes it and removes the old member. Stops if
-    the cluster could lose its quorum.
+    Adds the new member as a learner, and prints the command that starts it or, in a cluster without its own CA, its
+    startup settings. When the learner has caught up, promotes it and removes the old member. Stops if the cluster could
+    lose its quorum.
 
     A member that is down is removed first. The new member may then have the same name and peer URLs, which is the
-    default: `tkv member replace m3` is for a machine that has been reinstalled. To resume after an interruption, repeat
-    the command with both names and --peer-urls.
+    default. The printed command then also works on a machine with another address. To resume after an interruption,
+    repeat the command with --peer-urls.
     """
     if len(arguments) not in (1, 2):
         text = "member replace needs the ID or name of the old member, and perhaps the name of the new member"
@@ -239,8 +239,11 @@ def replace(arguments: tuple[str, ...], peer_urls: str, timeout_s: float) -> Non
         old_text, new_name, urls = with_defaults(members, arguments[0], "".join(arguments[1:]), given_urls)
 
         async def on_added(response: pb.MemberAddResponse) -> None:
-            report("\n".join(added_lines(response, new_name, ",".join(urls))))
-            (await offer_to_join(channel, new_name, urls, promotes=True)).show(members)
+            offer = await offer_to_join(channel, new_name, urls, promotes=True)
+            added, *variables = added_lines(response, new_name, ",".join(urls))
+            report(added if offer.invitation else "\n".join([added, *variables]))
+            is_inherited = any(set(member.peerURLs) == set(urls) for member in members)
+            offer.show(response.member, members, may_move=is_inherited)
             report(f"\nWaiting for {new_name} to start with an empty data directory")
 
         return await replace_member(

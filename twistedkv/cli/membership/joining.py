@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 import click
 
-from twistedkv.cli.admin.clustercerts import create_invitation
+from twistedkv.cli.admin.clustercerts import create_invitation, options_note
 from twistedkv.config.addresses import is_local
-from twistedkv.config.invitations import CLIENT_PORT, InvitationToken, urls_at
+from twistedkv.config.invitations import CLIENT_PORT, PEER_PORT, InvitationToken, urls_at
 from twistedkv.config.joining import is_to_vote
 from twistedkv.config.urls import MemberURL, is_address, parse_url
 from twistedkv.errors import Code, KVError
@@ -34,13 +34,26 @@ class JoinOffer:
     peer_urls: Sequence[MemberURL]
     invitation: pb.Invitation | None = None
     refusal: str = ""  # why the cluster has not issued one
+    note: str = ""  # which options the new member needs
 
-    def show(self, members: Iterable[Member], *, replica: bool = False, stays_learner: bool = False) -> None:
+    def show(
+        self,
+        new: Member,
+        members: Iterable[Member],
+        *,
+        replica: bool = False,
+        stays_learner: bool = False,
+        may_move: bool = False,
+    ) -> None:
         """Print the command that starts the new member, or why there is none, on standard error.
 
         Args:
+            new: the member that has been added.
             members: their client ports are avoided, or reused if a member has the new one's peer URLs.
+            may_move: the peer URLs are those of a former member, whose address the new machine need not have.
         """
+        if self.note:
+            click.echo(f"\n{self.note}", err=True)
         if self.refusal:
             click.echo(
                 f"\n{self.name} also needs certificates from the cluster's CA: see `tkv certs create --help`. "
@@ -50,11 +63,16 @@ class JoinOffer:
         if self.invitation is None:
             return
         self.invitation.is_replica, self.invitation.stays_learner = replica, stays_learner
+        self.invitation.member = new.ID
+        may_move = may_move and len(self.peer_urls) == 1 and not is_local(self.peer_urls[0])
+        if may_move:
+            self.invitation.address = self.peer_urls[0].host
         words = ["twistedkv", "--join", InvitationToken(self.invitation).text, *(["--replica"] if replica else [])]
-        words += url_options(self.peer_urls, members)
+        words += port_options(self.peer_urls[0], members) if may_move else url_options(self.peer_urls, members)
         click.echo(
             f"\nRun this on the machine of {self.name}, with an empty data directory. It works once, within an hour; "
-            "keep it secret until then. Only a member that already has certificates uses the variables instead.\n"
+            "keep it secret until then. Only a member that already has certificates uses the variables of "
+            "`tkv member settings` instead.\n"
             f"{shlex.join(words)}",
             err=True,
         )
@@ -70,19 +88,20 @@ async def offer_to_join(
             None: as in its last invitation.
     """
     urls = [parse_url(url.strip()) for url in peer_urls]
+    offer = JoinOffer(name, urls, note=await options_note(channel, name))
     try:
         register = await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())  # fails without such a CA
     except KVError as error:
-        return JoinOffer(name, urls, refusal=_reason(error) if error.code == Code.PERMISSION_DENIED else "")
+        return replace(offer, refusal=_reason(error) if error.code == Code.PERMISSION_DENIED else "")
     if not all(url.secure and not url.is_socket for url in urls):
-        return JoinOffer(name, urls, refusal="this cluster uses TLS, so the peer URLs must begin with https://")
+        return replace(offer, refusal="this cluster uses TLS, so the peer URLs must begin with https://")
     if promotes is None:
         promotes = is_to_vote(name, register.issued)
     request = pb.InviteRequest(name=name, is_member=True, allows_loopback=all(map(is_local, urls)), promotes=promotes)
     try:
-        return JoinOffer(name, urls, await create_invitation(channel, request))
+        return replace(offer, invitation=await create_invitation(channel, request))
     except KVError as error:
-        return JoinOffer(name, urls, refusal=_reason(error))
+        return replace(offer, refusal=_reason(error))
 
 
 def url_options(peer_urls: Sequence[MemberURL], members: Iterable[Member]) -> list[str]:
@@ -97,6 +116,12 @@ def url_options(peer_urls: Sequence[MemberURL], members: Iterable[Member]) -> li
     if client_url.port != CLIENT_PORT:
         options.append(f"--listen-client-urls={client_url}")
     return options
+
+
+def port_options(peer_url: MemberURL, members: Iterable[Member]) -> list[str]:
+    """The options with which a member gets the ports of the one at ``peer_url``, at whichever address it has."""
+    ports = (("peer", peer_url.port, PEER_PORT), ("client", _client_port([peer_url], members), CLIENT_PORT))
+    return [f"--listen-{side}-urls=https://0.0.0.0:{port}" for side, port, default in ports if port != default]
 
 
 def _client_port(peer_urls: Sequence[MemberURL], members: Iterable[Member]) -> int:

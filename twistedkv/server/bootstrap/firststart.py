@@ -39,12 +39,14 @@ from twistedkv.server.bootstrap.plan import (
     check_replica,
     force_new_cluster,
     joined,
+    lacks_key,
     new_cluster,
     other_urls,
     parse_members,
     parse_versions,
 )
 from twistedkv.state.cluster.members import Membership
+from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DurableWAL, WALLocation
 from twistedkv.storage.wal.format import RecoveredLog
 
@@ -127,9 +129,23 @@ async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord)
             cluster = InitialCluster({name: urls for name, urls in others.items() if set(urls) != set(own)})
             return joined(InitialCluster(cluster | {config.name: own}), config.name, answers)
     raise BootstrapError(
-        f"the cluster has no member at {','.join(map(str, own))}: use the options of the first attempt, or remove "
-        f"{config.data_dir} and get a new invitation"
+        f"the cluster has no member at {','.join(map(str, own))}: use the --address and ports of the first attempt, "
+        f"or remove {config.data_dir} and get a new invitation"
     )
+
+
+def check_encryption(plan: BootstrapPlan, keyring: Keyring | None) -> None:
+    """Compare the keys of a new member with those of the cluster that it joins. Another key only gets a warning.
+
+    Raises:
+        BootstrapError: the member would store the data of an encrypted cluster in the clear.
+    """
+    if not plan.encryption_keys:
+        return
+    if keyring is None:
+        raise BootstrapError(lacks_key(plan.encryption_keys[0], ()))
+    if set(plan.encryption_keys).isdisjoint(keyring.ids):
+        _log.warn("{problem}", problem=lacks_key(plan.encryption_keys[0], keyring.ids))
 
 
 def create_wal(location: WALLocation, plan: BootstrapPlan, begin: SnapshotMeta | None = None) -> None:

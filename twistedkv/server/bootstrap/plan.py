@@ -43,6 +43,7 @@ class BootstrapPlan(NamedTuple):
     hard_state: HardState
     remotes: Mapping[int, tuple[str, ...]]  # the other members' peer URLs, by id
     history: bytes = b""  # see twistedkv.server.ids.new_history
+    encryption_keys: Sequence[str] = ()  # the IDs of the current keys of the members that it joins
 
 
 class VersionResponse(NamedTuple):
@@ -52,6 +53,7 @@ class VersionResponse(NamedTuple):
     cluster: str = ""  # such as ``3.5.0``, or ``not_decided``
     feature_level: int = FIRST_LEVEL  # see twistedkv.state.cluster.levels
     max_learners: int = 0  # its option; 0 if it does not report that
+    encryption_key: str = ""  # the ID of its current key; empty if it has none, or does not report that
 
 
 class RunningCluster(NamedTuple):
@@ -155,7 +157,17 @@ def joined(cluster: InitialCluster, name: str, answers: Sequence[RunningCluster]
     answers = [answer for answer in answers if answer.cluster_id == running.cluster_id]
     _check_members([member for member in running.members if member.id != me], answers)
     _check_cluster_version({answer.versions.cluster for answer in answers if answer.versions.cluster})
-    return BootstrapPlan(me, running.cluster_id, (), HardState(), _remotes(running.members, me))
+    keys = tuple(answer.versions.encryption_key for answer in answers if answer.versions.encryption_key)
+    return BootstrapPlan(me, running.cluster_id, (), HardState(), _remotes(running.members, me), encryption_keys=keys)
+
+
+def lacks_key(key_id: str, own_ids: Sequence[str]) -> str:
+    """Tell a new member, whose keys have ``own_ids``, that it lacks the cluster's encryption key, and what to do."""
+    return (
+        f"the cluster encrypts its data with the key {key_id}, but this member has "
+        f"{'only ' + ', '.join(own_ids) if own_ids else 'no key'}; copy the other members' key file, and pass it with "
+        "--encryption-key-file, or use their --encryption-key-command"
+    )
 
 
 def check_replica(me: int, answers: Iterable[RunningCluster], max_learners: int) -> None:
@@ -249,7 +261,8 @@ def parse_versions(body: bytes) -> VersionResponse:
         reported = json.loads(body)
         level = int(reported.get("feature_level", FIRST_LEVEL))
         max_learners = int(reported.get("max_learners", 0))
-        return VersionResponse(str(reported.get("etcdserver", "")), str(reported["etcdcluster"]), level, max_learners)
+        server, cluster = str(reported.get("etcdserver", "")), str(reported["etcdcluster"])
+        return VersionResponse(server, cluster, level, max_learners, str(reported.get("encryption_key", "")))
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError("invalid versions") from error
 

@@ -29,6 +29,7 @@ from twistedkv.server.versions.reported import ReportedRelease
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.members import members_json
 from twistedkv.state.cluster.versions import versions_json
+from twistedkv.storage.keyring import Keyring
 
 _log = Logger()
 
@@ -43,6 +44,7 @@ class Replicator:
     incoming: IncomingSnapshots
     life: Lifecycle
     ownership: WALOwnership | None
+    keyring: Keyring | None
 
     def __post_init__(self) -> None:
         self.committed = self.applier.membership.copy()
@@ -176,7 +178,8 @@ class Replicator:
         return members_json(self.applier.membership.listed())
 
     def version_json(self) -> bytes:
-        return versions_json(self._release.server, self._release.cluster, self.committed.max_learners)
+        key_id = self.keyring.current if self.keyring else ""
+        return versions_json(self._release.server, self._release.cluster, self.committed.max_learners, key_id)
 
     def _share_state(self, request: Message) -> None:
         voter = request.sender

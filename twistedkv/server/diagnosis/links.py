@@ -9,15 +9,18 @@ Of a member that runs etcd or a release without this test, only the cluster ID i
 from __future__ import annotations
 
 import ssl
+from functools import partial
 from typing import Final
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.python.failure import Failure
 
+from twistedkv.config.urls import MemberURL
 from twistedkv.pb.diagnosis_pb2 import Link
 from twistedkv.protocols.http import NO_FIELDS, CompleteResponse
-from twistedkv.protocols.peer.identity import MEMBERS_PATH, parse_id
+from twistedkv.protocols.peer.client import PeerDialer, PersistentConnection, UrlPicker
+from twistedkv.protocols.peer.identity import MEMBERS_PATH, get_request, parse_id
 from twistedkv.protocols.peer.streams import loss_reason
 from twistedkv.scheduling.deferreds import DeferredGroup, all_of
 from twistedkv.server.parts import ClusterParts
@@ -25,12 +28,29 @@ from twistedkv.server.peersite import PeerRequest
 
 MEMBER_ID_PATH: Final = "/twistedkv/member-id"
 
+_IDENTIFY_S: Final = 3.0  # delays the start of a member whose old address drops packets
 _CLOSED: Final = "it closed the connection without a response, as it does if it refuses a certificate; see its log"
 
 
 async def answer_member_id(request: PeerRequest, *, member_id: int) -> CompleteResponse:
     """Tell another member which member it has reached."""
     return CompleteResponse(200, NO_FIELDS, b"%x" % member_id)
+
+
+async def responder_at(dialler: PeerDialer, url: MemberURL) -> tuple[int, int] | None:
+    """The cluster ID and the member ID of the server at a peer URL; None if no member tells them."""
+    connection = PersistentConnection(dialler, UrlPicker([url]))
+    try:
+        members = await connection.ask(partial(get_request, MEMBERS_PATH), _IDENTIFY_S)
+        member = await connection.ask(partial(get_request, MEMBER_ID_PATH), _IDENTIFY_S)
+    except CancelledError:
+        raise
+    except Exception:  # any network error
+        return None
+    finally:
+        connection.close()
+    cluster_id, member_id = parse_id(members.fields.get("x-etcd-cluster-id", "")), parse_id(member.text)
+    return (cluster_id, member_id) if cluster_id and member_id else None
 
 
 class LinkTester:

@@ -5,11 +5,14 @@ Raft, over the connections that it opens itself. But nobody can send it a snapsh
 
 Options that differ from the recorded URLs do not prove a move: ``member update`` may have set the URL of a proxy, or
 the option was dropped after the first start. So the recorded URLs stay if they still work, unless ``--address`` is new.
+
+A copy of a member, such as a cloned machine, looks like a member that has moved. Only the original's response at the
+recorded URLs tells them apart.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -53,6 +56,29 @@ class PeerAddress:
         self._is_dialled = is_dialled
         self._advertised = member.config.initial_advertise_peer_urls
         self._before_start = self._membership.members.get(self._member_id)
+
+    async def check_not_cloned(self, responder_at: Callable[[MemberURL], Awaitable[tuple[int, int] | None]]) -> None:
+        """Check that no other process serves this member. Call it before the peer port opens and Raft starts.
+
+        Args:
+            responder_at: returns the cluster ID and the member ID of the server at a peer URL, or None.
+
+        Raises:
+            BootstrapError: this member responds at a recorded URL. Two processes would vote under one ID.
+        """
+        # A copy of a single member disturbs nobody, and the two processes of a pair exclude each other by a lock.
+        if self._is_alone() or self._config.force_new_cluster or self._config.standby:
+            return
+        listened = set(map(_comparable, self._config.listen_peer_urls))
+        for url in self._recorded():
+            if _comparable(url) in listened:
+                continue  # the port was found to be free
+            if await responder_at(url) == (self._member.cluster.cluster_id, self._member_id):
+                raise BootstrapError(
+                    f"member {self._member_id:x} is still running at {url}, and {self._config.data_dir} is a copy of "
+                    "its data. To move the member, stop it there, and start its latest data with the new --address. To "
+                    "add a member, use an empty data directory and `tkv member invite`"
+                )
 
     def explain(self) -> None:
         """Log a difference before the member waits for a quorum, which it never gets if most members have moved."""
@@ -154,7 +180,9 @@ class PeerAddress:
             try:
                 await self._reconfiguration.update(self._member_id, map(str, self._advertised))
             except PeerURLExistsError as error:
-                raise BootstrapError(f"another member has the peer URL {_text(self._advertised)}") from error
+                raise BootstrapError(
+                    f"another member has the peer URL {_text(self._advertised)}; use another --address"
+                ) from error
             except KVError as error:
                 if self._member.stopped:
                     raise

@@ -46,11 +46,15 @@ def too_old(version: str) -> str:
     )
 
 
-def versions_json(server_version: str, cluster_version: str, max_learners: int) -> bytes:
+def versions_json(server_version: str, cluster_version: str, max_learners: int, key_id: str = "") -> bytes:
     """The response to ``GET /version`` on the peer port; ``cluster_version`` is empty until it is decided.
 
-    Members of etcd and of the first release ignore the last two fields.
+    Members of etcd and of the first release ignore the fields after ``storage``.
+
+    Args:
+        key_id: of the member's current encryption key, if it has one.
     """
     cluster, storage = cluster_version or "not_decided", cluster_version or "unknown"
     versions = f'"etcdserver":"{server_version}","etcdcluster":"{cluster}","storage":"{storage}"'
-    return f'{{{versions},"feature_level":{OWN_LEVEL},"max_learners":{max_learners}}}'.encode()
+    key = f',"encryption_key":"{key_id}"' if key_id else ""
+    return f'{{{versions},"feature_level":{OWN_LEVEL},"max_learners":{max_learners}{key}}}'.encode()

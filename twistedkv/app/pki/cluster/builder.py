@@ -143,6 +143,7 @@ def build_certificates(
     invitations = InvitationIssuer(
         client_urls=config.advertise_client_urls,
         peer_urls=config.initial_advertise_peer_urls,
+        keyring=member.state.database.keyring,
         membership=membership,
         reconfiguration=reconfiguration,
         until_readable=until_readable,

@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+from twisted.logger import Logger
 
 from twistedkv.app.pki.cluster.peers import CertificatePeers
 from twistedkv.app.pki.cluster.reconciler import CertificateReconciler
@@ -28,10 +29,12 @@ from twistedkv.config.urls import MemberURL, parse_url
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.certificates import key_id
 from twistedkv.protocols.tls.issued import CLIENT_NAME, DER, INVITATION_NAME, INVITED, PEER_NAME, PEM, SERVER_NAME
+from twistedkv.server.bootstrap.plan import lacks_key
 from twistedkv.server.membership.names import InvitedNames
 from twistedkv.server.membership.reconfiguration import Reconfiguration, parse_peer_urls
 from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.members import MemberInfo, Membership
+from twistedkv.storage.keyring import Keyring
 
 INVITATION_LIFE: Final = timedelta(hours=1)
 
@@ -41,12 +44,15 @@ _PUBLIC_KEY_BYTES: Final = 32  # of Ed25519
 _MAX_ENDPOINTS: Final = 3  # in a token
 _USED: Final = "this invitation was already used; ask for a new one"
 
+_log = Logger()
+
 
 class InvitationIssuer:
     """Issues and redeems invitations on a member. The service has checked who the caller is.
 
     Args:
         client_urls, peer_urls: those that this member advertises.
+        keyring: None if this member does not encrypt its data.
         until_readable: waits until this member has applied all changes that were acknowledged before.
         clock_range: returns the range of the true time.
     """
@@ -56,6 +62,7 @@ class InvitationIssuer:
         *,
         client_urls: Sequence[MemberURL],
         peer_urls: Sequence[MemberURL],
+        keyring: Keyring | None,
         membership: Membership,
         reconfiguration: Reconfiguration,
         until_readable: Callable[[], Awaitable[object]],
@@ -68,6 +75,7 @@ class InvitationIssuer:
     ) -> None:
         self._own_client_urls = client_urls
         self._own_peer_urls = peer_urls
+        self._keyring = keyring
         self._membership = membership
         self._reconfiguration = reconfiguration
         self._until_readable = until_readable
@@ -145,12 +153,14 @@ class InvitationIssuer:
         if invitation.redeemed_by not in ("", " ".join(key_ids)):
             raise refusal(_USED)
         self._check_not_revoked(key_ids)
+        if is_member:
+            self._check_encryption_key(request, invitation.name)
 
         # Signing comes first, so that an invalid request does not use the invitation up.
         certificates = self._for_member(keys, request) if is_member else [self._for_user(keys[0], invitation.name)]
         if not invitation.redeemed_by:
             await self._bind(invitation, key_ids, request.peer_urls)
-        member = await self._add_member(request.peer_urls, key_ids[0], invitation.name) if is_member else None
+        member = await self._add_member(request, key_ids[0], invitation.name) if is_member else None
         self._check_not_revoked([invitation.key, *key_ids])  # while this call has waited
         await self._record(invitation.key, certificates, member)
 
@@ -176,6 +186,16 @@ class InvitationIssuer:
     def _check_not_revoked(self, key_ids: Iterable[str]) -> None:
         if not self._registry.revoked.isdisjoint(key_ids):
             raise refusal(_USED)
+
+    def _check_encryption_key(self, request: pb.RedeemRequest, name: str) -> None:
+        """Refuse a member without this one's current key. During a rotation, the key need not be its first one."""
+        if self._keyring is None:
+            return
+        key, theirs = self._keyring.current, request.encryption_keys.split()
+        if not request.HasField("encryption_keys"):
+            _log.warn("{name} runs an earlier release; check with `tkv doctor` that it encrypts its data", name=name)
+        elif key not in theirs:
+            raise refusal(f"{lacks_key(key, theirs)}; the invitation is still valid")
 
     def _for_user(self, key: CertificatePublicKeyTypes, name: str) -> x509.Certificate:
         return self._trust.issuer(for_client=True).issue(subject_of(name, INVITED), key, self._clock_range())
@@ -210,21 +230,28 @@ class InvitationIssuer:
             [bound, *self._names.claim(invitation, peer_urls, self._clock_range().now.timestamp())]
         )
 
-    async def _add_member(self, peer_urls: Iterable[str], server_key_id: str, name: str) -> MemberInfo:
-        """Add a learner, unless an earlier attempt with the same keys has done so."""
-        urls = parse_peer_urls(peer_urls)
+    async def _add_member(self, request: pb.RedeemRequest, server_key_id: str, name: str) -> MemberInfo:
+        """Add a learner, unless an administrator or an earlier attempt with the same keys has done so."""
+        urls = parse_peer_urls(request.peer_urls)
         with_same_urls = [member for member in self._membership.listed() if set(member.peer_urls) == set(urls)]
         recorded = self._registry.issued(server_key_id)
         if recorded is not None:  # an earlier attempt has lost only its response
             member = self._membership.members.get(recorded.member)
-        else:  # an earlier attempt may have ended between adding the learner and recording its keys
-            member = with_same_urls[0] if with_same_urls else None
+        elif with_same_urls:  # an earlier attempt may have ended between adding the learner and recording its keys
+            member = with_same_urls[0]
+        else:  # the member may have been added for another address
+            member = self._membership.members.get(request.member)
 
         if member is None:
             added = await self._reconfiguration.add(urls, is_learner=True)
             member = added.member
         elif member.name:  # it has been started
-            raise refusal(_USED if recorded else f"{name_of(member)} has the peer URL {urls[0]}; remove it first")
+            is_used = recorded is not None or member not in with_same_urls
+            raise refusal(
+                _USED
+                if is_used
+                else f"{name_of(member)} has the peer URL {urls[0]}; use another --address, or remove that member first"
+            )
         elif member not in with_same_urls:
             await self._reconfiguration.update(member.id, urls)
         return MemberInfo(member.id, tuple(urls), name)

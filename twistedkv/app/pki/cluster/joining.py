@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +28,7 @@ from twistedkv.protocols.tls.issued import signing_request
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.state.cluster.members import MemberInfo
+from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.wal.files import WAL
 
 _REDEEM_RETRY_S: Final = 1.0
@@ -44,6 +46,7 @@ async def join(config: Config, platform: Platform) -> Config:
 
     Raises:
         BootstrapError: the invitation or the data directory cannot be used.
+        BackendError: the encryption keys cannot be read.
         CannotListenError: a port is in use.
     """
     from twistedkv.client.invitations import begin_attempt, name_of  # only this needs the client library
@@ -60,6 +63,7 @@ async def join(config: Config, platform: Platform) -> Config:
             "own options, or choose an empty --data-dir"
         )
     platform.check_ports(config)  # before the cluster gets a learner that could not start
+    keyring = await platform.in_thread(partial(keyring_of, config))
 
     home = make_home(config.own_certificates_directory)
     pairs = list(files.leaves.values())
@@ -68,6 +72,8 @@ async def join(config: Config, platform: Platform) -> Config:
         requests=[signing_request(own_key(pair)) for pair in pairs],
         hosts=_hosts(config, invitation, platform),
         peer_urls=[str(url) for url in config.initial_advertise_peer_urls],
+        member=invitation.member,
+        encryption_keys=" ".join(keyring.ids) if keyring else "",
     )
     response = await _redeem(invitation, request, config, platform)
 
@@ -151,7 +157,7 @@ def _hosts(config: Config, invitation: Invitation, platform: Platform) -> list[s
     source = platform.address_towards(invitation.endpoints)  # the others check the address from which a peer connects
     urls = (*config.advertise_client_urls, *config.initial_advertise_peer_urls)
     hosts = [*LOOPBACK, platform.host_name(), source, *(url.host for url in urls if not url.is_socket)]
-    return [host for host in hosts if host]
+    return [host for host in (*hosts, *config.extra_cert_hosts) if host]
 
 
 async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config, platform: Platform) -> RedeemResponse:
@@ -161,6 +167,11 @@ async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config
         try:
             return await platform.redeem(invitation, request, config.own_certificates_directory)
         except (TooManyLearnersError, UnhealthyError) as error:
+            if invitation.member and isinstance(error, TooManyLearnersError):  # it could wait for its own place
+                raise BootstrapError(
+                    f"cannot join: the member {invitation.member:x}, for which this invitation is, was removed, or the "
+                    "cluster runs an earlier release, which needs the --address that `tkv member list` shows for it"
+                ) from error
             if last_error.is_new(error):
                 _log.info("waiting to join: {reason}", reason=_REASONS_TO_WAIT[type(error)])
         except KVError as error:
