@@ -10,25 +10,12 @@ log entry's result may depend on the suffix, which is why replicas count towards
 from __future__ import annotations
 
 from collections.abc import Iterable
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.certificates_pb2 import Issued
 
-if TYPE_CHECKING:  # slow to import
-    from twistedkv.config.options import Config
-
 REPLICA_SUFFIX: Final = "@replica"
-
-_COMMON: Final = (
-    *("encryption_key_file", "encryption_key_command", "client_cert_auth", "peer_client_cert_auth", "extra_cert_hosts"),
-    *("audit_log", "backup_dir", "auto_compaction_retention"),
-)
-_CERTIFICATE_FILES: Final = (
-    *("cert_file", "key_file", "trusted_ca_file"),
-    *("peer_cert_file", "peer_key_file", "peer_trusted_ca_file"),
-)
 
 
 def replica_name(name: str) -> str:
@@ -50,20 +37,6 @@ def is_to_vote(name: str, issued: Iterable[Issued]) -> bool:
     """Whether, by the newest invitation for this name, the member was added as a learner in place of a voter."""
     invitations = (record for record in issued if record.use == Issued.MEMBER_INVITATION and record.name == name)
     return max(((record.expires, record.promotes) for record in invitations), default=(0, False))[1]
-
-
-def common_options(config: Config) -> list[str]:
-    """The options of a member that a new one needs too, or it would protect the data less. Values may be secret."""
-    names = [name for name in _COMMON if getattr(config, name)]
-    automatic = config.own_certificates_directory.absolute()
-    for name in _CERTIFICATE_FILES:
-        file = getattr(config, name)
-        if file and Path(file).absolute().parent != automatic:
-            names.append(name)
-    if config.auth_token.startswith("jwt"):
-        names.append("auth_token")
-    options = ["--" + name.replace("_", "-") for name in names]
-    return options if config.enable_v2 else [*options, "--enable-v2=false"]
 
 
 def start_settings(

@@ -27,6 +27,7 @@ from twisted.logger import globalLogPublisher
 from tests import ROOT
 from tests.support.clients.programs import TWISTD, TWISTEDKVCTL, Ended, run
 from tests.support.documentation import blocks
+from tests.support.encryption import MARKER, NEW, OLD, files_with, write_keys
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.command import CommandProcess
@@ -279,6 +280,115 @@ class JoinTests(_Case):
             flags = (f"--endpoints={server.endpoint}", *_flags(server.tls.ca.parent))
             for command in ("member invite b", "user invite u", "certs list", "certs revoke u", "certs renew"):
                 self.assert_fails(self.attempt(*flags, *command.split()), fact)
+
+
+class EncryptionTests(_Case):
+    def setUp(self) -> None:
+        super().setUp()
+        self.found(write_keys(self.directory / "keys", OLD), "--audit-log=audit", "--enable-v2=false")
+        self.admin("put", "k", MARKER.decode())
+
+    def assert_refused(self, member: Member) -> None:
+        ended = member.run_to_end()
+        self.assertEqual(ended.returncode, 2)
+        self.assertIn("--encryption-key-file", ended.stderr.splitlines()[-1])
+
+    def test_invited(self) -> None:
+        """Without the key, neither the members nor the invitation change. The key need not be the file's first one."""
+        ended = self.attempt(
+            f"--endpoints=https://{self.first.address}", *_flags(self.first.pki), "member", "invite", "b", "--local"
+        )
+        listed = [line.split()[0] for line in ended.stderr.decode().splitlines() if line.startswith(" ")]
+        self.assertEqual(listed, ["--encryption-key-file", "--audit-log", "--enable-v2=false"])
+        line = ended.stdout.decode().split()[1:]
+        self.assert_refused(self.member("plain", *line))
+        self.assert_refused(self.member("b", *line, write_keys(self.directory / "other", NEW)))
+        self.assertEqual(self.learners(), {"a": False})
+        member = self.member("b", *line, write_keys(self.directory / "rotated", NEW, OLD))
+        member.start()
+        self.assertEqual(self.learners(), {"a": False, "b": False})
+        member.stop()
+        self.assert_refused(self.member("b", *line))
+        self.assertEqual(files_with(self.directory, MARKER), [])
+
+    def test_added(self) -> None:
+        """A member that is started with etcdctl's settings gets no data without a key."""
+        url = f"https://127.0.0.1:{free_ports(1)[0]}"
+        printed = self.admin("member", "add", "b", f"--peer-urls={url}", "--learner")
+        variables = dict(each.replace('"', "").split("=", 1) for each in printed.splitlines()[2:])
+        plain = self.member("b", f"--listen-peer-urls={url}", **variables)
+        self.tkv("certs", "create", str(plain.pki), f"--ca={self.first.pki}")
+        self.assert_refused(plain)
+        other = self.member("b", f"--listen-peer-urls={url}", write_keys(self.directory / "other", NEW), **variables)
+        other.start()
+        self.assertIn("--encryption-key-file", "".join(other.warnings()))
+        self.assertEqual(files_with(self.directory, MARKER), [])
+
+
+class AddressTests(_Case):
+    def test_replaced_at_another_address(self) -> None:
+        """The new member takes the place that was added for it, although that has the old member's URL."""
+        self.found()
+        members = [self.member(name, *self.invite(name)) for name in "bc"]
+        for member in members:
+            member.start()
+        members[1].kill9()
+        admin = (f"--endpoints=https://{self.first.address}", *_flags(self.first.pki))
+        printed = self.attempt(*admin, "member", "replace", "c", "--timeout=0s").stderr.decode()
+        self.assertNotIn("ETCD_", printed)
+        (token,) = [word for word in printed.split() if word.startswith("tkv1")]
+        (place,) = [each for each in self.admin("member", "list").splitlines() if "unstarted" in each]
+        (new := self.member("new", f"--join={token}")).start()
+        self.assertEqual(self.learners(), {"a": False, "b": False, "c": False})
+        expected = f"{place.partition(',')[0]}, started, c, https://127.0.0.1:{new.peer_port},"
+        self.assertIn(expected, self.admin("member", "list"))
+
+    def test_lost_address(self) -> None:
+        """The error names the option that the user has set, and not only those that follow from it."""
+        ended = Member(self.directory / "a", ["--data-dir=@D", "--address=192.0.2.9"]).run_to_end()
+        self.assertIn("--address", ended.stderr.splitlines()[-1])
+
+    def test_clone(self) -> None:
+        """A copy of a member stops while the original runs, and takes its place when that has stopped."""
+        self.found()
+        line = self.invite("b")
+        (original := self.member("b", *line)).start()
+        original.stop()
+        clone = self.member("clone", *line)
+        shutil.copytree(original.directory / "data", clone.directory / "data")
+        original.start()
+        before = self.admin("member", "list")
+        ended = clone.run_to_end()
+        self.assertEqual(ended.returncode, 2)
+        self.assertIn(f"127.0.0.1:{original.peer_port}", ended.stderr.splitlines()[-1])
+        self.admin("put", "k", "v")  # needs both members
+        self.assertEqual(self.admin("member", "list"), before)
+        original.stop()
+        shutil.rmtree(clone.directory / "data")
+        shutil.move(original.directory / "data", clone.directory / "data")
+        clone.start()
+        self.assertIn(f"b, https://127.0.0.1:{clone.peer_port}", self.admin("member", "list"))
+
+    def test_login_through_a_proxy(self) -> None:
+        """The advertised URL is unreachable. The proxy is given by --endpoints, or is in the token."""
+        self.found(f"--advertise-client-urls=https://127.0.0.1:{free_ports(1)[0]}")
+        proxy = f"https://{self.first.address}"
+        self.tkv(f"--endpoints={proxy}", "--no-auto-sync", *self.admin("user", "invite", "ann").split()[1:])
+        self.tkv("--profile=ann", "put", "k", "v")
+        token = InvitationToken.read(self.admin("user", "invite", "bob"))
+        token.invitation.proxies.append(proxy)  # the command leaves out those on loopback
+        self.tkv("login", token.text)
+        self.tkv("--profile=bob", "put", "k", "v")
+        token = InvitationToken.read(self.invite("b")[1])
+        token.invitation.proxies.append(proxy)
+        self.member("b", f"--join={token.text}").start()
+
+    def test_login_with_other_endpoints(self) -> None:
+        """If a variable names an address at which the cluster is not, the token's own addresses are used and saved."""
+        self.found()
+        login = self.admin("user", "invite", "ann").split()[1:]
+        self.tkv(*login, TWISTEDKVCTL_ENDPOINTS=f"https://127.0.0.1:{free_ports(1)[0]}")
+        self.tkv("put", "k", "v")
 
 
 class ClientTests(_Case):

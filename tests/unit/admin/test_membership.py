@@ -18,6 +18,7 @@ from twistedkv.admin.membership.replacement import (
     is_connected,
     replace_member,
     replacement_danger,
+    with_defaults,
 )
 from twistedkv.admin.probe import ScrapedMetrics
 from twistedkv.admin.servers import ClusterStatus
@@ -241,6 +242,13 @@ class PlanTests(SynchronousTestCase):
         text = self.refusal(_cluster(2), "m9", "m3", "m3")
         self.assertIn("no member has the ID or name m9; the members are m1 (1), m2 (2)", text)
         self.assertIn("`tkv member replace m3 --peer-urls=http://m3:1`", text)
+
+    def test_one_name_continues(self) -> None:
+        """A name and peer URLs continue a replacement after the removal. An ID does not become a name."""
+        members, urls = _cluster(2).members, ["http://m3:1"]
+        self.assertEqual(with_defaults(members, "m3", "", urls), ("m3", "m3", urls))
+        self.assertRaises(MembershipError, with_defaults, members, "m3", "", [])
+        self.assertRaises(MembershipError, with_defaults, members, "8e9e05c52164694d", "", urls)
 
     def test_name_of_two_members(self) -> None:
         """If two members have the name, the one without the new peer URL is replaced, or the user must give an ID."""

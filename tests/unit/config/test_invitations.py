@@ -7,6 +7,8 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.logs import logged_warnings
+from twistedkv.api.services.diagnosis import common_options
 from twistedkv.config.invitations import InvitationToken, JoinRecord
 from twistedkv.config.load import KNOWN, load_config
 from twistedkv.config.options import ClusterState, Config
@@ -98,6 +100,35 @@ class JoinTests(_Case):
         self.assertEqual((config.data_dir, config.initial_cluster_state), (Path("b.twistedkv"), ClusterState.EXISTING))
         config = load("--join", TEXT, "--name=c", "--address=127.0.0.3")
         self.assertEqual((config.name, urls(config)[3]), ("c", "https://127.0.0.3:2380"))
+
+    def test_address_of_the_replaced_member(self) -> None:
+        """It is the default only on a machine that has it."""
+        for former, expected in (("localhost", "localhost"), ("192.0.2.9", "127.0.0.1")):
+            token = _token()
+            token.invitation.address = former
+            self.assertEqual(load("--join", token.text).address, expected)
+
+    def test_empty(self) -> None:
+        """A new member does not silently start its own cluster. One with data, or with a chosen cluster, starts."""
+        warnings, data = logged_warnings(self), Path(self.mktemp())
+        self.assertIn("--join", self.refusal("--join=", f"--data-dir={data}"))
+        load(f"--data-dir={data}", TWISTEDKV_JOIN="")
+        for text in (b'join = ""', b"join:"):
+            load(f"--data-dir={data}", f"--config-file={self.file(text)}")
+        self.assertEqual(len(warnings), 3)
+        load("--join=", f"--data-dir={data}", "--initial-cluster-state=new")
+        (data / "wal").mkdir(parents=True)
+        load("--join=", f"--data-dir={data}")
+        load(f"--data-dir={data}", TWISTEDKV_JOIN="")
+        self.assertEqual(len(warnings), 3)
+
+    def test_common_options(self) -> None:
+        """A new member is told the names of the options that protect the data, but not of automatic certificates."""
+        self.assertEqual(common_options(load("--data-dir=d", "--cert-file=d/pki/a", "--key-file=d/pki/b")), [])
+        config = load("--cert-file=a", "--key-file=b", "--encryption-key-command=echo secret", "--auth-token=jwt")
+        self.assertEqual(
+            common_options(config), ["--encryption-key-command", "--cert-file", "--key-file", "--auth-token"]
+        )
 
     def test_replica(self) -> None:
         """The line of a replica starts a replica also from a file, unless an option says otherwise."""

@@ -11,7 +11,7 @@ from twistedkv.api.services.cluster import ClusterService
 from twistedkv.api.services.coordination.election import election_methods
 from twistedkv.api.services.coordination.innercalls import KeyServices
 from twistedkv.api.services.coordination.lock import lock_methods
-from twistedkv.api.services.diagnosis import DiagnosisService
+from twistedkv.api.services.diagnosis import DiagnosisService, common_options
 from twistedkv.api.services.health import health_methods
 from twistedkv.api.services.history import AuthorsService, FindAuthors, HistoryService
 from twistedkv.api.services.kv import KVService
@@ -22,7 +22,6 @@ from twistedkv.api.services.reader import ReadRunner
 from twistedkv.api.services.reflection import ReflectionService
 from twistedkv.api.services.snapshot import SnapshotStreams
 from twistedkv.api.services.watch import WatchService
-from twistedkv.config.joining import common_options
 from twistedkv.protocols.rpc import Call, MethodTable, ServerMethod
 from twistedkv.quotas.builder import MemberQuotas
 from twistedkv.server.auth.passwords import PasswordHasher

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
 
+from twistedkv.config.options import Config
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.diagnosis_pb2 import InspectRequest, InspectResponse, RehearseRequest
 from twistedkv.pb.methods import INSPECT, REHEARSE
@@ -14,6 +17,29 @@ from twistedkv.server.diagnosis.links import LinkTester
 from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.storage.keyring import Keyring
 
+_COMMON: Final = (
+    *("encryption_key_file", "encryption_key_command", "client_cert_auth", "peer_client_cert_auth", "extra_cert_hosts"),
+    *("audit_log", "backup_dir", "auto_compaction_retention"),
+)
+_CERTIFICATE_FILES: Final = (
+    *("cert_file", "key_file", "trusted_ca_file"),
+    *("peer_cert_file", "peer_key_file", "peer_trusted_ca_file"),
+)
+
+
+def common_options(config: Config) -> list[str]:
+    """The options of a member that a new one needs too, or it would protect the data less. Values may be secret."""
+    names = [name for name in _COMMON if getattr(config, name)]
+    automatic = config.own_certificates_directory.absolute()
+    for name in _CERTIFICATE_FILES:
+        file = getattr(config, name)
+        if file and Path(file).absolute().parent != automatic:
+            names.append(name)
+    if config.auth_token.startswith("jwt"):
+        names.append("auth_token")
+    options = ["--" + name.replace("_", "-") for name in names]
+    return options if config.enable_v2 else [*options, "--enable-v2=false"]
+
 
 @dataclass(kw_only=True, eq=False)
 class DiagnosisService:
@@ -21,7 +47,7 @@ class DiagnosisService:
 
     Args:
         peer_urls: those in the member's options.
-        common_options: see :func:`twistedkv.config.joining.common_options`.
+        common_options: see :func:`common_options`.
         keyring: None without encryption.
         verifier: None without ``--backup-dir``.
     """

@@ -97,11 +97,11 @@ async def create_invitation(channel: Channel, request: pb.InviteRequest) -> pb.I
     invitation = (await _ask(channel, methods.INVITE, request)).invitation
     invitation.secret = secret.private_bytes_raw()
     if not settings().insecure_skip_tls_verify:  # otherwise the members' certificates may not be valid there
-        invitation.proxies.extend(_proxies(channel.known_endpoints, invitation.endpoints))
+        invitation.proxies.extend(proxies_among(channel.known_endpoints, invitation.endpoints))
     return invitation
 
 
-def _proxies(used: Sequence[Endpoint], advertised: Sequence[str]) -> list[str]:
+def proxies_among(used: Sequence[Endpoint], advertised: Sequence[str]) -> list[str]:
     """The URLs of a load balancer through which this command has reached the cluster, as the invited machine may."""
     urls = [f"https://{endpoint.authority}" for endpoint in used if endpoint.secure and not endpoint.socket]
     if not set(urls).isdisjoint(advertised):

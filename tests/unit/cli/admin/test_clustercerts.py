@@ -1,4 +1,4 @@
-"""``certs rotate-ca`` with a real channel to a cluster in memory."""
+"""``certs rotate-ca`` with a real channel to a cluster in memory, and the proxies in an invitation."""
 
 from __future__ import annotations
 
@@ -8,20 +8,34 @@ from io import StringIO
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.reconcilers import KeeperCase, peer_with
 from twistedkv.app.member.client import own_endpoint
 from twistedkv.app.member.ports import log_failure
 from twistedkv.app.pki.cluster.records import id_of
-from twistedkv.cli.admin.clustercerts import RotationMonitor
+from twistedkv.cli.admin.clustercerts import RotationMonitor, proxies_among
 from twistedkv.cli.failures import CommandError
 from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.port import HTTPPort
 from twistedkv.protocols.rpc import CallPeer, MethodTable
 from twistedkv.protocols.sockets.writebatch import WriteBatch
+
+
+class ProxyTests(SynchronousTestCase):
+    def test_only_what_others_may_need(self) -> None:
+        """An invitation gets a load balancer, but no loopback address, and nothing if a member is reached directly."""
+        for used, expected in {
+            "lb.example:443": ["https://lb.example:443"],
+            "https://127.0.0.1:2379 unixs://socket http://lb.example": [],
+            "https://10.0.0.9:2379 https://10.0.0.1:2379": [],
+        }.items():
+            endpoints = [Endpoint.parse(text, secure=True) for text in used.split()]
+            self.assertEqual(proxies_among(endpoints, ["https://10.0.0.1:2379"]), expected)
 
 
 class RotationTests(KeeperCase):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from twistedkv.cli.membership.joining import url_options
+from twistedkv.cli.membership.joining import port_options, url_options
 from twistedkv.config.load import KNOWN, load_config
 from twistedkv.config.sources import parse_flags
 from twistedkv.config.urls import parse_url
@@ -32,3 +32,12 @@ class URLOptionTests(SynchronousTestCase):
             self.assertEqual(config.initial_advertise_peer_urls, urls)
             self.assertEqual([each.port for each in config.listen_peer_urls], [each.port for each in urls])
             self.assertEqual(config.advertise_client_urls, (parse_url(client_url),))
+
+    def test_ports_at_another_address(self) -> None:
+        """A replacement keeps the ports of its predecessor at any address."""
+        for peer, client in ((2380, 2379), (7001, 4001), (2380, 4001)):
+            old = Member(peerURLs=[f"https://10.0.0.2:{peer}"], clientURLs=[f"https://10.0.0.2:{client}"])
+            options = port_options(parse_url(old.peerURLs[0]), [old])
+            config = load_config(parse_flags(KNOWN, ["--address=10.0.0.9", *options]), {})
+            self.assertEqual(config.initial_advertise_peer_urls, (parse_url(f"https://10.0.0.9:{peer}"),))
+            self.assertEqual(config.advertise_client_urls, (parse_url(f"https://10.0.0.9:{client}"),))
