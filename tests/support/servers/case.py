@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,7 @@ class ServerCase(SynchronousTestCase):
     directory: Path
     prefix = "twistedkv-"  # of the directory's name
     longest_s = 1800.0  # in the long tiers; see tests/support/timeouts.py
-    not_preset: Sequence[str] = ()  # features that these tests control; see tests/support/servers/production.py
+    not_preset: Collection[str] = ()  # features that these tests control; see tests/support/servers/production.py
 
     def setUp(self) -> None:
         """Create the directory, and start members from imported processes."""
