@@ -17,7 +17,8 @@ from prometheus_client.samples import Sample
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.client.transport.http import HTTPClient
-from twistedkv.errors import Code, KVError, NotServingError, RPCError
+from twistedkv.errors import Code, KVError, NoLeaderError, NotServingError, RPCError
+from twistedkv.pb import rpc_pb2 as pb
 
 STANDBY_WAITS: Final = "another process serves this member"  # the state of a standby that can take over
 
@@ -111,6 +112,36 @@ async def _probe_at(server: Channel, endpoint: Endpoint) -> MetricsResponse:
         raise RPCError(Code.UNAVAILABLE, f"cannot read the metrics: {endpoint} responds with status {response.status}")
     metrics = ScrapedMetrics(response.body.decode("utf-8", "replace"))
     return MetricsResponse(metrics, skew_s(response.date, sent, received), response.certificate)
+
+
+def leaderless_status(metrics: ScrapedMetrics) -> pb.StatusResponse | None:
+    """The status of a member without a leader, as far as its metrics have it; None for any other server.
+
+    Such a member cannot log a user in, and after a restart it refuses all calls. Its metrics need no user.
+    """
+    ids, versions = metrics.samples("etcd_server_id"), metrics.samples("etcd_server_version")
+    if metrics.get("etcd_server_has_leader", None) != 0 or not ids or not versions:
+        return None
+
+    def number(name: str) -> int:
+        return int(metrics.get(name, 0))
+
+    return pb.StatusResponse(
+        header=pb.ResponseHeader(
+            member_id=int(ids[0].labels["server_id"], 16),
+            revision=number("etcd_debugging_mvcc_current_revision"),
+            raft_term=number("twistedkv_raft_term"),
+        ),
+        version=versions[0].labels["server_version"],
+        dbSize=number("etcd_mvcc_db_total_size_in_bytes"),
+        dbSizeInUse=number("etcd_mvcc_db_total_size_in_use_in_bytes"),
+        dbSizeQuota=number("etcd_server_quota_backend_bytes"),
+        isLearner=bool(number("etcd_server_is_learner")),
+        raftTerm=number("twistedkv_raft_term"),
+        raftIndex=number("etcd_server_proposals_committed_total"),
+        raftAppliedIndex=number("etcd_server_proposals_applied_total"),
+        errors=[NoLeaderError.text],
+    )
 
 
 async def standby_state(server: Channel, error: KVError) -> str:

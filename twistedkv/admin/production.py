@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
 from twistedkv.admin.facts import RENEWAL_ENABLED, ClusterFacts, Finding, MemberFacts, Severity, count_votes, names_of
 from twistedkv.admin.probe import STANDBY_WAITS
+from twistedkv.admin.v2 import V2_ADVICE, V2_RISK
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 
 _COMPACTED_LATELY_S: Final = 86_400  # Kubernetes compacts every five minutes
@@ -43,6 +44,35 @@ def check_production(facts: ClusterFacts, *, has_users: bool | None) -> list[Fin
         text = f"backups, compaction, encryption and certificates were not checked on {unknown}, for lack of metrics"
         findings.append(Finding(Severity.WARNING, text, "Run this again when all members return them"))
     return findings
+
+
+def check_exposure(facts: ClusterFacts, *, has_users: bool | None, with_v2: Collection[Endpoint]) -> Iterator[Finding]:
+    """A problem for each way around certificates, users and quotas.
+
+    Args:
+        has_users: see :func:`check_production`.
+        with_v2: the endpoints that serve the v2 API.
+    """
+    if has_users is False and (names := _exposing(facts.members, "client")):
+        text = f"anyone on the network can read and change all keys at {names}, without a certificate or a user"
+        advice = "Restart each with https:// URLs and, for your own certificates, --trusted-ca-file"
+        yield Finding(Severity.PROBLEM, text, f"{advice}, or run `tkv auth enable`")
+    if names := _exposing(facts.members, "peer"):
+        text = f"anyone on the network can act as a member at the peer port of {names}, without a certificate"
+        advice = "Restart each with https:// peer URLs and, for your own certificates, --peer-trusted-ca-file"
+        yield Finding(Severity.PROBLEM, text, f"{advice}: see tkv help certificates")
+    if names := names_of(member for member in facts.members if any(url in with_v2 for url in member.endpoints)):
+        yield Finding(Severity.PROBLEM, f"the v2 API of {names} {V2_RISK}", V2_ADVICE)
+
+
+def _exposing(members: Iterable[MemberFacts], port: str) -> str:
+    """The names of the members at which other machines can connect to this port without a certificate."""
+    return names_of(
+        member
+        for member in members
+        for sample in member.metrics.samples("twistedkv_port_exposed")
+        if sample.value and sample.labels.get("port") == port
+    )
 
 
 def _backups(members: Sequence[MemberFacts]) -> Finding:

@@ -1,4 +1,4 @@
-"""What a standby answers to clients while another process serves its member, and a member under repair to probes.
+"""The answers of a process that does not serve: a standby, a member under repair, or one that waits for a quorum.
 
 Every call is refused at once, so that clients with both addresses use the other one. Load balancers see from
 ``/readyz``, ``/health`` or the gRPC health service that this process does not serve.
@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from twistedkv.api.http.endpoints import METRICS_TEXT, Query, version_answer
 from twistedkv.api.services.health import health_methods
-from twistedkv.errors import KVError, NotServingError
+from twistedkv.errors import KVError, NoLeaderError, NotServingError
 from twistedkv.gocompat.jsontext import go_string
 from twistedkv.pb import methods
 from twistedkv.pb.methods import Method
@@ -38,6 +38,31 @@ def refused_methods(error: KVError | None = None) -> MethodTable:
             *health_methods(is_serving=lambda: False, observe=None),
         ]
     )
+
+
+def leaderless_methods() -> MethodTable:
+    """Like :func:`refused_methods`, but the calls that clients repeat elsewhere after any outage get the real reason."""
+    others, with_reason = refused_methods(), refused_methods(NoLeaderError())
+    for method in (methods.AUTHENTICATE, methods.MEMBER_LIST, methods.RANGE, methods.STATUS):
+        others.by_path[method.path] = with_reason.by_path[method.path]
+    return others
+
+
+class LeaderlessEndpoints:
+    """Answers the HTTP requests to a member that has restarted, and finds no leader to catch up with.
+
+    Args:
+        exposition: returns the text of ``/metrics``.
+    """
+
+    def __init__(self, exposition: Callable[[], bytes]) -> None:
+        self._exposition = exposition
+
+    async def answer(self, method: str, path: str, query: Query) -> CompleteResponse:
+        """Answer one request."""
+        if path == "/metrics":
+            return CompleteResponse(200, METRICS_TEXT, self._exposition())
+        return _alive_but_not_serving(path, "RAFT NO LEADER")
 
 
 class StandbyEndpoints:

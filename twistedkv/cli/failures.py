@@ -75,7 +75,10 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
     if TooManyLearnersError.text in text:
         return "replicas count as learners; remove or promote one, or raise --max-learners on all members"
     if NotServingError.text in text:
-        return "this server is a standby; add the URL of the process that serves to --endpoints"
+        return (
+            "this server is a standby, or has restarted without a quorum; add the URL of a process that serves to "
+            "--endpoints, or run `tkv doctor`"
+        )
     if any(phrase in text for phrase in _TIMEOUT_TEXTS):
         return "run `tkv doctor` to find the cause, or increase --command-timeout"
     if "signed by an unknown authority" in text and "endpoints" in settings.given and not settings.profile:

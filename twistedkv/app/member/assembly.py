@@ -23,6 +23,8 @@ from twistedkv.app.data.service import StorageService
 from twistedkv.app.data.urls import record_storage, recorded_since_s
 from twistedkv.app.member.api import ClientPortsService
 from twistedkv.app.member.auditfile import AuditLogService
+from twistedkv.app.member.exposure import PortExposure
+from twistedkv.app.member.leaderless import LeaderlessService
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.probes import CHECK_INTERVAL_S, ProbesService
 from twistedkv.app.member.raft import LeadershipService, PeerPortService, RaftService
@@ -89,7 +91,7 @@ async def start_member(
     await assembly.open_storage(preloader, while_loading)
     assembly.build_member(on_failure)
     assembly.add_certificates()
-    await assembly.catch_up()
+    await assembly.catch_up(on_failure)
     await assembly.start_reconciler()
     assembly.include_metrics()
     await assembly.serve_clients()
@@ -218,7 +220,7 @@ class _Assembly:
             share=self._certificates.share_authority,
         )
 
-    async def catch_up(self) -> None:
+    async def catch_up(self, on_failure: Callable[[BaseException], None]) -> None:
         """Join the cluster, and catch up with its log."""
         tree, config, member, storage = self._tree, self._config, self._member, self._storage
         applier = member.state.applier
@@ -233,11 +235,14 @@ class _Assembly:
         tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
         tasks = BackgroundTasks(member)
         tree.add("tasks", tasks)
+        leaderless = LeaderlessService(member, self._ports, MemberMetrics(member, self._reconfiguration), on_failure)
+        tree.add("leaderless", leaderless)
         remember_replica(config, member.cluster.membership.members.get(member.cluster.member_id))
         address = PeerAddress(member, self._reconfiguration, self._peers.is_dialled)
         await tree.start_children()
         address.explain()
-        await tasks.become_ready()
+        with leaderless.watching():
+            await tasks.become_ready()
         await address.settle()
         remember_address(config)
         self._repair.caught_up(applier.store.revision)
@@ -269,6 +274,9 @@ class _Assembly:
         if trust is not None:
             tree.add("trust-backup", trust)
         verifier = self._add_backup_verifier() if config.backup_dir else None
+        exposure = PortExposure(config, member.state.applier.auth)
+        exposure.start()
+        self._metrics.include(exposure)
         clients = ClientPortsService(
             member,
             platform,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Final, TypeVar
 
 import click
@@ -18,7 +19,7 @@ from twistedkv.cli.session import run_connected
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.fanout import Answers, ask_all
-from twistedkv.errors import KVError, PermissionDeniedError, RPCError
+from twistedkv.errors import KVError, PermissionDeniedError, RPCError, UserEmptyError
 from twistedkv.gocompat.durations import duration_text
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
@@ -70,8 +71,11 @@ def endpoint_status() -> None:
     Prints endpoint, ID, version, storage version, database size, size in use, percentage not in use, quota, is leader,
     is learner, Raft term, Raft index, Raft applied index, errors, downgrade target version, and downgrade enabled. With
     -w table, only the most important columns are shown, so that the table fits the terminal.
+
+    A member without a leader cannot log a user in, and after a restart it refuses all calls. Its status is then taken
+    from its metrics.
     """
-    answers, error = _ask_selected("status", get_status)
+    answers, error = _ask_selected("status", _status)
     rows = [_status_row(*answer) for answer in answers]
     show(
         None,
@@ -126,6 +130,20 @@ def _ask_selected(
     answers, errors = run_connected(ask_selected)
     print_errors(wanted, errors)
     return [(endpoint.text, answer) for endpoint, answer in answers], errors[-1][1] if errors else None
+
+
+async def _status(server: Channel) -> pb.StatusResponse:
+    try:
+        return await get_status(server)
+    except KVError as error:
+        from twistedkv.admin.probe import leaderless_status, probe  # slow to import
+        from twistedkv.cli.diagnosis.health import may_health_explain
+
+        if may_health_explain(error) or error.text == UserEmptyError.text:
+            with suppress(KVError):
+                if status := leaderless_status((await probe(server)).metrics):
+                    return status
+        raise
 
 
 async def _check_health(server: Channel) -> tuple[str, str]:

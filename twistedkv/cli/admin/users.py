@@ -43,6 +43,9 @@ async def enable(channel: Channel) -> None:
       tkv user add root
       tkv auth enable
     """
+    from twistedkv.admin.v2 import v2_warning  # slow to import
+
+    warning = await v2_warning(channel)  # now, because the list of members needs a user afterwards
     try:
         await channel.unary(methods.AUTH_ENABLE, pb.AuthEnableRequest())
     except RootRoleNotGrantedError:
@@ -50,6 +53,8 @@ async def enable(channel: Channel) -> None:
         await channel.unary(methods.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
         await channel.unary(methods.AUTH_ENABLE, pb.AuthEnableRequest())
     click.echo("Authentication Enabled")
+    if warning:
+        click.echo(warning, err=True)
 
 
 @auth.command(example="auth disable --user root")

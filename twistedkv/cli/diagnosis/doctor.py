@@ -16,7 +16,8 @@ import click
 from twistedkv.admin.backupverification import VERIFY_WAIT_S, verify_backups
 from twistedkv.admin.facts import Finding, Severity, collect_facts
 from twistedkv.admin.hashes import compare_data
-from twistedkv.admin.production import check_production
+from twistedkv.admin.production import check_exposure, check_production
+from twistedkv.admin.v2 import serving_v2
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.diagnosis.health import diagnose_with_health, may_health_explain, survey
 from twistedkv.cli.options import cluster_options
@@ -58,8 +59,9 @@ async def doctor(channel: Channel, production: bool = False) -> int:
     result and age.
 
     With --production, it is also a problem if one of these is missing: automatic backups, compaction, users,
-    encryption, a third member or a standby, and certificate renewal. A new test restore is always run, and doctor waits
-    up to an hour for it to finish.
+    encryption, a third member or a standby, and certificate renewal. So is the v2 API, and a port that other machines
+    can use without a certificate or a user. A new test restore is always run, and doctor waits up to an hour for it to
+    finish.
     """
     findings = await diagnose(channel, production=production)
     show(None, _finding_lines(findings), [finding.fields for finding in findings])
@@ -95,7 +97,10 @@ async def _check_all(channel: Channel, production: bool) -> list[Finding]:
     findings = [*await diagnose_with_health(channel, facts), *await compare_data(channel, facts.members)]
     findings += await verify_backups(channel, facts.members, wait_s=0 if production else VERIFY_WAIT_S)
     if production:
-        findings += check_production(facts, has_users=await _has_users(channel))
+        has_users = await _has_users(channel)
+        with_v2 = await serving_v2(channel, (url for member in facts.members for url in member.endpoints))
+        findings += check_production(facts, has_users=has_users)
+        findings += check_exposure(facts, has_users=has_users, with_v2=with_v2)
     return findings
 
 

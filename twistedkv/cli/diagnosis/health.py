@@ -70,7 +70,10 @@ def health_finding(name: str, reason: str) -> Finding:
         )
     elif kind == "RAFT NO LEADER":
         text = f"{name} runs, but has no leader, so logins, writes and linearizable reads through it fail"
-        advice = "Make sure that a majority of the members run, and can reach each other at their peer URLs"
+        advice = (
+            "Make sure that a majority of the members run, and can reach each other at their peer URLs. If most are "
+            "lost for good, see tkv help clustering quorum"
+        )
     elif kind == "NO COMMITS":
         text = f"{name} runs, but too few members can store changes, so logins and writes fail"
         advice = "Check the disks and the databases of the other members"

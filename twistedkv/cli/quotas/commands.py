@@ -144,23 +144,27 @@ def set_(arguments: Sequence[str], users: Sequence[str], every_user: bool, warn:
         raise _usage_error("the prefix is empty", "the members' option --quota-backend-bytes limits all keys together")
     request = _change_of(subject, amounts, warn)
 
-    async def change(channel: Channel) -> tuple[QuotaSubject | None, list[str]]:
+    async def change(channel: Channel) -> tuple[QuotaSubject | None, list[str], str]:
+        from twistedkv.admin.v2 import v2_warning  # slow to import
+
         response = await set_quota(channel, request)
         changed = _changed(response)
         if changed is None:
-            return None, []
+            return None, [], ""
         notes = [*response.notes, *_limit_notes(changed)]
         if changed.kind is QuotaKind.PREFIX:
             notes += await _prefix_notes(channel, changed)
-        return changed, notes
+        return changed, notes, await v2_warning(channel)
 
     with _explained(subject):
-        changed, notes = run_connected(change)
+        changed, notes, warning = run_connected(change)
     if changed is None:
         _show_removal(subject, notes)
     else:
         show(None, [_sentence(changed)], {"quota": subject_value(changed), "notes": notes})
         show_notes(notes)
+    if warning:
+        click.echo(warning, err=True)
 
 
 @quota.command(example="quota remove tenants/a/")

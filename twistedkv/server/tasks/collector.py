@@ -51,6 +51,7 @@ class MemberMetrics(Collector):
             ("twistedkv_storage_accepts_changes", "0 while the WAL or the database cannot be written.", writable),
             ("twistedkv_storage_several_primaries", "1 while several database servers are writable.", is_split),
             ("twistedkv_stuck_seconds", "Time this member has been stuck; 0 if it is not.", watchdog.stuck_s),
+            ("twistedkv_raft_term", "Current Raft term.", wal.node.term),
             ("twistedkv_raft_log_bytes", "Size of the Raft log in memory.", wal.node.log.size_bytes),
             ("twistedkv_raft_backlog_bytes", "Size of the entries that are not applied yet.", wal.node.backlog_bytes),
             ("twistedkv_database_backlog_bytes", "Size of the changes not in the database.", database.backlog_bytes),

@@ -1,0 +1,74 @@
+"""Reports the ports that other machines can use without a certificate: in the log, and as a metric for ``doctor``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from prometheus_client.metrics_core import Metric
+from prometheus_client.registry import Collector
+from twisted.logger import Logger
+
+from twistedkv.app.pki.files.options import tls_for_clients, tls_for_peers
+from twistedkv.config.addresses import is_local
+from twistedkv.config.options import Config
+from twistedkv.config.urls import MemberURL
+from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.state.auth.store import AuthStore
+
+_log = Logger()
+
+
+class PortExposure(Collector):
+    """Warns if anybody on the network can change data.
+
+    Args:
+        config: the options, with all certificate files set.
+    """
+
+    def __init__(self, config: Config, auth: AuthStore) -> None:
+        self._auth = auth
+        self._has_v2 = config.enable_v2
+        self._client_urls = _exposed(config.all_client_urls, tls_for_clients(config))
+        self._peer_urls = _exposed(config.listen_peer_urls, tls_for_peers(config))
+        self._had_users: bool | None = None
+
+    def start(self) -> None:
+        """Warn now, and whenever authentication is enabled or disabled. The member must have caught up with the log."""
+        if secure := [url for url in self._peer_urls if url.secure]:  # the others have the warning about plaintext
+            _log.warn(
+                "anyone who can reach {urls} can act as a member, without a certificate; set --peer-trusted-ca-file",
+                urls=", ".join(map(str, secure)),
+            )
+        if self._client_urls:
+            self._auth.on_changed.append(self._check_clients)
+            self._check_clients()
+
+    def collect(self) -> Iterator[Metric]:
+        """One sample for the client URLs, and one for the peer URLs."""
+        text = "1 if other machines can connect to this port without a certificate."
+        metric = Metric("twistedkv_port_exposed", text, "gauge")
+        for port, urls in (("client", self._client_urls), ("peer", self._peer_urls)):
+            metric.add_sample(metric.name, {"port": port}, bool(urls))
+        yield metric
+
+    def _check_clients(self) -> None:
+        if self._auth.enabled == self._had_users:
+            return
+        self._had_users = self._auth.enabled
+        urls = ", ".join(map(str, self._client_urls))
+        if not self._auth.enabled:
+            _log.warn(
+                "anyone who can reach {urls} can read and change all keys, without a certificate or a user; use "
+                "https:// with --trusted-ca-file, or run `tkv auth enable`",
+                urls=urls,
+            )
+        elif self._has_v2:
+            _log.warn(
+                "anyone who can reach {urls} can use the v2 API, which ignores the users of `tkv auth enable`; unless "
+                "you have given it users of its own, set --enable-v2=false",
+                urls=urls,
+            )
+
+
+def _exposed(urls: Iterable[MemberURL], tls: TLSConfig) -> list[MemberURL]:
+    return [url for url in urls if not is_local(url) and not (url.secure and tls.requires_client_certificate)]

@@ -1,0 +1,78 @@
+"""Opens the ports of a member that has restarted without a quorum, so that nobody takes it for dead.
+
+Its data may be stale, so it refuses all calls, as a standby does. Its metrics have the Raft index, by which an operator
+chooses the survivor to rebuild the cluster from.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from prometheus_client.registry import Collector
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.error import CannotListenError
+from twisted.logger import Logger
+
+from twistedkv.api.http.site import HTTPSite
+from twistedkv.api.rest.origins import AllowedOrigins
+from twistedkv.api.rest.site import NoHandlers, RestSite
+from twistedkv.api.standby import LeaderlessEndpoints, leaderless_methods
+from twistedkv.app.member.ports import ClientPorts
+from twistedkv.errors import NoLeaderError
+from twistedkv.scheduling.periodic import PeriodicCall
+from twistedkv.server.member import Member
+
+PATIENCE: Final = 5  # election timeouts; after an ordinary restart, the member has found a leader by then
+
+_log = Logger()
+
+
+class LeaderlessService(Service):
+    """Opens the ports early if the member finds no leader. Once it has caught up, its own endpoints take over.
+
+    Args:
+        member_metrics: are not among the member's metrics yet.
+        on_failure: called if a port cannot be opened, which would also end the start later.
+    """
+
+    def __init__(
+        self, member: Member, ports: ClientPorts, member_metrics: Collector, on_failure: Callable[[BaseException], None]
+    ) -> None:
+        self._member = member
+        self._ports = ports
+        self._member_metrics = member_metrics
+        self._on_failure = on_failure
+        self._has_opened = False
+
+    def watching(self) -> PeriodicCall:
+        """A context manager for the time in which the member catches up."""
+        member = self._member
+        return PeriodicCall(member.reactor, PATIENCE * member.config.election_timeout_ms / 1000, self._check)
+
+    def stopService(self) -> Deferred[Any] | None:
+        """Close the ports, if this service has opened them."""
+        super().stopService()
+        return self._ports.stop() if self._has_opened else None
+
+    def _check(self) -> None:
+        member, ports = self._member, self._ports
+        me = member.cluster.membership.members.get(member.cluster.member_id)
+        if self._has_opened or member.leader or me is None or not me.client_urls:  # a new member has no data to offer
+            return
+        self._has_opened = True
+        config, metrics, methods = member.config, member.metrics, leaderless_methods()
+        endpoints = LeaderlessEndpoints(lambda: metrics.exposition(self._member_metrics.collect()))
+        rest = RestSite(AllowedOrigins(config.cors), NoHandlers(NoLeaderError())) if config.enable_http_api else None
+        site = HTTPSite(endpoints, ports.wall_s, ports.gateway(methods, metrics), rest=rest)
+        try:
+            ports.serve(methods, site, site, metrics)
+        except CannotListenError as error:
+            self._on_failure(error)
+            return
+        _log.warn(
+            "refusing clients until there is a quorum; this member's Raft index is {index}. If most members are lost "
+            "for good, see `tkv help clustering quorum`",
+            index=member.wal.node.commit,
+        )
