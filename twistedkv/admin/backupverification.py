@@ -73,14 +73,14 @@ def verification_findings(member: MemberFacts, response: RehearseResponse) -> It
     if response.HasField("last"):
         yield _last_result(member, response, backup)
     if response.is_running:
-        text = f"{member.name} is still testing whether {backup} can be restored"
+        text = f"{member.label} is still testing whether {backup} can be restored"
         yield Finding(
             Severity.WARNING, text, "Run this again later for the result. `tkv doctor --production` waits for it"
         )
 
 
 def _last_result(member: MemberFacts, response: RehearseResponse, backup: str) -> Finding:
-    name, last = member.name, response.last
+    name, last = member.label, response.last
     when = f" {age_text(response.age_seconds)} ago" if response.age_seconds else ""
     again = ". doctor --production tests it again" if when else ""
     if last.outcome == Rehearsal.FAILED:
@@ -111,4 +111,4 @@ def _refused(member: MemberFacts, error: KVError) -> Finding:
         reason, advice = NO_DIAGNOSIS, "Upgrade the member"
     elif error.code is Code.PERMISSION_DENIED or error.text == UserEmptyError.text:
         advice = "Run this as a user with the role root"
-    return Finding(Severity.WARNING, f"no restore was tested on {member.name}: {reason}", f"{advice}, or {_VERIFY}")
+    return Finding(Severity.WARNING, f"no restore was tested on {member.label}: {reason}", f"{advice}, or {_VERIFY}")

@@ -12,7 +12,16 @@ from typing import Final
 
 from twistedkv.admin.ages import age_text
 from twistedkv.admin.encryption import check_keys
-from twistedkv.admin.facts import CERTIFICATE_ENDS, ClusterFacts, Finding, MemberFacts, Severity, count_votes, names_of
+from twistedkv.admin.facts import (
+    CERTIFICATE_ENDS,
+    ClusterFacts,
+    Finding,
+    MemberFacts,
+    Severity,
+    count_votes,
+    label_of,
+    names_of,
+)
 from twistedkv.admin.links import as_peers_see, check_links
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.stuck import check_stuck
@@ -64,13 +73,13 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
             continue  # the cluster does not depend on it; see _check_learners
         if member.is_up and member.status is None:
             advice = "Check the permissions of the user, and the member's log"
-            yield Finding(Severity.PROBLEM, f"{member.name} does not return its status: {member.error}", advice)
+            yield Finding(Severity.PROBLEM, f"{member.label} does not return its status: {member.error}", advice)
         elif not member.is_up and not facts.standbys.keys().isdisjoint(member.endpoints):
             advice = "Add the URL of the process that serves to --endpoints, and to --advertise-client-urls"
-            yield Finding(Severity.PROBLEM, f"only a standby of {member.name} responds", advice)
+            yield Finding(Severity.PROBLEM, f"only a standby of {member.label} responds", advice)
         elif not member.is_up and not waits_for_v2(member.member_id, statuses):
             advice = as_peers_see(member, facts) + _advice_to_start(member, can_change_members=up >= quorum)
-            yield Finding(Severity.PROBLEM, f"{member.name} does not respond: {member.error}", advice)
+            yield Finding(Severity.PROBLEM, f"{member.label} does not respond: {member.error}", advice)
     if up < quorum:
         text = f"no quorum: only {up} of {voters} voting members respond, so writes are impossible"
         advice = (
@@ -99,10 +108,10 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
 def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
     has_leader = any(status.leader for _, status in _with_status(facts))
     for member in facts.members:
-        name, remove = member.name.removesuffix(REPLICA_SUFFIX), f"`tkv member remove {member.member_id:x}`"
+        name, remove = label_of(member.name.removesuffix(REPLICA_SUFFIX)), f"`tkv member remove {member.member_id:x}`"
         if member.is_plain_learner and member.is_up:
             yield Finding(Severity.OK, f"{name} is a learner, which serves no writes or watches until it is promoted")
-        elif not member.is_learner and name != member.name:
+        elif not member.is_learner and member.name.endswith(REPLICA_SUFFIX):
             advice = f"Run {remove} and add it again with --replica, or restart it without --replica"
             yield Finding(
                 Severity.WARNING, f"the replica {name} has been promoted, so the quorum depends on it", advice
@@ -163,7 +172,7 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
     views = [(member, status.leader) for member, status in _with_status(facts) if not member.is_replica]
     # A member that is stuck may not have heard of its successor.
     leaders = {leader for member, leader in views if not member.is_stuck} or {leader for _, leader in views}
-    names = {member.member_id: member.name for member in facts.members}
+    names = {member.member_id: member.label for member in facts.members}
     _, up, quorum = count_votes(facts.members)
     if up < quorum:
         return  # reported already, and the reason why there is no leader
@@ -188,7 +197,7 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
         started_s = member.metrics.get("process_start_time_seconds", 0)
         hours = max(1.0, (facts.now.timestamp() - started_s) / _HOUR_S)
         if changes >= _MIN_LEADER_CHANGES and changes / hours >= 1:
-            text = f"{member.name} has seen {changes:.0f} leader changes in {hours:.0f} h"
+            text = f"{member.label} has seen {changes:.0f} leader changes in {hours:.0f} h"
             advice = (
                 "Unless members were restarted or the leadership was moved, check for slow disks or networks, or "
                 "increase --heartbeat-interval and --election-timeout"
@@ -197,13 +206,13 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
-    releases = {member.name: member.release for member, _ in _with_status(facts)}
+    releases = {member.label: member.release for member, _ in _with_status(facts)}
     listed = ", ".join(f"{name} {release}" for name, release in releases.items())
     targets = {status.downgradeInfo.targetVersion for _, status in _with_status(facts) if status.downgradeInfo.enabled}
     if targets:
         target = min(targets)
         advice = "Install that version on one member at a time, or run `tkv downgrade cancel`"
-        newer = [member.name for member, status in _with_status(facts) if status.storageVersion not in ("", target)]
+        newer = [member.label for member, status in _with_status(facts) if status.storageVersion not in ("", target)]
         if newer:  # the older etcd would refuse to start
             advice = f"Do not install it yet. Start all members, and wait for the storage version of {', '.join(newer)}"
         yield Finding(Severity.WARNING, f"the cluster is being downgraded to {target}: {listed}", advice)
@@ -235,13 +244,13 @@ def _check_v2(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
-    names = {member.member_id: member.name for member in facts.members}
+    names = {member.member_id: member.label for member in facts.members}
     for alarm in facts.alarms or ():
         name = names.get(alarm.memberID, f"{alarm.memberID:x}")
         if alarm.alarm == pb.NOSPACE:
             text = f"{name} has exceeded its quota, so the cluster rejects writes"
             advice = (
-                f"Run `tkv compaction {_revision(facts)}`, `tkv defrag --cluster` and `tkv alarm disarm`. If that is "
+                f"Run `tkv compaction {facts.revision}`, `tkv defrag --cluster` and `tkv alarm disarm`. If that is "
                 "not enough, first delete keys, or increase --quota-backend-bytes"
             )
             yield Finding(Severity.PROBLEM, text, advice)
@@ -250,11 +259,6 @@ def _check_alarms(facts: ClusterFacts) -> Iterator[Finding]:
             yield Finding(Severity.PROBLEM, text, f"Stop it, and run `tkv member replace {alarm.memberID:x}`")
     if facts.alarms is not None and not facts.alarms:
         yield Finding(Severity.OK, "no alarms")
-
-
-def _revision(facts: ClusterFacts) -> int:
-    """The newest revision, for ``compaction``."""
-    return max((status.header.revision for _, status in _with_status(facts)), default=0)
 
 
 def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
@@ -267,14 +271,14 @@ def _check_space(facts: ClusterFacts) -> Iterator[Finding]:
         if quota > 0:
             measured.append(member)
         if share >= _FULL:
-            text = f"{member.name} uses {share:.0%} of its quota of {size_text(int(quota))}"
+            text = f"{member.label} uses {share:.0%} of its quota of {size_text(int(quota))}"
             advice = (
-                f"Run `tkv compaction {_revision(facts)}` and `tkv defrag --cluster`, or increase --quota-backend-bytes"
+                f"Run `tkv compaction {facts.revision}` and `tkv defrag --cluster`, or increase --quota-backend-bytes"
             )
             yield Finding(Severity.WARNING, text, advice)
         wasted = status.dbSize - status.dbSizeInUse
         if wasted > _WASTED_BYTES and wasted > _WASTED * status.dbSize:
-            text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {member.name} are unused"
+            text = f"{size_text(wasted)} of the {size_text(status.dbSize)} in the database of {member.label} are unused"
             yield Finding(Severity.WARNING, text, "Run `tkv defrag --cluster`")
     if measured and highest < _FULL:
         yield Finding(Severity.OK, f"at most {highest:.0%} of the database's quota is used{_only_on(measured, facts)}")
@@ -289,7 +293,7 @@ def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
     for note in report.notes:
         yield Finding(Severity.WARNING, note.removesuffix("."), "See tkv help limits quotas")
     for name, why in report.unanswered.items():
-        text = f"the use of quotas at {name} is unknown: {why}"
+        text = f"the use of quotas at {label_of(name)} is unknown: {why}"
         yield Finding(Severity.WARNING, text, "Run this again, or check that member's log")
     meters = [
         (subject, meter)
@@ -300,7 +304,7 @@ def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
     high = sorted((pair for pair in meters if pair[1].is_high), key=lambda pair: -pair[1].share)
     for subject, meter in high[:_MAX_QUOTA_WARNINGS]:
         amounts = f"{meter.amount_text(meter.used)} of {meter.amount_text(meter.limit or 0)}"
-        where = f" at {meter.member}" if meter.member else ""
+        where = f" at {label_of(meter.member)}" if meter.member else ""
         text = f"{subject.text} has used {meter.percent}% of its limit of {meter.label}{where}: {amounts}"
         remedy = "Delete keys" if subject.kind is QuotaKind.PREFIX else "Check that user's clients"
         advice = f"{remedy}, or raise the limit with `tkv quota set`"
@@ -327,7 +331,7 @@ def _check_clocks(facts: ClusterFacts) -> Iterator[Finding]:
         if abs(skew_s) >= _MIN_SKEW_S:
             is_skewed = True
             side = "ahead of" if skew_s > 0 else "behind"
-            text = f"the clock of {member.name} is {abs(skew_s):.0f} s {side} the clock of this machine"
+            text = f"the clock of {member.label} is {abs(skew_s):.0f} s {side} the clock of this machine"
             yield Finding(Severity.WARNING, text, "Synchronize both with NTP, for example with chrony")
     if measured and not is_skewed:
         yield Finding(Severity.OK, f"the clocks are synchronized{_only_on(measured, facts)}")
@@ -358,7 +362,7 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
         exception = f", except perhaps some of {unseen}, which could not be read" if unseen else ""
         yield Finding(Severity.OK, f"all certificates are valid until {soonest:%Y-%m-%d}{exception}")
     plain = [
-        member.name
+        member.label
         for member, _ in _with_status(facts)
         if any(not url.secure and url.host not in LOOPBACK_HOSTS for url in member.endpoints)
     ]
@@ -380,7 +384,7 @@ def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
                 "With --listen-client-http-urls, a member returns its metrics only there. They are found if "
                 "--advertise-client-urls has one of these URLs, too"
             )
-            text = f"the load and disk latency of {member.name} are unknown: {member.probe_error}"
+            text = f"the load and disk latency of {member.label} are unknown: {member.probe_error}"
             yield Finding(Severity.WARNING, text, advice)
     is_slow = False
     for operation, name, limit_s in (
@@ -390,7 +394,7 @@ def _check_disks(facts: ClusterFacts) -> Iterator[Finding]:
         measured = [
             member for member, _ in _with_status(facts) if member.metrics.get(f"{name}_count", 0) >= _MIN_WRITES
         ]
-        took_s = {member.name: member.metrics.quantile_s(name, 0.99) or 0.0 for member in measured}
+        took_s = {member.label: member.metrics.quantile_s(name, 0.99) or 0.0 for member in measured}
         slow = [f"{member} up to {p99_s * 1000:.0f} ms" for member, p99_s in took_s.items() if p99_s > limit_s]
         if slow:
             is_slow = True
@@ -408,19 +412,19 @@ def _check_load(facts: ClusterFacts) -> Iterator[Finding]:
         lag = newest - status.raftAppliedIndex
         if lag > _MAX_LAG:
             advice = "It may still be catching up. Otherwise, check its disk, CPU and network"
-            yield Finding(Severity.WARNING, f"{member.name} is {lag:,} entries behind", advice)
+            yield Finding(Severity.WARNING, f"{member.label} is {lag:,} entries behind", advice)
         files, limit = member.metrics.get("process_open_fds", 0), member.metrics.get("process_max_fds", 0)
         if limit and files > _FULL * limit:
-            text = f"{member.name} has {files:.0f} open files and connections; the limit is {limit:.0f}"
+            text = f"{member.label} has {files:.0f} open files and connections; the limit is {limit:.0f}"
             yield Finding(Severity.WARNING, text, "Increase the limit (LimitNOFILE in systemd), or close clients")
 
 
 def _check_primaries(facts: ClusterFacts) -> Iterator[Finding]:
     for member in facts.members:
         if member.metrics.get("twistedkv_storage_several_primaries", 0):
-            text = f"several database servers of {member.name} are writable, so it cannot restart or fail over"
+            text = f"several database servers of {member.label} are writable, so it cannot restart or fail over"
             advice = (
-                f"The log of {member.name} names them, and the one that it uses. Stop the others, or make them "
+                f"The log of {member.label} names them, and the one that it uses. Stop the others, or make them "
                 "read-only: see tkv help reference/databases several servers"
             )
             yield Finding(Severity.PROBLEM, text, advice)
@@ -430,8 +434,8 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
     ages_s: list[float] = []
     for member in facts.members:
         if (waiting_s := member.metrics.get("twistedkv_backup_changes_waiting_seconds", 0)) > _MAX_CHANGES_WAIT_S:
-            text = f"the changes of {member.name} have not reached the backups for {age_text(waiting_s)}"
-            yield Finding(Severity.WARNING, text, f"The log of {member.name} says why")
+            text = f"the changes of {member.label} have not reached the backups for {age_text(waiting_s)}"
+            yield Finding(Severity.WARNING, text, f"The log of {member.label} says why")
         every_s = member.metrics.get("twistedkv_backup_interval_seconds", 0)
         if not every_s:
             continue
@@ -440,8 +444,8 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
         age_s = now_s - (newest_s or member.metrics.get("process_start_time_seconds", now_s))  # macOS lacks that metric
         if age_s > _MAX_BACKUP_INTERVALS * every_s:
             found = f"is {age_text(age_s)} old" if newest_s else "does not exist"
-            text = f"the newest automatic backup of {member.name} {found}; --backup-every is {age_text(every_s)}"
-            yield Finding(Severity.WARNING, text, f"The log of {member.name} says why")
+            text = f"the newest automatic backup of {member.label} {found}; --backup-every is {age_text(every_s)}"
+            yield Finding(Severity.WARNING, text, f"The log of {member.label} says why")
         elif newest_s:
             ages_s.append(age_s)
     if ages_s:

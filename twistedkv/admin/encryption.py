@@ -23,7 +23,7 @@ def check_keys(facts: ClusterFacts) -> Iterator[Finding]:
         return  # doctor --production reports that
     if plain:
         text = f"there is an encryption key on {names_of(encrypted)}, but none on {names_of(plain)}"
-        advice = f"Copy the key of {encrypted[0].name} there, and restart with --encryption-key-file. Make no new key"
+        advice = f"Copy the key of {encrypted[0].label} there, and restart with --encryption-key-file. Make no new key"
         yield Finding(Severity.PROBLEM, text, advice)
     unknown = [member for member in asked if member.inspection is None and _is_encrypted(member) is not False]
     if unknown:

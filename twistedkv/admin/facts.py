@@ -93,6 +93,11 @@ class MemberFacts:
     inspection_error: str = ""
 
     @property
+    def label(self) -> str:
+        """The member's name as it appears in a sentence."""
+        return label_of(self.name)
+
+    @property
     def is_replica(self) -> bool:
         """Whether the member is a learner that serves all requests."""
         return is_replica(self.name, self.is_learner)
@@ -161,10 +166,20 @@ class ClusterFacts:
     quotas_error: str = ""  # why they are unknown
     clients: Mapping[str, datetime] = field(default_factory=dict)  # expiry times of their certificates, by description
 
+    @property
+    def revision(self) -> int:
+        """The newest revision, for ``compaction``."""
+        return max((member.status.header.revision for member in self.members if member.status is not None), default=0)
+
+
+def label_of(name: str) -> str:
+    """A member's name for a sentence. It is quoted if it could be read as a word, such as "a" or "default"."""
+    return f'"{name}"' if name.isalpha() else name
+
 
 def names_of(members: Iterable[MemberFacts]) -> str:
     """The members' names with commas between them, each only once."""
-    return ", ".join({member.member_id: member.name for member in members}.values())
+    return ", ".join({member.member_id: member.label for member in members}.values())
 
 
 def count_votes(members: Sequence[MemberFacts]) -> tuple[int, int, int]:
@@ -228,7 +243,7 @@ async def _client_expiry_times(channel: Channel, facts: ClusterFacts, timeout_s:
     ends_s: dict[str, float] = {}
     for member in facts.members:
         for sample in member.metrics.samples(CLIENT_CERTIFICATE_ENDS):
-            ends_s[f"the client {sample.labels.get('client')}, which is connected to {member.name},"] = sample.value
+            ends_s[f"the client {sample.labels.get('client')}, which is connected to {member.label},"] = sample.value
     connected = set(ends_s.values())
     working = _working_members(facts)
     if working and any(member.metrics.get(RENEWAL_ENABLED, 0) for member in facts.members):
@@ -329,7 +344,7 @@ def _member_facts(
 
 def _expiry_times(members: Sequence[MemberFacts], tls: TLSConfig) -> dict[str, datetime]:
     ends = {
-        f"the certificate of {member.name}": x509.load_der_x509_certificate(probe.certificate).not_valid_after_utc
+        f"the certificate of {member.label}": x509.load_der_x509_certificate(probe.certificate).not_valid_after_utc
         for member in members
         if (probe := member.probe) is not None and probe.certificate is not None
     }
@@ -337,8 +352,8 @@ def _expiry_times(members: Sequence[MemberFacts], tls: TLSConfig) -> dict[str, d
         for sample in member.metrics.samples(CERTIFICATE_ENDS):
             with suppress(ValueError, OverflowError, OSError):  # not a time
                 end = datetime.fromtimestamp(sample.value, UTC)
-                if end != ends.get(f"the certificate of {member.name}"):
-                    ends[f"{sample.labels.get('file', 'a certificate')} on {member.name}"] = end
+                if end != ends.get(f"the certificate of {member.label}"):
+                    ends[f"{sample.labels.get('file', 'a certificate')} on {member.label}"] = end
     for file in filter(None, (tls.cert_file, tls.trusted_ca_file)):
         for certificate in x509.load_pem_x509_certificates(Path(file).read_bytes()):
             ends[file] = min(certificate.not_valid_after_utc, ends.get(file, certificate.not_valid_after_utc))

@@ -61,7 +61,7 @@ async def compare_data(channel: Channel, members: Sequence[MemberFacts]) -> list
         found = await _ask_round(channel, asked, is_first=attempt == 0)
         if found.is_comparable and not found.errors:
             break
-    return list(check_hashes(found, {member.member_id: member.name for member in members}))
+    return list(check_hashes(found, {member.member_id: member.label for member in members}))
 
 
 def _has_hash(member: MemberFacts) -> bool:

@@ -72,7 +72,7 @@ def as_peers_see(silent: MemberFacts, facts: ClusterFacts) -> str:
         return f"Its peer port responds to {reaching}, so check its log and its client URL first. "
     for direction in directions:
         for link in direction.tests:
-            return f"{direction.source.name} cannot reach it at {link.url} either: {link.error}. "
+            return f"{direction.source.label} cannot reach it at {link.url} either: {link.error}. "
     return ""
 
 
@@ -85,7 +85,7 @@ def _failures(tested: Sequence[_Direction]) -> Iterator[Finding]:
     for failure, directions in failed.items():
         target = directions[0].target
         sources = names_of(direction.source for direction in directions)
-        text = f"{sources} cannot reach {target.name} at its peer URL {failure.url}: {failure.error}"
+        text = f"{sources} cannot reach {target.label} at its peer URL {failure.url}: {failure.error}"
         if all(direction.works for direction in directions):
             text += "; another of its peer URLs works"
         elif all(_Direction(target, direction.source).works for direction in directions):
@@ -99,18 +99,18 @@ def _advice(target: MemberFacts, url: str) -> str:
     own = target.inspection.peer_urls if target.inspection is not None else ()
     if own and url not in own:
         urls = ",".join(own)
-        return f"The options of {target.name} name {urls} instead. If that is its address, run `{update}{urls}`"
+        return f"The options of {target.label} name {urls} instead. If that is its address, run `{update}{urls}`"
     return (
-        f"Check --listen-peer-urls of {target.name}, the firewalls, the peer certificates and the logs of both sides. "
-        f"If {target.name} has moved, run `{update}URL`"
+        f"Check --listen-peer-urls of {target.label}, the firewalls, the peer certificates and the logs of both sides. "
+        f"If {target.label} has moved, run `{update}URL`"
     )
 
 
 def _not_tested(untested: Sequence[_Direction]) -> Iterator[Finding]:
     for direction in untested:
         if direction.is_connected is False:
-            text = f"{direction.source.name} is not connected to {direction.target.name}, according to its metrics"
-            yield Finding(Severity.WARNING, text, f"The log of {direction.source.name} says why")
+            text = f"{direction.source.label} is not connected to {direction.target.label}, according to its metrics"
+            yield Finding(Severity.WARNING, text, f"The log of {direction.source.label} says why")
     by_reason: dict[str, list[_Direction]] = defaultdict(list)
     for direction in untested:
         by_reason[direction.source.inspection_error or "it does not know all members yet"].append(direction)

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from typing import Final
 
 from twistedkv.admin.facts import ClusterFacts, Finding, MemberFacts, Severity, count_votes
 from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG_FAILS
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.storage.backend import BACKLOG_BYTES, BACKLOG_ROWS
 
+# In the errors of the system, SQLite, PostgreSQL and MySQL.
+_DISK_FULL: Final = re.compile(r"no space left|disk (is )?full|table .* is full|disk quota exceeded", re.IGNORECASE)
+
 
 def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
     """Report stuck members, once each, because a member's log and database are usually on the same disk or server."""
     for member in facts.members:
-        finding = _reported_by(member)
+        finding = _reported_by(member, facts.revision)
         if finding is not None:
             yield finding
     voters, up, quorum = count_votes(facts.members)
-    stuck = [member.name for member in facts.members if member.is_stuck and not member.is_learner]
+    stuck = [member.label for member in facts.members if member.is_stuck and not member.is_learner]
     if up - len(stuck) < quorum <= up and voters > 1:
         text = f"{up - len(stuck)} of {voters} voting members can write and apply changes, but {quorum} are needed"
         advice = f"Repair {' or '.join(stuck)}. Until then, writes fail, at the latest when their buffers are full"
@@ -30,11 +35,11 @@ def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
                 "all members have it, begin with the leader"
             )
             level = Severity.WARNING if member.is_replica else Severity.PROBLEM
-            yield Finding(level, f"{member.name} responds, but a write through it fails: {member.write_error}", advice)
+            yield Finding(level, f"{member.label} responds, but a write through it fails: {member.write_error}", advice)
 
 
-def _reported_by(member: MemberFacts) -> Finding | None:
-    name = member.name
+def _reported_by(member: MemberFacts, revision: int) -> Finding | None:
+    name = member.label
     database = member.reason_for(DATABASE_FAILS)
     log = member.reason_for(LOG_FAILS)
     applying = member.reason_for(APPLY_WAITS)
@@ -46,21 +51,31 @@ def _reported_by(member: MemberFacts) -> Finding | None:
             Severity.PROBLEM, text, f"If this remains, check its database, which is busy or fails: {database}"
         )
     if database:
-        advice = (
-            f"Repair the database before you restart {name}, which cannot start without it. Until then, the member "
-            f"{_without_database(member)}"
-        )
+        advice = f"Repair the database. There is no need to restart {name}, which recovers automatically"
+        if _DISK_FULL.search(database):
+            advice = _advice_to_free_space(revision)
+        advice += f". Until it recovers, the member {_without_database(member)}"
         return Finding(Severity.PROBLEM, f"the database of {name} rejects writes: {database}", advice)
     if log:
         advice = (
             "If its disk is full, free some space. If it does not respond, see dmesg and check the volume. If the log "
             "is in a database, start that and its standby. It then recovers automatically"
         )
+        if _DISK_FULL.search(log):
+            advice = _advice_to_free_space(revision)
         return Finding(Severity.PROBLEM, f"{name} cannot write its write-ahead log: {log}", advice)
     if applying:
         advice = "Check its database, and see its log. The member recovers automatically when the database responds"
         return Finding(Severity.PROBLEM, f"{name} cannot apply changes: {applying}", advice)
     return None
+
+
+def _advice_to_free_space(revision: int) -> str:
+    return (
+        "Find the full disk with `df -h`, and enlarge it or delete other files, but none of the member's. It then "
+        f"recovers without a restart. To shrink the database afterwards, run `tkv compaction {revision}`, which "
+        "deletes the history, and `tkv defrag --cluster`"
+    )
 
 
 def _without_database(member: MemberFacts) -> str:

@@ -41,7 +41,7 @@ def refused_methods(error: KVError | None = None) -> MethodTable:
 
 
 def leaderless_methods() -> MethodTable:
-    """Like :func:`refused_methods`, but the calls that clients repeat elsewhere after any outage get the real reason."""
+    """Like :func:`refused_methods`, but calls that clients repeat elsewhere after any outage get the real reason."""
     others, with_reason = refused_methods(), refused_methods(NoLeaderError())
     for method in (methods.AUTHENTICATE, methods.MEMBER_LIST, methods.RANGE, methods.STATUS):
         others.by_path[method.path] = with_reason.by_path[method.path]

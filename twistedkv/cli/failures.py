@@ -71,7 +71,7 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
             return denied + keys
         return f"{keys}; managing users, quotas, members and backups requires the role root"
     if NoSpaceError.text in text:
-        return "`tkv doctor` explains how to free space in the database"
+        return "`tkv doctor` explains how to free space in the database or on its disk"
     if TooManyLearnersError.text in text:
         return "replicas count as learners; remove or promote one, or raise --max-learners on all members"
     if NotServingError.text in text:

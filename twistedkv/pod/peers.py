@@ -86,7 +86,7 @@ class PeerPods:
                         EmptyPod() if is_same else UnknownPod("runs with other values; delete it if they are outdated")
                     )
         except (OSError, HTTPException):
-            pass  # a member opens that port only when it has a quorum
+            pass  # a member opens that port only when it has a quorum, or has waited for one in vain
         try:
             return _running_cluster(peer_url, tls)
         except ssl.SSLCertVerificationError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.commands.operations import DiagnosisScenarios, ctl
@@ -24,6 +25,7 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
         write_keys(key, NEW)
         backups.mkdir()
         options = {"--backup-dir": backups, "--auto-compaction-retention": "168h", "--encryption-key-file": key}
+        options["--enable-v2"] = "false"
         remedies = {*options, "auth enable", "member invite"}
 
         def advised() -> set[str]:
@@ -38,6 +40,47 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
         server.options = tuple(f"{name}={value}" for name, value in options.items())
         server.start()
         self.assertEqual(advised(), {"auth enable", "member invite"})
+
+    def test_v2_warning(self) -> None:
+        """auth enable and quota set name the option on standard error if any member has the v2 API, and only then."""
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=("--enable-v2=false", "--bcrypt-cost=4"))
+        self.server, other = cluster.members
+        self.tkv("user", "add", "root:p")
+        for is_on in (False, True):
+            if is_on:
+                other.stop()
+                other.options = (*other.options, "--enable-v2=true")
+                other.start()
+            for command in ("auth enable", "--user=root:p quota set --every-user --writes=9 -w json"):
+                ended = self.run_command(*command.split())
+                self.assertEqual(("--enable-v2=false" in ended.stderr, "v2" in ended.stdout), (is_on, False), command)
+            self.tkv("--user=root:p", "auth", "disable")
+
+    def test_survivor(self) -> None:
+        """Without a quorum, a member shows its Raft index, also after a restart. It serves when the quorum is back."""
+        options = ("--bcrypt-cost=4", "--heartbeat-interval=30", "--election-timeout=300")
+        self.server, lost = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=options).members
+        self.tkv("user", "add", "root:p")
+        self.tkv("auth", "enable")
+        self.tkv("--user=root:p", "put", "k", "v")
+
+        def status(*options: str) -> Any:
+            ended = self.run_command(*options, "--command-timeout=2s", "endpoint", "status", "-w", "json", status=None)
+            return (json.loads(ended.stdout) or [{}])[0].get("Status", {})
+
+        before = status("--user=root:p")
+        lost.kill9()
+        until("the survivor has no leader", lambda: "errors" in status())
+        self.server.stop()
+        self.server.launch()
+        until("the survivor responds", lambda: bool(status()))
+        for after in (status(), status("--user=root:p")):
+            self.assertEqual(after["raftIndex"], before["raftIndex"])
+            self.assertEqual(after["header"]["member_id"], before["header"]["member_id"])
+        self.assertIn("has no leader", self.run_command("--user=root:p", "doctor", status=1).stdout)
+        self.assertIn("no leader", self.refusal("--user=root:p", "get", "k", "--consistency=s"))
+        lost.start()
+        until("it serves", lambda: self.run_command("--user=root:p", "get", "k", status=None).stdout == "k\nv\n")
 
     def test_check(self) -> None:
         """The check prints each measurement, exits with the status of its verdict, and deletes its keys."""

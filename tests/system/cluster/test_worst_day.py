@@ -27,8 +27,7 @@ class WorstDayTests(DrillCase):
         until("the revocation is saved", (first.pki / "revoked").exists, HANG_S)
         old = shutil.copytree(first.pki, self.directory / "old")
         verify = f"tkv snapshot verify {self.place} --encryption-key-file=keys --index={moment.last}"
-        revoked = len((old / "revoked").read_text().split()) + 2  # with the keys of the server and the peer
-        until("the place has the trust", lambda: f"Revoked keys: {revoked}." in self.shell(verify, first), HANG_S)
+        until("the place has the trust", lambda: "client certificates: 1." in self.shell(verify, first), HANG_S)
         self.destroy()
 
         said = self.shell(f"{restore.strip()} --index={moment.last}", first)

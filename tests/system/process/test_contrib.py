@@ -21,6 +21,7 @@ from tests.support.programs import require
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.command import CommandProcess
 from tests.support.servers.processes import HANG_S
+from twistedkv.app.pki.files.options import tls_for_clients
 from twistedkv.config.load import load_config
 from twistedkv.config.sources import ConfigError
 
@@ -122,6 +123,13 @@ class SystemdTests(SynchronousTestCase):
         service = (_CONTRIB / "twistedkv.service").read_text().partition("[Service]")[2]
         self.assertRegex(service, r"(?m)^RestrictAddressFamilies=.*\bAF_NETLINK\b")
         self.assertNotRegex(service, r"(?m)^ProcSubset=pid")
+
+    def test_own_certificates(self) -> None:
+        """With the unit's recipe, clients need a certificate, and each file that it names is passed to the service."""
+        text = (_CONTRIB / "twistedkv.service").read_text()
+        variables = dict(re.findall(r"(\w+)=%d/(\S+)", text))
+        self.assertEqual(set(variables.values()), set(re.findall(r"LoadCredential=([^:]+):", text)))
+        self.assertTrue(tls_for_clients(load_config({}, variables)).requires_client_certificate)
 
     def test_start_and_stop(self) -> None:
         """The command in the unit notifies systemd when it is ready and when it stops."""

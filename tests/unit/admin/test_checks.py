@@ -163,6 +163,25 @@ class CheckTests(SynchronousTestCase):
         self.assertRegex(leader, "^warning: m1 is the leader")
         self.assertEqual(text, "problem: m1 cannot write its write-ahead log: /kv/wal: No space left on device")
 
+    def test_full_disk(self) -> None:
+        """The advice for a full disk has the commands that shrink the database, unlike that for other failures."""
+        for error, is_full in (
+            (f"{LOG_FAILS}: /kv/wal: No space left on device", True),
+            (f"{DATABASE_FAILS}: sqlite:////kv: database or disk is full", True),
+            (f"{DATABASE_FAILS}: The table 'kv' is full", True),
+            (f"{DATABASE_FAILS}: connection refused", False),
+        ):
+            failing = member(1, errors=[error], header=ResponseHeader(revision=70))
+            (advice,) = (each.advice for each in run_checks(ClusterFacts(_NOW, [failing])) if error[-9:] in each.text)
+            self.assertEqual("`tkv compaction 70`" in advice, is_full, advice)
+
+    def test_name_that_is_a_word(self) -> None:
+        """Such a name is quoted in a sentence, but not in a command."""
+        lost = replace(member(3), name="a", status=None, error="refused")
+        findings = run_checks(ClusterFacts(_NOW, [member(1), member(2), lost]))
+        (finding,) = (each for each in findings if each.text.startswith('"a" '))
+        self.assertIn("member replace a", finding.advice)
+
     def test_stuck_members(self) -> None:
         """A member that cannot apply is a problem, and two of three cost the quorum. A snapshot is only a warning."""
         stuck = [member(number, errors=[f"{APPLY_WAITS}: it waits"]) for number in (2, 3)]

@@ -1,5 +1,6 @@
 """What a cluster lacks for production."""
 
+import re
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -8,11 +9,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.facts import member, probe_of
 from twistedkv.admin.facts import ClusterFacts, Severity
 from twistedkv.admin.probe import STANDBY_WAITS
-from twistedkv.admin.production import check_production
+from twistedkv.admin.production import check_exposure, check_production
 from twistedkv.client.transport.endpoints import Endpoint
 
 _NOW = datetime(2026, 1, 2, tzinfo=UTC)
 _TOPICS = ("backups", "compaction", "users", "encryption", "redundancy", "certificates")
+_PORTS = ("client", "peer")
+_THIRD = Endpoint.parse("https://10.0.0.3:2379")
 _READY = {
     "twistedkv_backup_interval_seconds": 3600,
     "twistedkv_backup_last_success_timestamp_seconds": _NOW.timestamp(),
@@ -90,3 +93,25 @@ class ProductionTests(SynchronousTestCase):
         members = [replace(ready(number), probe=None) for number in (1, 2, 3)]
         findings = check_production(ClusterFacts(_NOW, members), has_users=True)
         self.assertEqual([each.level for each in findings], [Severity.WARNING, Severity.OK, Severity.OK])
+
+
+class ExposureTests(SynchronousTestCase):
+    def found(self, port="", has_users=True, with_v2=()):
+        exposed = probe_of({f'twistedkv_port_exposed{{port="{each}"}}': int(each == port) for each in _PORTS})
+        third = replace(member(3, exposed), endpoints=[_THIRD])
+        facts = ClusterFacts(_NOW, [ready(1), ready(2), third])
+        findings = list(check_exposure(facts, has_users=has_users, with_v2=with_v2))
+        for each in findings:
+            self.assertEqual((each.level, re.findall(r"\bm\d", each.text)), (Severity.PROBLEM, ["m3"]))
+        return [re.findall(r"--[\w=-]+", each.advice) for each in findings]
+
+    def test_ports(self):
+        """A client port needs certificates or users, and a peer port certificates."""
+        self.assertEqual(self.found(has_users=False), [])
+        self.assertEqual(self.found("client"), [])
+        self.assertEqual(self.found("client", has_users=False), [["--trusted-ca-file"]])
+        self.assertEqual(self.found("peer"), [["--peer-trusted-ca-file"]])
+
+    def test_v2(self):
+        """One member with the v2 API is enough."""
+        self.assertEqual(self.found(with_v2={_THIRD}), [["--enable-v2=false"]])

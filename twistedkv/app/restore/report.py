@@ -23,9 +23,10 @@ _WITHOUT_CA: Final = (
     "until you run `tkv certs adopt`."
 )
 _OUTCOMES: Final = {
-    CAOutcome.RESTORED: "The CA {was} restored: {names}. Clients keep their certificates. Revoked keys: {revoked}.",
+    CAOutcome.RESTORED: "The CA {was} restored: {names}. Clients keep their certificates. "
+    "Revoked client certificates: {revoked}.",
     CAOutcome.UNCHECKED: "The member gets the CA {names}. The backup does not name it, so check that your clients "
-    "trust it. Revoked keys: {revoked}.",
+    "trust it. Revoked client certificates: {revoked}.",
     CAOutcome.WITHOUT_KEY: "Warning: {pki} lacks the CA's key. Nothing is renewed, and no one can be invited, until "
     "you run `tkv certs adopt`.",
     CAOutcome.OTHER: "Warning: the member keeps the CA in {pki}, but clients trust {names}. To let them connect, move "

@@ -80,7 +80,7 @@ class RestoredTrust:
 
     outcome: CAOutcome = CAOutcome.UNKNOWN
     authorities: Sequence[x509.Certificate] = ()  # the cluster's current CAs, the old one first
-    revoked_count: int = 0
+    revoked_count: int = 0  # of clients; the keys of former members and invitations are revoked, too
     records: dict[bytes, bytes | None] = field(default_factory=dict)  # changes of Bucket.CLUSTER; None deletes
     files: dict[str, bytes | None] = field(default_factory=dict)  # changes of pki, in their order; None deletes
     warnings: list[str] = field(default_factory=list)
@@ -272,7 +272,7 @@ class _Planner:
         result = RestoredTrust(
             outcome=self._outcome(),
             authorities=self._current.authorities,
-            revoked_count=len(revoked),
+            revoked_count=sum(_is_revoked_client(record.issued) for record in records.values()),
             records=self._changes(records),
             warnings=self._warnings,
         )
@@ -441,6 +441,10 @@ def _without_member(directory: TrustCopy) -> TrustCopy:
 def _rank(record: Record) -> tuple[bool, int]:
     """Of two records about one key, the one with the higher rank is kept."""
     return record.issued.is_revoked, record.version
+
+
+def _is_revoked_client(issued: Issued) -> bool:
+    return issued.is_revoked and issued.use == Issued.CLIENT and not issued.member
 
 
 def _all_issued(copies: Iterable[TrustCopy]) -> list[Issued]:

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from twistedkv.admin.checks import run_checks
-from twistedkv.admin.facts import ClusterFacts, Finding, Severity
+from twistedkv.admin.facts import ClusterFacts, Finding, Severity, label_of
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.client.transport.fanout import ask_all
@@ -106,9 +106,9 @@ def diagnose_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> li
             members.append(member)
             continue
         members.append(replace(member, refuses=True))
-        finding = health_finding(member.name, reason)
+        finding = health_finding(member.label, reason)
         level = Severity.WARNING if member.is_replica else finding.level  # the cluster does not depend on a replica
-        better[f"{member.name} does not return its status: {member.error}"] = replace(finding, level=level)
+        better[f"{member.label} does not return its status: {member.error}"] = replace(finding, level=level)
     # An endpoint that has failed may be another name of such a member, and must not be taken for a missing standby.
     facts = replace(facts, members=members, unreachable={} if better else facts.unreachable)
     return [better.get(finding.text, finding) for finding in run_checks(facts)]
@@ -124,7 +124,7 @@ async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
     by_address = {_address(url): name for url, name in names.items()}
 
     def name_of(endpoint: Endpoint) -> str:
-        return by_address.get(_address(endpoint)) or endpoint.text
+        return label_of(by_address.get(_address(endpoint), "")) or endpoint.text
 
     answers += more_answers
     findings = [health_finding(name_of(endpoint), reason) for endpoint, reason in answers]

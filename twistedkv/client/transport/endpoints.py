@@ -148,6 +148,8 @@ class ConnectError(KVError):
             return error
         from twisted.internet import error as tcp
 
+        from twistedkv.protocols.sockets.reasons import connection_reason
+
         if "OpenSSL.SSL" in sys.modules:  # otherwise the error is not pyOpenSSL's, which is slow to import
             from OpenSSL import SSL
             from service_identity import VerificationError
@@ -161,16 +163,8 @@ class ConnectError(KVError):
             return cls(endpoint, reason, permanent=True, missing=missing)
         if isinstance(error, ValueError):  # a CertificateError names the file
             return cls(endpoint, str(error), permanent=True)
-        if isinstance(error, tcp.ConnectionRefusedError):
-            return cls(endpoint, "connection refused: no server is listening there")
-        if isinstance(error, tcp.DNSLookupError):
-            return cls(endpoint, "the host name cannot be resolved")
-        if isinstance(error, tcp.TimeoutError):
-            return cls(endpoint, "connection timed out")
-        if isinstance(error, tcp.ConnectionAborted):  # by this client
-            return cls(endpoint, "the server does not respond")
-        if isinstance(error, tcp.ConnectError):
-            return cls(endpoint, error.args[1] if len(error.args) > 1 else str(error))
+        if isinstance(error, tcp.ConnectError | tcp.DNSLookupError | tcp.ConnectionAborted):
+            return cls(endpoint, connection_reason(error))
         if endpoint.secure:
             reason = "the server closed the connection; it may have revoked the client certificate, which its log says"
             reason += "; if it does not use TLS, use http://"

@@ -22,6 +22,7 @@ from twistedkv.client.transport.channel import TIMEOUT_S, Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint, FileName, file_names
 from twistedkv.client.transport.openssl import FilePolicy, HTTPSOptions, connect_https
 from twistedkv.errors import Code, RPCError
+from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.protocols.sockets.transport import ProtocolFactory
 from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.durations import in_seconds
@@ -146,7 +147,9 @@ class HTTPClient:
             return await self._ask(method, uri, headers, body, on_data)
         if reason.check(SSL.Error):  # TLS 1.3 refuses a client certificate only after the handshake
             raise ConnectError.of(self._endpoint, reason.value, self._channel.setting_names)
-        raise RPCError(Code.UNAVAILABLE, f"{self._endpoint} does not respond by HTTP: {reason.getErrorMessage()}")
+        raise RPCError(
+            Code.UNAVAILABLE, f"{self._endpoint} does not respond by HTTP: {connection_reason(reason.value)}"
+        )
 
     # --- called by the agent -----------------------------------------------------------------------------------------
 

@@ -80,6 +80,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "times": history.read_times,
     "users": users.list_users,
     "v2": v2.call_v2,
+    "v2-warning": v2.warn_of_v2,
 }
 STREAMS: Final[Mapping[str, Stream]] = {
     "apply": jobs.apply_plan,

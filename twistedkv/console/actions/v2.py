@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 
 import orjson
 
+from twistedkv.admin.v2 import v2_warning
 from twistedkv.client.transport.endpoints import ConnectError
 from twistedkv.client.transport.http import FORM, HTTPClient, HTTPResponse
 from twistedkv.console.encoding import parameter_of
@@ -26,6 +27,11 @@ async def has_v2_keys(session: ConsoleSession, parameters: Mapping[str, Any]) ->
         return response.status == 200 and bool(orjson.loads(response.body)["node"].get("nodes"))
     except (KVError, ValueError, KeyError):
         return False
+
+
+async def warn_of_v2(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
+    """A warning that users and quotas do not apply to the v2 API; empty if no member serves it."""
+    return await v2_warning(session.channel)
 
 
 async def call_v2(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:

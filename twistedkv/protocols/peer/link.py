@@ -23,6 +23,7 @@ from twistedkv.protocols.peer.interfaces import PeerReply, PeerVersion
 from twistedkv.protocols.peer.msgappv2 import AppendEncoder, MessageEncoder, StreamKind
 from twistedkv.protocols.peer.pipeline import Pipeline, SnapshotConnection
 from twistedkv.protocols.peer.streams import StreamReader, StreamWriter, entry_bytes
+from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.raft.messages import Message, MessageType
 
 PROBE_INTERVAL_S: Final = 4.0  # etcd rafthttp/transport.go, ConnReadTimeout - time.Second
@@ -181,9 +182,10 @@ class PeerLink:
         if ok:
             _log.info("sent a snapshot to {to:x}", to=self._member_id)
         else:
-            text = (
-                f"status {result.status} {result.text}" if isinstance(result, PeerReply) else result.getErrorMessage()
-            )
+            if isinstance(result, PeerReply):
+                text = f"status {result.status} {result.text}"
+            else:
+                text = connection_reason(result.value)
             _log.warn("cannot send a snapshot to {to:x}: {text}", to=self._member_id, text=text)
         self._context.observer.snapshot_sent(self._member_id, ok)
         self._context.receiver.snapshot_sent(self._member_id, ok)

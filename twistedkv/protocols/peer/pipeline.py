@@ -24,6 +24,7 @@ from twistedkv.protocols.peer.context import PeerContext
 from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.protocols.peer.msgappv2 import MessageEncoder
 from twistedkv.protocols.peer.streams import entry_bytes
+from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.wire import encode_message
 
@@ -106,7 +107,7 @@ class Pipeline:
         self._lost(f"status {reply.status} {reply.text}")
 
     def _failed(self, failure: Failure) -> None:
-        self._lost(failure.getErrorMessage())
+        self._lost(connection_reason(failure.value))
 
     def _lost(self, text: str) -> None:
         if not self._stopped:

@@ -31,6 +31,7 @@ from twistedkv.protocols.peer.identity import (
 )
 from twistedkv.protocols.peer.interfaces import PeerVersion
 from twistedkv.protocols.peer.msgappv2 import AppendDecoder, Decoder, Encoder, MessageDecoder, StreamKind
+from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.scheduling.transitions import Transitions
 
@@ -385,4 +386,4 @@ def loss_reason(failure: Failure) -> str:
             f"its certificate was refused: {error.verify_message.rstrip('.')}; members need certificates that include "
             "their addresses, from a CA that all of them trust"
         )
-    return failure.getErrorMessage()
+    return connection_reason(error)

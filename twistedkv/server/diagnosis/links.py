@@ -89,4 +89,4 @@ def _explained(error: Exception) -> str:
         _, _, alert = (getattr(error, "reason", None) or "").partition("_ALERT_")
         if alert == "UNKNOWN_CA" or "CERTIFICATE" in alert:
             return f"it refuses the certificate of the connecting member ({alert.lower().replace('_', ' ')})"
-    return loss_reason(Failure(error)).rstrip(".") or type(error).__name__
+    return loss_reason(Failure(error)).rstrip(".")

@@ -119,7 +119,7 @@ class RequestTests(HTTPCase):
 
     def test_invalid_responses(self) -> None:
         """A response that is cut off, or is not HTTP, is an error that says why."""
-        for sent, why in ((_OK[:-1], "Connection was closed cleanly."), (b"SSH-2.0\r\n", "wrong number of parts")):
+        for sent, why in ((_OK[:-1], "connection was closed"), (b"SSH-2.0\r\n", "wrong number of parts")):
             reply = self.begin()
             self.respond(sent, close=True)
             self.assertRegex(self.reason(reply), f"^http://127.0.0.1:2379 does not respond by HTTP: .*{why}")

@@ -15,6 +15,7 @@ declare namespace server {
     "disable-instance": [{ service: string; address: string; reason: string }, null];
     "enable-instance": [{ service: string; address: string }, null];
     "has-v2-keys": [Empty, boolean];
+    "v2-warning": [Empty, string];
     health: [Empty, { health: Health; members: string[] }];
     holding: [{ name: string; revision: string }, Start];
     latest: [{ after: string; deletedIn?: string }, Latest<LatestChange>];

@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { ask, call } from "../server/api.js";
 import { session } from "../server/session.js";
+import { useAnswer } from "../shared/answers.js";
 import { confirm } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { PermissionLabel, rangeOf, SCOPES } from "./permissions.js";
@@ -161,6 +162,11 @@ export function revokePermission(role, permission) {
   });
 }
 
+function V2Warning() {
+  const [warning] = useAnswer(() => ask("v2-warning", {}), []);
+  return warning ? html`<p>${warning}</p>` : null;
+}
+
 /** Create what authentication needs, and enable it. @param {{users: string[], roles: string[]}} existing */
 export function enableAuthentication({ users, roles }) {
   const hasRoot = users.includes(ROOT);
@@ -176,6 +182,7 @@ export function enableAuthentication({ users, roles }) {
     content: html`
       <p>Every client must then authenticate, and can do only what its user's roles permit. Clients without a
         user are rejected.</p>
+      <${V2Warning} />
       <p>There must be a user root with the role root, which has full access. ${aboutRoot}</p>
       ${!hasRoot && html`<${PasswordFields} />`}
       ${session.user !== ROOT && nextSteps}

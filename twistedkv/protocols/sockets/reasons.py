@@ -1,0 +1,29 @@
+"""Describes failed and lost connections in plain words, in place of Twisted's texts."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from twisted.internet import error as tcp
+
+_REASONS: Final = (  # a subclass comes before its base class
+    (tcp.ConnectionRefusedError, "connection refused: no server is listening there"),
+    (tcp.DNSLookupError, "the host name cannot be resolved"),
+    (tcp.TimeoutError, "connection timed out"),
+    (tcp.TCPTimedOutError, "connection timed out"),
+    (tcp.ConnectionAborted, "the server does not respond"),  # so this side has given up
+    (tcp.ConnectionDone, "the connection was closed"),
+    (tcp.ConnectionLost, "the connection was lost"),
+)
+
+
+def connection_reason(error: BaseException | None) -> str:
+    """Why there is no connection. An error that is not one of Twisted's keeps its own text."""
+    for kind, reason in _REASONS:
+        if isinstance(error, kind):
+            return reason
+    if isinstance(error, tcp.ConnectError):
+        text = os.strerror(error.osError) if isinstance(error.osError, int) else "".join(map(str, error.args))
+        return text[:1].lower() + text[1:] or "cannot connect"
+    return str(error) or type(error).__name__
