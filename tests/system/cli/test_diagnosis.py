@@ -43,8 +43,8 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
 
     def test_v2_warning(self) -> None:
         """auth enable and quota set name the option on standard error if any member has the v2 API, and only then."""
-        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=("--enable-v2=false", "--bcrypt-cost=4"))
-        self.server, other = cluster.members
+        options = ("--enable-v2=false", "--bcrypt-cost=4")
+        self.server, other = self.start(TwistedkvProcess, TwistedkvProcess, options=options)
         self.tkv("user", "add", "root:p")
         for is_on in (False, True):
             if is_on:
@@ -59,20 +59,20 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
     def test_survivor(self) -> None:
         """Without a quorum, a member shows its Raft index, also after a restart. It serves when the quorum is back."""
         options = ("--bcrypt-cost=4", "--heartbeat-interval=30", "--election-timeout=300")
-        self.server, lost = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=options).members
+        self.server, lost = self.start(TwistedkvProcess, TwistedkvProcess, options=options)
         self.tkv("user", "add", "root:p")
         self.tkv("auth", "enable")
         self.tkv("--user=root:p", "put", "k", "v")
 
         def status(*options: str) -> Any:
-            ended = self.run_command(*options, "--command-timeout=2s", "endpoint", "status", "-w", "json", status=None)
-            return (json.loads(ended.stdout) or [{}])[0].get("Status", {})
+            ended = ctl(self.server, *options, "--command-timeout=2s", "endpoint", "status", "-w", "json")
+            return json.loads(ended.stdout)[0]["Status"] if ended.status == 0 else {}
 
         before = status("--user=root:p")
         lost.kill9()
         until("the survivor has no leader", lambda: "errors" in status())
         self.server.stop()
-        self.server.launch()
+        self.server.spawn()
         until("the survivor responds", lambda: bool(status()))
         for after in (status(), status("--user=root:p")):
             self.assertEqual(after["raftIndex"], before["raftIndex"])
@@ -80,7 +80,7 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
         self.assertIn("has no leader", self.run_command("--user=root:p", "doctor", status=1).stdout)
         self.assertIn("no leader", self.refusal("--user=root:p", "get", "k", "--consistency=s"))
         lost.start()
-        until("it serves", lambda: self.run_command("--user=root:p", "get", "k", status=None).stdout == "k\nv\n")
+        until("it serves", lambda: ctl(self.server, "--user=root:p", "get", "k").stdout == b"k\nv\n")
 
     def test_check(self) -> None:
         """The check prints each measurement, exits with the status of its verdict, and deletes its keys."""

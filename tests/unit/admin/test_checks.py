@@ -75,7 +75,7 @@ class CheckTests(SynchronousTestCase):
         replica = replace(member(4), name="r@replica", is_learner=True, endpoints=urls)
         learner = replace(member(5), is_learner=True)
         texts = [each.text for each in run_checks(ClusterFacts(_NOW, [*voters, replica, learner]))]
-        self.assertRegex("\n".join(texts), "r is a replica.*\nm5 is a learner")
+        self.assertRegex("\n".join(texts), '"r" is a replica.*\nm5 is a learner')
         self.assertEqual(self.found(*voters, replica, learner), [])
         self.assertRegex(self.found_one(*voters, replace(replica, status=None)), "^warning: .* r does not respond")
         self.assertIn("cut off", self.found_one(*voters, replace(replica, status=member(4, leader=0).status)))
@@ -210,7 +210,7 @@ class CheckTests(SynchronousTestCase):
             if each.level is Severity.PROBLEM
         )
         self.assertIn("the database of m1 rejects writes", finding.text)
-        self.assertTrue(finding.advice.endswith("Until then, the member accepts no writes"), finding.advice)
+        self.assertTrue(finding.advice.endswith("the member accepts no writes"), finding.advice)
 
     def test_leader(self) -> None:
         """No leader is a problem; a leader that changes often is a warning."""

@@ -25,5 +25,5 @@ def connection_reason(error: BaseException | None) -> str:
             return reason
     if isinstance(error, tcp.ConnectError):
         text = os.strerror(error.osError) if isinstance(error.osError, int) else "".join(map(str, error.args))
-        return text[:1].lower() + text[1:] or "cannot connect"
+        return text or "cannot connect"
     return str(error) or type(error).__name__

@@ -66,12 +66,12 @@ class HealthTests(SynchronousTestCase):
     def test_running_member(self):
         """A member that answers /health is not to be started or replaced."""
         for reason, expected in (
-            (_STUCK, "b is stuck.*cannot write its log → Do not restart or replace"),
-            ("HEALING:fetching", "b is repairing its database.* → Wait, and do not restart or replace it"),
-            ("RAFT NO LEADER", "b runs, but has no leader"),
-            ("NO COMMITS:too few; tkv doctor names them", "b runs, but too few members"),
-            ("ALARM NOSPACE", "b runs, .* ALARM NOSPACE"),
-            ("", "b passes its health check"),
+            (_STUCK, '"b" is stuck.*cannot write its log → Do not restart or replace'),
+            ("HEALING:fetching", '"b" is repairing its database.* → Wait, and do not restart or replace it'),
+            ("RAFT NO LEADER", '"b" runs, but has no leader'),
+            ("NO COMMITS:too few; tkv doctor names them", '"b" runs, but too few members'),
+            ("ALARM NOSPACE", '"b" runs, .* ALARM NOSPACE'),
+            ("", '"b" passes its health check'),
         ):
             self.pages[_B, "/health"] = {"reason": reason}
             (line,) = self.examine(_SILENT)
@@ -79,9 +79,9 @@ class HealthTests(SynchronousTestCase):
 
     def test_other_failures(self):
         """A member that is down, an unknown page and a missing permission are reported as without /health."""
-        self.assertIn("b does not respond", self.examine(_SILENT)[0])
+        self.assertIn('"b" does not respond', self.examine(_SILENT)[0])
         self.pages[_B, "/health"] = "Bad Gateway"
-        self.assertIn("b does not respond", self.examine(_SILENT)[0])
+        self.assertIn('"b" does not respond', self.examine(_SILENT)[0])
         self.pages[_B, "/health"] = {"reason": ""}
         self.assertIn("permissions", self.examine(replace(_SILENT, refuses=True))[0])
 
@@ -90,7 +90,9 @@ class HealthTests(SynchronousTestCase):
         self.pages[_A, "/health"] = {"reason": "RAFT NO LEADER"}
         self.list_members()
         found = "\n".join(self.lines(diagnose(self.channel, production=False)))
-        self.assertRegex(found, "^a runs, but has no leader.*\nb does not respond.*\nc does not .*\nthe other checks")
+        self.assertRegex(
+            found, '^"a" runs, but has no leader.*\n"b" does not respond.*\n"c" does not .*\nthe other checks'
+        )
 
     def test_no_answer(self):
         """A server that accepts connections and answers nothing is a finding, too."""

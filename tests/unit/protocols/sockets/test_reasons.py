@@ -13,8 +13,8 @@ class ReasonTests(SynchronousTestCase):
         """The reason says what has happened, without error numbers. Other errors keep their text."""
         for failure, expected in (
             (error.getConnectError((errno.ECONNREFUSED, "Connection refused")), "^connection refused"),
-            (error.getConnectError((errno.ENETUNREACH, "Network is unreachable")), "^network is unreachable$"),
-            (error.getConnectError((errno.EHOSTUNREACH, "No route to host")), "^no route to host$"),
+            (error.getConnectError((errno.ENETUNREACH, "Network is unreachable")), "^Network is unreachable$"),
+            (error.getConnectError((errno.EHOSTUNREACH, "No route to host")), "^No route to host$"),
             (error.TimeoutError(), "timed out$"),
             (error.DNSLookupError("b"), "resolved$"),
             (error.ConnectionLost(), "lost$"),
