@@ -18,11 +18,13 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tools.reference._markdown import from_plain, table
 from twistedkv.api import standby
+from twistedkv.app.member.exposure import PortExposure
 from twistedkv.app.member.standby import StandbyState
 from twistedkv.app.pki.cluster.reconciler import CertificateReconciler
 from twistedkv.app.pki.files.expiry import CertificateDates
 from twistedkv.app.process.turns import TurnMonitor
 from twistedkv.config.gates import GATES
+from twistedkv.config.load import load_config
 from twistedkv.pb.methods import RANGE
 from twistedkv.protocols.peer.msgappv2 import StreamKind
 from twistedkv.protocols.rpc import CallHeaders
@@ -175,7 +177,8 @@ def _member() -> Iterator[Metric]:
         state=_stand_in(applier=_stand_in(membership=_stand_in(members={1: None}, removed=set()))),
         requests=_stand_in(hub=_stand_in(metrics=WatchMetrics())),
     )
-    return MemberMetrics(member, _stand_in(not_promoted={"": 1})).collect()
+    yield from MemberMetrics(member, _stand_in(not_promoted={"": 1})).collect()
+    yield from PortExposure(load_config({}, {}), _stand_in()).collect()
 
 
 def _requests() -> Iterable[Metric]:

@@ -60,7 +60,10 @@ class Process:
     @property
     def ready(self) -> bool:
         """Whether it serves clients."""
-        return CLIENT_PORT in self.time.listening and self.member is not None and not self.time.dead
+        if CLIENT_PORT not in self.time.listening or self.member is None or self.time.dead:
+            return False
+        clients = self.service.namedServices.get("client-ports")  # without a quorum, the port is open before that
+        return clients is not None and bool(clients.running)
 
     # --- start and stop ------------------------------------------------------------------------------
 

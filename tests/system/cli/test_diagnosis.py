@@ -44,7 +44,9 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
     def test_v2_warning(self) -> None:
         """auth enable and quota set name the option on standard error if any member has the v2 API, and only then."""
         options = ("--enable-v2=false", "--bcrypt-cost=4")
-        self.server, other = self.start(TwistedkvProcess, TwistedkvProcess, options=options)
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=options)
+        cluster.start()
+        self.server, other = cluster.members
         self.tkv("user", "add", "root:p")
         for is_on in (False, True):
             if is_on:
@@ -59,7 +61,9 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
     def test_survivor(self) -> None:
         """Without a quorum, a member shows its Raft index, also after a restart. It serves when the quorum is back."""
         options = ("--bcrypt-cost=4", "--heartbeat-interval=30", "--election-timeout=300")
-        self.server, lost = self.start(TwistedkvProcess, TwistedkvProcess, options=options)
+        cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=options)
+        cluster.start()
+        self.server, lost = cluster.members
         self.tkv("user", "add", "root:p")
         self.tkv("auth", "enable")
         self.tkv("--user=root:p", "put", "k", "v")

@@ -84,7 +84,7 @@ class PageTests(DocumentationCase):
 
     def test_quotas(self) -> None:
         """A prefix and a user get limits, in a cluster with authentication."""
-        self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
+        self.run_block(Block("", "sh", "twistedkv --data-dir=data --enable-v2=false\n"))
         self.run_block(Block("", "sh", "tkv user add root:pw\ntkv auth enable\nexport TWISTEDKVCTL_USER=root:pw\n"))
         self.run_page(PAGES["quotas.md"])
 

@@ -77,7 +77,7 @@ class CheckTests(SynchronousTestCase):
         texts = [each.text for each in run_checks(ClusterFacts(_NOW, [*voters, replica, learner]))]
         self.assertRegex("\n".join(texts), '"r" is a replica.*\nm5 is a learner')
         self.assertEqual(self.found(*voters, replica, learner), [])
-        self.assertRegex(self.found_one(*voters, replace(replica, status=None)), "^warning: .* r does not respond")
+        self.assertRegex(self.found_one(*voters, replace(replica, status=None)), '^warning: .* "r" does not respond')
         self.assertIn("cut off", self.found_one(*voters, replace(replica, status=member(4, leader=0).status)))
         self.assertIn("promoted", self.found_one(*voters[:2], replace(replica, is_learner=False)))
         hidden = replace(replica, name="s@replica", member_id=6, status=None)
