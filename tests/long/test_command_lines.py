@@ -29,7 +29,9 @@ class CommandLineTests(ServerCase):
         for kind in (Etcd37Process, TwistedkvProcess):
             for program in (Binary(etcd_binary("etcdctl", V3_7)), TWISTEDKVCTL):
                 number = str(len(self.sides))
-                server: ServerProcess = kind(self.directory / f"server{number}", options=["--unsafe-no-fsync"])
+                like_etcd = ["--enable-v2=false"] if kind is TwistedkvProcess else []  # or `auth enable` warns
+                options = ["--unsafe-no-fsync", *like_etcd]
+                server: ServerProcess = kind(self.directory / f"server{number}", options=options)
                 server.advertised_peer_url = f"http://127.0.0.1:{peer_port}"  # gives all of them the same member ID
                 self.addCleanup(server.kill9)
                 scratch = self.directory / number

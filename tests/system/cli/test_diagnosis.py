@@ -81,8 +81,9 @@ class DiagnosisTests(DiagnosisScenarios, CommandCase):
         for after in (status(), status("--user=root:p")):
             self.assertEqual(after["raftIndex"], before["raftIndex"])
             self.assertEqual(after["header"]["member_id"], before["header"]["member_id"])
-        self.assertIn("has no leader", self.run_command("--user=root:p", "doctor", status=1).stdout)
-        self.assertIn("no leader", self.refusal("--user=root:p", "get", "k", "--consistency=s"))
+        root = ("--user=root:p", "--command-timeout=2s")
+        self.assertIn("has no leader", self.run_command(*root, "doctor", status=1).stdout)
+        self.assertIn("no leader", self.refusal(*root, "get", "k", "--consistency=s"))
         lost.start()
         until("it serves", lambda: ctl(self.server, "--user=root:p", "get", "k").stdout == b"k\nv\n")
 
