@@ -89,6 +89,7 @@ class ManagementTests(UsersCase):
         dialog = page.get_by_role("dialog")
         self.press("Enable")
         self.fill_passwords(dialog, PASSWORD)
+        expect(dialog).to_contain_text("--enable-v2=false")
         dialog.get_by_role("button", name="Enable").click()
         expect(page.get_by_role("heading", name="Authentication is enabled")).to_be_visible()
         self.assertNotEqual(self.kv.call(pb.RangeRequest(key=b"a")).code, 0)

@@ -27,6 +27,7 @@ _SECURE = f"--data-dir=@D {_CLIENTS_TLS} {_PEERS_TLS} {_CLIENT_URLS} {_PEER_URLS
 _PEERS_ELSEWHERE = "TWISTEDKV_LISTEN_PEER_URLS=https://127.0.0.1:@P"  # where only the default port differs
 
 _INSECURELY = "serving {} traffic insecurely; this is strongly discouraged! Anyone on the network can read and change"
+_ANYONE = "anyone who can reach http://0.0.0.0:"
 
 
 class PublishedTests(SynchronousTestCase):
@@ -145,7 +146,7 @@ class PublishedTests(SynchronousTestCase):
             """,
             tls=False,
         )
-        self.assert_warnings(server, _INSECURELY.format("client"))
+        self.assert_warnings(server, _ANYONE, _INSECURELY.format("client"))
 
     def test_kubespray(self) -> None:
         """kubespray's etcd.env."""
@@ -198,7 +199,7 @@ class PublishedTests(SynchronousTestCase):
             "--log-level info --logger zap --log-outputs stderr",
             tls=False,
         )
-        self.assert_warnings(server, _INSECURELY.format("client"), _INSECURELY.format("peer"))
+        self.assert_warnings(server, _ANYONE, _INSECURELY.format("client"), _INSECURELY.format("peer"))
 
     def test_procfile(self) -> None:
         """The Procfile in etcd's repository."""
