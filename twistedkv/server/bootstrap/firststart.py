@@ -24,6 +24,7 @@ from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
 from twistedkv.pb.etcdserver_pb2 import Metadata
 from twistedkv.protocols.peer.client import PeerDialer, PersistentConnection, UrlPicker
 from twistedkv.protocols.peer.identity import MEMBERS_PATH, VERSION_PATH, get_request, parse_id
+from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.scheduling.deferreds import all_of
@@ -246,7 +247,7 @@ async def _ask(
     except CancelledError:
         raise
     except Exception as error:  # any error of the connection, TLS or the parser
-        _log.info("no answer from {url}{path}: {error}", url=str(url), path=path, error=error or type(error))
+        _log.info("no answer from {url}{path}: {error}", url=str(url), path=path, error=connection_reason(error))
         return None
 
 
