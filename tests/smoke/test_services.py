@@ -28,6 +28,7 @@ CHILDREN = [
     "peer-port",
     "raft",
     "tasks",
+    "leaderless",
     "certificate-register",
     "audit-log",
     "encryption",

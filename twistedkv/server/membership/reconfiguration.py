@@ -44,6 +44,7 @@ from twistedkv.pb.raft_pb2 import (
     ConfChangeUpdateNode,
 )
 from twistedkv.protocols.peer.interfaces import PeerReply
+from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.raft.messages import Role
 from twistedkv.server.bootstrap.plan import parse_members
 from twistedkv.server.member import Member
@@ -275,7 +276,9 @@ class Reconfiguration:
                 if not isinstance(error, NotLeaderError):
                     raise
             except Exception as error:  # any network error
-                _log.warn("cannot forward a promotion to {leader:x}: {error!r}", leader=leader, error=error)
+                _log.warn(
+                    "cannot forward a promotion to {leader:x}: {error}", leader=leader, error=connection_reason(error)
+                )
             if not wanted():
                 raise CancelledError
             await deferLater(self._clock, RETRY_S)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from cryptography import x509
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -149,6 +149,9 @@ class InvitedMachine(Machine):
 
     def check_ports(self, config: Config) -> None:
         """All ports are free."""
+
+    def in_thread(self, function, pool=None):
+        return maybeDeferred(function)
 
     async def redeem(self, invitation: Invitation, request: RedeemRequest, scratch: Path) -> RedeemResponse:
         call = self._case.begin("Redeem", request, x509.load_der_x509_certificate(invitation.certificate))
