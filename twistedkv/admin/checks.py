@@ -56,7 +56,7 @@ def run_checks(facts: ClusterFacts) -> list[Finding]:
 
 
 def replacement_command(name: str, urls: Sequence[str]) -> str:
-    """The command that replaces a member by a new one with the same name, also if it has been removed already."""
+    """The command that replaces a member by a new one with the same name, or resumes doing so."""
     return shlex.join(["tkv", "member", "replace", name, f"--peer-urls={','.join(urls)}"])
 
 

@@ -48,7 +48,7 @@ _CLIENT_TLS: Final = ("cert_file", "key_file", "trusted_ca_file", "client_cert_a
 _PEER_TLS: Final = tuple(f"peer_{name}" for name in _CLIENT_TLS)
 _CHOOSE_CLUSTER: Final = ("initial-cluster", "initial-cluster-state", "discovery-srv", "discovery-token", "import-etcd")
 _NOT_WITH_JOIN: Final = (
-    *("initial-cluster", "discovery-srv", "discovery-token", "force-new-cluster", "import-etcd", "standby"),
+    *("initial-cluster", "discovery-srv", "discovery-token", "import-etcd", "standby"),
     *("cert-file", "trusted-ca-file", "auto-tls", "peer-cert-file", "peer-trusted-ca-file", "peer-auto-tls"),
 )
 
@@ -134,6 +134,8 @@ def _with_invitation(given: Mapping[str, RawSetting]) -> Mapping[str, RawSetting
         )
     except ValueError as error:
         raise ConfigError(str(error)) from error
+    if not joined and "force-new-cluster" in given and _parse(types.BOOL, given["force-new-cluster"]):
+        raise ConfigError(f"{given['force-new-cluster'].source} needs the --data-dir with which this member has joined")
     if joined:
         defaults = {"address": joined.address, "max-learners": str(joined.max_learners)}
     elif "address" in given:
@@ -141,13 +143,13 @@ def _with_invitation(given: Mapping[str, RawSetting]) -> Mapping[str, RawSetting
     elif invitation.address and is_own(invitation.address):
         defaults = {"address": invitation.address}
     else:
-        defaults = {"address": address_towards(list(invitation.endpoints))}
+        defaults = {"address": address_towards([*invitation.endpoints, *invitation.proxies])}
     if token.is_replica:  # otherwise a replica whose line is in a file would become a voter
         defaults["replica"] = "true"
     if not defaults["address"] and "address" not in given:
         raise ConfigError(
             f"this machine has no route to the cluster at {', '.join(invitation.endpoints)}, so --address has no "
-            "default; check the network"
+            "default; check the network, or set --address"
         )
     return {**{flag: RawSetting(text, source) for flag, text in defaults.items()}, **given}
 

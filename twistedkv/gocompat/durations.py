@@ -34,7 +34,7 @@ def parse_whole_seconds(text: str, parse_number: Callable[[str], int] = int) -> 
         ValueError: that of ``parse_number``, if ``text`` is neither.
     """
     with suppress(ValueError):
-        if (seconds := parse_duration_s(text)).is_integer() and seconds < 2**63:
+        if (seconds := round(parse_duration_s(text), 6)).is_integer() and seconds < 2**63:
             return int(seconds)
     return parse_number(text)
 

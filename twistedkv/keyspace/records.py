@@ -31,6 +31,7 @@ _RECORD_FIELDS: Final = {
     *("key", "keybase64", "value", "valuebase64", "lease", "createrevision", "modrevision", "version"),
     *("flags", "createindex", "modifyindex", "lockindex", "session", "namespace", "partition"),
 }
+_JSON_LINES: Final = (".jsonl", ".ndjson")  # such a file has records, even if it has only one
 _RESPONSE_FIELDS: Final = {"header", "kvs", "more", "count"}  # of a RangeResponse
 
 
@@ -85,7 +86,7 @@ def read_records(
     try:
         entries = read_entries(file, name, warn)
         first = list(islice(entries, 2))
-        reader = _Reader(nested, warn, has_one_entry=len(first) == 1)
+        reader = _Reader(nested, warn, has_one_entry=len(first) == 1 and not name.lower().endswith(_JSON_LINES))
         for entry in chain(first, entries):
             try:
                 yield from reader.read(entry)

@@ -204,6 +204,22 @@ class JoinTests(_Case):
         self.member("r", f"--join={line}", "--replica=false").start()
         self.assertEqual(self.learners(), {"a": False, "r": False})
 
+    def test_survivor_recovers_with_its_usual_options(self) -> None:
+        """An invited member rebuilds the cluster with --join and --force-new-cluster, and can then invite others."""
+        self.found()
+        line = self.invite("b")
+        (member := self.member("b", *line)).start()
+        self.admin("put", "k", "v")
+        self.first.kill9()
+        member.kill9()
+        (forced := self.member("b", *line, "--force-new-cluster")).start()
+        forced.stop()
+        self.first = self.member("b", *line)
+        self.first.start()
+        self.member("c", *self.invite("c")).start()
+        self.assertEqual(self.learners(), {"b": False, "c": False})
+        self.assertEqual(self.admin("get", "k"), "k\nv\n")
+
     def test_new_address(self) -> None:
         """A second member moves. It remembers the address, and the first one forwards keepalives to it."""
         self.found()

@@ -241,11 +241,13 @@ class PlanTests(SynchronousTestCase):
         """An unknown name may be a typing error. The message has the command to continue if it is not."""
         text = self.refusal(_cluster(2), "m9", "m3", "m3")
         self.assertIn("no member has the ID or name m9; the members are m1 (1), m2 (2)", text)
-        self.assertIn("`tkv member replace m3 --peer-urls=http://m3:1`", text)
+        self.assertIn("`tkv member add m3 --peer-urls=http://m3:1`", text)
 
     def test_one_name_continues(self) -> None:
-        """A name and peer URLs continue a replacement after the removal. An ID does not become a name."""
+        """A name and peer URLs continue a replacement that has added its learner. An ID does not become a name."""
         members, urls = _cluster(2).members, ["http://m3:1"]
+        self.assertRaises(MembershipError, with_defaults, members, "typo", "", urls)
+        members = [*members, Member(ID=3, peerURLs=urls, isLearner=True)]
         self.assertEqual(with_defaults(members, "m3", "", urls), ("m3", "m3", urls))
         self.assertRaises(MembershipError, with_defaults, members, "m3", "", [])
         self.assertRaises(MembershipError, with_defaults, members, "8e9e05c52164694d", "", urls)

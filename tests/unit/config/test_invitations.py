@@ -143,6 +143,8 @@ class JoinTests(_Case):
         file.write_bytes(JoinRecord("x", "127.0.0.9", [], 4).encoded())
         config = load("--join", TEXT, f"--data-dir={data}")
         self.assertEqual((config.address, config.max_learners), ("127.0.0.9", 4))
+        survivor = load("--join", TEXT, f"--data-dir={data}", "--force-new-cluster")
+        self.assertEqual((survivor.name, survivor.force_new_cluster), ("b", True))
         file.write_text("[]")
         self.assertIn(str(file), self.refusal("--join", TEXT, f"--data-dir={data}"))
 

@@ -26,7 +26,7 @@ class ParseDurationTests(SynchronousTestCase):
             self.assertRaises(ValueError, parse_duration_s, text)
 
     def test_whole_seconds(self) -> None:
-        self.assertEqual([parse_whole_seconds(text) for text in ("90", "1m30s", "0.5d", "0")], [90, 90, 43_200, 0])
+        self.assertEqual([parse_whole_seconds(text) for text in ("90", "1m30s", "0.7d", "0")], [90, 90, 60_480, 0])
         for text in ("1.5s", "1.5", "", "9" * 400 + "d"):
             self.assertRaises(ValueError, parse_whole_seconds, text)
 

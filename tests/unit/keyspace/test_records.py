@@ -132,6 +132,10 @@ class RecordTests(SynchronousTestCase):
         self.assertEqual(found, {"key": "abc123", "value": "x", "timeout": "5"})
         self.assertEqual(values('{"key": "a", "value": "x", "lease": 5}'), {"a": "x"})
 
+    def test_json_lines_are_records_even_if_there_is_one(self) -> None:
+        file = io.BufferedReader(io.BytesIO(b'{"key": "a", "value": "x", "ttl": 1}\n'))
+        self.assertEqual([pair.key for pair in read_records(file, "keys.jsonl")], [b"a"])
+
     def test_other_fields_of_records_get_one_warning(self) -> None:
         warnings = []
         file = io.BufferedReader(io.BytesIO(b'{"key": "a", "value": "x", "note": 1}\n' * 2))

@@ -8,6 +8,7 @@ its URL. An interrupted replacement continues when it is started again: :class:`
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -72,9 +73,10 @@ class ReplacementPlan:
         owner = owners[0] if owners else None
         old = find_member(cluster.members, old_text, owner)
         if old is None and old_text != new_name:  # it may be a typing error
+            command = _resuming_command(cluster.members, new_name, urls)
             raise MembershipError(
                 f"no member has the ID or name {old_text}; the members are {names_of(cluster.members)}. If it has "
-                f"already been removed, run `{replacement_command(new_name, urls)}` to add the new member"
+                f"already been removed, run `{command}` to add the new member"
             )
         if old is not None and old == owner:
             if old.isLearner and (not old.name or old.ID in cluster.answers):
@@ -111,15 +113,26 @@ def with_defaults(
     if old is not None and old.name:
         return old_text, new_name or plain_name(old.name), urls or list(old.peerURLs)
     is_id = re.fullmatch("[0-9a-fA-F]{10,}", old_text) is not None
-    if old is None and urls and not is_id:  # an earlier attempt has removed the member
+    if old is None and not is_id and _has_learner_at(members, urls):  # an earlier attempt has got that far
         return old_text, old_text, urls
     name = new_name or ("NAME" if is_id else old_text)
     waiting = [member.peerURLs for member in members if not member.name and member.isLearner]
-    command = replacement_command(name, urls or (waiting[0] if len(waiting) == 1 else ["URL"]))
+    command = _resuming_command(members, name, urls or (waiting[0] if len(waiting) == 1 else ["URL"]))
     raise MembershipError(
         f"no member that has been started has the ID or name {old_text}; the members are {names_of(members)}. If it "
         f"has already been removed, run `{command}` to add the new member"
     )
+
+
+def _has_learner_at(members: Sequence[pb.Member], urls: Sequence[str]) -> bool:
+    return any(member.isLearner and set(member.peerURLs) == set(urls) for member in members)
+
+
+def _resuming_command(members: Sequence[pb.Member], name: str, urls: Sequence[str]) -> str:
+    """The command that finishes a replacement whose old member has been removed."""
+    if _has_learner_at(members, urls):
+        return replacement_command(name, urls)
+    return shlex.join(["tkv", "member", "add", name, f"--peer-urls={','.join(urls)}"])
 
 
 class ReplacementResult(NamedTuple):
@@ -195,7 +208,7 @@ async def _add(
     try:
         return await retry(channel, _SETTLE_S, partial(_add_or_find, channel, new, urls))
     except KVError as error:
-        resume = f"; to continue, run `{replacement_command(name, urls)}`" if removed else ""
+        resume = f"; to continue, run `{_resuming_command((), name, urls)}`" if removed else ""
         raise MembershipError(f"cannot add {name}: {error.text}{resume}") from error
 
 

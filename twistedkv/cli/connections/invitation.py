@@ -90,7 +90,13 @@ async def accept(invitation: Invitation, directory: str | None, reactor: Reactor
     response = await _redeem_via(via, invitation, request, home, reactor) if via else None
     urls = via
     if response is None:
-        response = await redeem(invitation, request, home, reactor)
+        try:
+            response = await redeem(invitation, request, home, reactor)
+        except ConnectError as error:
+            if via or error.permanent:
+                raise
+            hint = "if this machine reaches the cluster through a load balancer or a tunnel, add --endpoints=URL"
+            raise CommandError(error.text, hint=hint) from error
         urls = response.client_urls
     if not files.ca.certificate.exists():
         replace_file(files.ca.certificate, response.authorities)
@@ -110,5 +116,6 @@ async def _redeem_via(
     try:
         return await redeem(redirected, request, home, reactor)
     except ConnectError as error:
-        click.echo(f"Warning: {error.text}; trying the members' own addresses.", err=True)
+        advice = "Their certificates must cover a load balancer, by --extra-cert-hosts"
+        click.echo(f"Warning: {error.text.rstrip('.')}. Trying the members' own addresses. {advice}.", err=True)
         return None

@@ -85,7 +85,7 @@ async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
             if not may_health_explain(error):  # such as a wrong password, which only a healthy member notices
                 raise
     text = f"the other checks were left out, because the login or the list of members has failed: {failure}"
-    advice = "Add the other members to --endpoints, if any are missing. A client certificate of root needs no login"
+    advice = "Add the other members to --endpoints, if any are missing. Without a quorum, no password can be checked"
     return [*findings, Finding(Severity.WARNING, text, advice)]
 
 

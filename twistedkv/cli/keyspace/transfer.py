@@ -148,7 +148,7 @@ class _ImportMessages(ReviewMessages):
     def _advice(self, plan: Plan, folder: bytes) -> str:
         old, new = self._source.old, self._source.new
         if folder not in plan.shared_folders or not folder.startswith(new):
-            return "The import leaves them unchanged."
+            return "The import deletes nothing."
         if folder == self._prefix:
             return "To delete such keys, add --prune."
         options = [f"--from={printable(old + folder.removeprefix(new))}"]

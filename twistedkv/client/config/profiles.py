@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from twistedkv.client.config.options import SetupError
+from twistedkv.files.lines import undecodable_line
 
 LOCAL: Final = "local"  # not saved: the member on this machine
 
@@ -100,6 +101,10 @@ def load_profiles() -> ProfileStore:
         return ProfileStore(saved, str(read["current"]))
     except FileNotFoundError:
         return ProfileStore()
+    except SetupError:
+        raise
+    except UnicodeDecodeError as error:
+        raise SetupError(f"line {undecodable_line(error)} of {path} is not UTF-8", "file") from None
     except OSError as error:
         raise SetupError(f"cannot read {path}: {error.strerror}", "file") from None
     except (ValueError, LookupError, TypeError, AttributeError) as error:

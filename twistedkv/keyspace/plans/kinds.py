@@ -24,7 +24,7 @@ from twistedkv.keyspace.printable import printable
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _IMPORT_KEYS: Final = 5000  # that are sorted or compared at a time
-_MAX_FOLDERS: Final = 1000  # in which an import without a prefix looks for other keys; each takes a request
+_MAX_FOLDERS: Final = 1000  # in which an import looks for other keys; each takes a request
 _REPEATED: Final = "the file has different values for this key, and only the last one is imported"
 
 
@@ -50,8 +50,8 @@ class ImportScope:
     """Where an import looks for stored keys that its file lacks.
 
     Attributes:
-        prefix: of all keys of the file. If it is empty, the import looks into the file's folders, and deletes nothing.
-        prunes: delete these keys, instead of noting them in :attr:`Plan.kept`.
+        prefix: of all keys of the file. If it is empty, the import deletes nothing.
+        prunes: delete these keys, instead of noting those in the file's folders in :attr:`Plan.kept`.
     """
 
     prefix: bytes = b""
@@ -311,13 +311,7 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
         return
     keys = map(records.key, numbers)
     key, has_deleted = next(keys, None), False
-    if prunes:
-        folders = [scope.prefix]
-    elif scope.prefix:  # a file with only shop/ says nothing about the other folders below the prefix
-        folders = [max(scope.prefix, _common_folder(records, numbers), key=len)]
-    else:
-        folders = await _folders_of(planner, records, numbers)
-    for folder in folders:
+    for folder in [scope.prefix] if prunes else await _folders_of(planner, records, numbers, scope.prefix):
         try:
             reader = RangeReader(planner.channel, folder, await planner.begin(folder), keys_only=not prunes)
             async with aclosing(reader.pages()) as pages:
@@ -346,27 +340,27 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
         )
 
 
-def _common_folder(records: _Records, numbers: Sequence[int]) -> bytes:
-    """The deepest folder that has all keys of a file."""
-    first, last = (records.key(number).split(b"/")[:-1] for number in (numbers[0], numbers[-1]))
+async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int], prefix: bytes) -> list[bytes]:
+    """The deepest folder that has all keys of a file, or else its top folders below ``prefix``, in order.
+
+    A file with only shop/ says nothing about the other folders below the prefix, which may be those of other teams.
+    """
+    first, last = (records.key(number)[len(prefix) :].split(b"/")[:-1] for number in (numbers[0], numbers[-1]))
     common = b""
     for one, other in zip(first, last, strict=False):
         if one != other or one == b"0":  # a list with one item may have had more
             break
         common += one + b"/"
-    return common
-
-
-async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int]) -> list[bytes]:
-    """The deepest folder that has all keys of a file, or else its top folders, in order."""
-    if (common := _common_folder(records, numbers)).strip(b"/"):
-        return [common]
+    if common.strip(b"/"):
+        return [prefix + common]
     folders: set[bytes] = set()
     for count, number in enumerate(numbers, 1):
         key = records.key(number)
-        end = key.find(b"/", len(key) - len(key.lstrip(b"/")))
+        end = key.find(b"/", len(key) - len(key[len(prefix) :].lstrip(b"/")))
         if end > 0:
             folders.add(key[: end + 1])
+        elif prefix:  # the prefix itself is a folder of the file
+            return [prefix]
         elif records.value(number) in (b"[]", b"{}"):  # a list or a table that may have had items
             folders.add(key + b"/")
         if len(folders) == _MAX_FOLDERS:

@@ -15,6 +15,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
+from twisted.internet.address import IPv4Address, IPv6Address
 from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.interfaces import (
     IDelayedCall,
@@ -267,7 +268,7 @@ class TLSTransport(DirectTransport):
         try:
             tls = self._wrap(self._incoming, self._outgoing)
         except (ValueError, OSError) as error:  # a CertificateError, or there is no name to verify
-            _log.error("cannot start TLS with {peer}: {error}", peer=self.getPeer(), error=error)
+            _log.error("cannot start TLS with {peer}: {error}", peer=self._peer_text, error=error)
             self._refuse(error)
             self.abortConnection()
             return
@@ -292,7 +293,7 @@ class TLSTransport(DirectTransport):
             # The owner of a refused certificate is referred to this log. Other failures are often only port scans.
             is_refusal = tls.server_side and isinstance(error, ssl.SSLCertVerificationError)
             log = self._error_log.warn if is_refusal else self._error_log.info
-            log("TLS handshake with {peer} failed: {error}", peer=self.getPeer(), error=error)
+            log("TLS handshake with {peer} failed: {error}", peer=self._peer_text, error=error)
             self._handshake_over()
             self._refuse(error)
             if isinstance(error, RevokedKeyError) and self._http1_refusal:
@@ -319,7 +320,7 @@ class TLSTransport(DirectTransport):
             self.dataReceived(b"")  # reads what came with the end of the handshake
 
     def _too_slow(self) -> None:
-        _log.info("{peer} did not finish its handshake in time", peer=self.getPeer())
+        _log.info("{peer} did not finish its handshake in time", peer=self._peer_text)
         self._handshake_timer = None
         self.abortConnection()
 
@@ -378,7 +379,7 @@ class TLSTransport(DirectTransport):
     def _ended(self, end: ssl.SSLError) -> None:
         """The peer has closed its side, or has sent invalid TLS."""
         if not isinstance(end, ssl.SSLZeroReturnError):
-            self._error_log.info("TLS error from {peer}: {error}", peer=self.getPeer(), error=end)
+            self._error_log.info("TLS error from {peer}: {error}", peer=self._peer_text, error=end)
             self._broken = end
         if self._producer is None or self._broken is not None:
             self._finish()
@@ -406,7 +407,7 @@ class TLSTransport(DirectTransport):
                 self._encrypt(view[start : start + CHUNK_BYTES])
                 self._send(self._outgoing.read())
         except ssl.SSLError:
-            _log.failure("cannot encrypt for {peer}", peer=self.getPeer())
+            _log.failure("cannot encrypt for {peer}", peer=self._peer_text)
             self.abortConnection()
 
     def _flush(self) -> None:
@@ -419,6 +420,12 @@ class TLSTransport(DirectTransport):
                 self._tls.unwrap()
             self._flush()
         super()._finish()
+
+    @property
+    def _peer_text(self) -> str:
+        """The peer's address for the log."""
+        peer = self.getPeer()
+        return f"{peer.host}:{peer.port}" if isinstance(peer, IPv4Address | IPv6Address) else "a local client"
 
     def _name_of_peer(self) -> str | None:
         try:
@@ -438,7 +445,7 @@ class TLSTransport(DirectTransport):
         chain = self.peer_chain()
         violation = rules.violation(chain) if chain else ""
         if violation:
-            _log.warn("disconnecting {peer}: {why}", peer=self.getPeer(), why=violation)
+            _log.warn("disconnecting {peer}: {why}", peer=self._peer_text, why=violation)
             self.abortConnection()
 
     def peer_chain(self) -> list[x509.Certificate]:

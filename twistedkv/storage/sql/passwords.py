@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import subprocess
 from collections.abc import Callable, Sequence
@@ -111,7 +112,7 @@ def run_password_command(command: str, interrupted: Event, is_one_line: bool = T
         ValueError: there is no password. The message has neither the output nor the arguments, which may be secret.
     """
     try:
-        words = [expand_home(word) for word in shlex.split(command)]
+        words = [_with_home(word, command) for word in shlex.split(command)]
         done = run_command(words or [""], timeout_s=TIMEOUT_S, interrupted=interrupted, keeps_output=True)
     except subprocess.TimeoutExpired:
         reason = "was interrupted" if interrupted.is_set() else f"has not ended within {TIMEOUT_S:g} s"
@@ -126,3 +127,9 @@ def run_password_command(command: str, interrupted: Event, is_one_line: bool = T
     if is_one_line and not (password and password.isprintable()):
         raise ValueError("must print one line of text")
     return password
+
+
+def _with_home(word: str, command: str) -> str:
+    """Expand ``~`` in an unquoted word that names a file here. Others may be for a remote shell, as with ``ssh``."""
+    path = expand_home(word)
+    return path if word in command.split() and os.path.exists(path) else word

@@ -57,6 +57,7 @@ class DifferenceTests(ImportCase):
         self.assertNotIn("bank", said)
         self.said("[shop]\nx = 1", *re.findall(r"--(?:from|to)=\S+|--prune", said), "--yes")
         self.assertEqual(set(self.data()), {"teams/bank/a", "teams/shop/x"})
+        self.assertNotIn("bank", self.said("[shop]\nx = 1\n[web]\nx = 1", "--to=teams/", "--yes"))
 
     def test_without_a_prefix(self) -> None:
         """The import looks into the file's folders, and the options that it offers delete only that key."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
@@ -25,6 +26,10 @@ class PasswordCommandTests(SynchronousTestCase):
     def test_output(self) -> None:
         """The password is the line without its end, and no shell reads the command."""
         self.assertEqual(run_password_command("echo ' é' $HOME", Event()), " é $HOME")
+
+    def test_home_directory_is_expanded_only_for_local_files(self) -> None:
+        self.patch(os, "environ", {**os.environ, "HOME": "/"})
+        self.assertEqual(run_password_command("echo ~/etc '~/usr' ~/remote", Event()), "/etc ~/usr ~/remote")
 
     def test_failures(self) -> None:
         """A command that fails, hangs or prints no single line is an error without its arguments or its output."""

@@ -169,8 +169,8 @@ async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config
         except (TooManyLearnersError, UnhealthyError) as error:
             if invitation.member and isinstance(error, TooManyLearnersError):  # it could wait for its own place
                 raise BootstrapError(
-                    f"cannot join: the member {invitation.member:x}, for which this invitation is, was removed, or the "
-                    "cluster runs an earlier release, which needs the --address that `tkv member list` shows for it"
+                    f"cannot join: this invitation is for the member {invitation.member:x}. Either it was removed, or "
+                    "the cluster runs an earlier release, which needs the --address that `tkv member list` shows for it"
                 ) from error
             if last_error.is_new(error):
                 _log.info("waiting to join: {reason}", reason=_REASONS_TO_WAIT[type(error)])
