@@ -31,13 +31,17 @@ class ServerCase(SynchronousTestCase):
     def setUp(self) -> None:
         """Create the directory, and start members from imported processes."""
         self.patch(TwistedkvProcess, "is_warm", True)
-        self.patch(production, "features", production.features.difference(self.not_preset))
+        self.leave_out(*self.not_preset)
         for name, value in production.command_variables().items():
             os.environ[name] = value
             self.addCleanup(os.environ.pop, name, None)
         scratch = tempfile.TemporaryDirectory(prefix=self.prefix)
         self.addCleanup(scratch.cleanup)
         self.directory = Path(scratch.name)
+
+    def leave_out(self, *features: str) -> None:
+        """Start the members of this test without these production features."""
+        self.patch(production, "features", production.features.difference(features))
 
     def start(
         self, *kinds: type[ServerProcess], options: Sequence[str] = (), plaintext: bool = False

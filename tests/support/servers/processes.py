@@ -422,16 +422,15 @@ class TwistedkvProcess(ServerProcess):
     is_warm = False  # start as a fork of a process that has imported the server; not for measurements
     program: ClassVar[Callable[[], object]] = staticmethod(run_twistd)  # what a warm process runs
 
-    _is_new = False  # it founds a cluster with this start
+    _is_new = False  # it had no data at its last start
 
     def spawn(self) -> None:
-        joins = self.cluster_state != "new" or any(each.startswith("--join") for each in self._arguments())
-        self._is_new = not joins and not (self.directory / "data").exists()
+        self._is_new = self.cluster_state == "new" and not (self.directory / "data").exists()
         super().spawn()
 
     def wait_until_ready(self) -> None:
         super().wait_until_ready()
-        if production.features and self._is_new:
+        if production.features and self._is_new and not any(each.startswith("--join") for each in self._arguments()):
             self._is_new = False
             pki = self.directory / "data" / "pki"
             own = TLSFiles(*(pki / name for name in ("ca.crt", "peer.crt", "peer.key", "client.crt", "client.key")))

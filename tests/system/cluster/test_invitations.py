@@ -34,7 +34,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.command import CommandProcess
 from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerFailed, TwistedkvProcess, free_ports
-from tests.support.servers.production import AUTHENTICATION
+from tests.support.servers.production import AUTHENTICATION, BACKUPS
 from twistedkv.app.main import run as run_member
 from twistedkv.app.pki.files.directory import CertificateFiles, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer
@@ -146,6 +146,7 @@ class _Case(ServerCase):
 class JoinTests(_Case):
     def test_killed_at_each_step(self) -> None:
         """The same line finishes a join that was interrupted at every step, and adds only one member."""
+        self.leave_out(BACKUPS)  # saving one would count as a step
         self.found()
         joiner = self.member("b", *self.invite("b"), kind=DyingMember)
         for _ in range(40):
@@ -173,7 +174,7 @@ class JoinTests(_Case):
 
     def test_two_at_once(self) -> None:
         """Two members join at the same time, although the cluster allows one learner and requires authentication."""
-        self.patch(production, "features", production.features - {AUTHENTICATION})
+        self.leave_out(AUTHENTICATION)
         self.found("--log-level=debug", "--audit-log=audit")
         self.admin("user", "add", "root:secret")
         self.admin("auth", "enable")
@@ -392,6 +393,7 @@ class AddressTests(_Case):
 
     def test_login_through_a_proxy(self) -> None:
         """The advertised URL is unreachable. The proxy is given by --endpoints, or is in the token."""
+        self.leave_out(AUTHENTICATION)
         self.found(f"--advertise-client-urls=https://127.0.0.1:{free_ports(1)[0]}")
         proxy = f"https://{self.first.address}"
         self.tkv(f"--endpoints={proxy}", "--no-auto-sync", *self.admin("user", "invite", "ann").split()[1:])
@@ -406,6 +408,7 @@ class AddressTests(_Case):
 
     def test_login_with_other_endpoints(self) -> None:
         """If a variable names an address at which the cluster is not, the token's own addresses are used and saved."""
+        self.leave_out(AUTHENTICATION)
         self.found()
         login = self.admin("user", "invite", "ann").split()[1:]
         self.tkv(*login, TWISTEDKVCTL_ENDPOINTS=f"https://127.0.0.1:{free_ports(1)[0]}")
