@@ -42,7 +42,9 @@ PRODUCTION_TESTS := \
 	$(addprefix tests.system.,cluster api v2 console \
 		$(addprefix client.test_,blockingclient catalog expiring outages) \
 		$(addprefix cli.test_,curl doctor endpoints key_space locks members mirror serve snapshot streams)) \
-	$(addprefix tests.compat.,cluster api $(addprefix tools.test_,autobackup backup etcdctl maintenance plans services))
+	$(addprefix tests.compat.,api \
+		$(addprefix cluster.test_,auto_tls bootstrap http_api membership migration quotas registry replica snapshot txn_mixed) \
+		$(addprefix tools.test_,autobackup backup etcdctl maintenance plans services))
 
 # For `make dist`.
 BUILD := build/dist/bin/python -m build --quiet --outdir=dist --dependency-constraints-txt=constraints/dev.txt

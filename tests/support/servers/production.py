@@ -5,7 +5,7 @@ sets that option itself. A new cluster gets quotas that no test reaches. If its 
 authentication, in which the tests' certificate is a user with the role root.
 
 No answer may depend on these features, so the tests stay the same. A test that sets up one of them itself, or needs it
-to be off, names it in ``ServerCase.not_preset``. ``make test-production`` runs the tests in this way.
+to be off, names it in ``not_preset`` or ``leave_out`` of ``ServerCase``. ``make test-production`` sets the variable.
 """
 
 from __future__ import annotations
