@@ -91,8 +91,13 @@ class Group(Command, click.Group):
     def _full_name(self, ctx: click.Context, typed: str) -> str | None:
         """The subcommand with this name, or the only one that it abbreviates, as in ``etcdctl compact 5``."""
         names = self.list_commands(ctx)
-        found = [typed] if typed in names else [name for name in names if typed and name.startswith(typed)]
+        if typed in names:
+            return typed
+        found = [name for name in names if typed and name.startswith(typed) and self._may_be_abbreviated(name)]
         return found[0] if len(found) == 1 else None
+
+    def _may_be_abbreviated(self, name: str) -> bool:
+        return True
 
     def _suggestion(self, ctx: click.Context, typed: str) -> str:
         from difflib import get_close_matches  # seldom needed
@@ -158,6 +163,7 @@ class LazyCommand(NamedTuple):
     location: str  # "module:attribute" in this package
     summary: str  # the first line of its help
     section: str  # of the list of commands
+    may_be_abbreviated: bool = True
 
 
 class LazyGroup(Group):
@@ -167,6 +173,9 @@ class LazyGroup(Group):
         super().__init__(*args, **kwargs)
         self.entries = entries
         self._synonyms = synonyms
+
+    def _may_be_abbreviated(self, name: str) -> bool:
+        return self.entries[name].may_be_abbreviated
 
     def _suggestion(self, ctx: click.Context, typed: str) -> str:
         word = typed.lower()  # Redis' commands are written in capitals

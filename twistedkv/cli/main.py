@@ -92,6 +92,12 @@ COMMANDS: Final = {
     ),
     "v2": LazyCommand("v2.commands:v2", "Copy keys between the legacy v2 API and v3.", _BACKUP),
     "migrate": LazyCommand("admin.snapshot:migrate", "Does nothing; kept for scripts written for etcdutl.", _BACKUP),
+    "setup": LazyCommand(
+        "admin.setup:setup",
+        "Install a production member on this machine, as a systemd service.",
+        _SETUP,
+        may_be_abbreviated=False,  # `se` has always meant `service`, and `set` is a mistake for `put`
+    ),
     "login": LazyCommand("connections.login:login", "Save a connection and make it the default.", _SETUP),
     "profile": LazyCommand("connections.login:profile", "List, select and remove saved connections.", _SETUP),
     "certs": LazyCommand("admin.certs:certs", "List, renew and revoke certificates, or create them manually.", _SETUP),

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
-from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import ANY_PATH
+from twistedkv.files import layout
 
 if TYPE_CHECKING:
     from twistedkv.config.sources import RawSetting
@@ -20,6 +21,7 @@ KEY_OPTIONS: Final = ("encryption-key-file", "encryption-key-command")
 STORAGE_OPTIONS: Final = ("storage", "storage-password-command", "log-in-storage")
 
 _PREFIXES: Final = ("TWISTEDKV_", "ETCD_")
+_AWS_LOGINS: Final = ("AWS_ACCESS_KEY_ID", "AWS_PROFILE")
 _SETTINGS: Final = "twistedkv.member_settings"  # keys in the context's meta
 _TAKEN: Final = "twistedkv.taken_settings"
 _FILE: Final = "twistedkv.config_file"
@@ -37,11 +39,11 @@ def member_options(*flags: str) -> Decorator:
             type=ANY_PATH,
             default="",
             help="The member's configuration file. Unset options are read from it and from the member's environment "
-            "variables.",
+            f"variables.  [default: {layout.CONFIG_FILE}, if it is readable]",
         )
         @wraps(command)
         def with_settings(*arguments: Any, config_file: str, **options: Any) -> None:
-            meta = click.get_current_context().meta
+            meta, config_file = click.get_current_context().meta, config_file or _use_installed_member()
             meta[_FILE], meta[_SETTINGS] = config_file, _read_settings(config_file)
             meta[_TAKEN] = _applicable(flags, options)
             command(*arguments, **options | {_name(flag): _value(flag, raw) for flag, raw in meta[_TAKEN].items()})
@@ -88,6 +90,19 @@ def with_member_login(url: str, password_command: str) -> tuple[str, str]:
         return own if shown_storage(own).url == url else url, password_command
     except ValueError:  # opening it explains what is wrong
         return url, password_command
+
+
+def _use_installed_member() -> str:
+    """After ``tkv setup``, give root the variables for the bucket, and return the member's configuration file."""
+    if not os.access(layout.CONFIG_FILE, os.R_OK) or any(name.startswith(_PREFIXES) for name in os.environ):
+        return ""
+    if os.access(layout.S3_VARIABLES_FILE, os.R_OK) and os.environ.keys().isdisjoint(_AWS_LOGINS):
+        from twistedkv.keyspace.syntax import read_variables  # slow to import
+
+        with as_command_error(ValueError, text=f"{layout.S3_VARIABLES_FILE}: {{}}"):
+            for name, text in read_variables(layout.S3_VARIABLES_FILE.read_text("utf-8-sig")):
+                os.environ.setdefault(name, text)
+    return str(layout.CONFIG_FILE)
 
 
 def _read_settings(config_file: str) -> dict[str, RawSetting]:

@@ -54,6 +54,14 @@ def begin_attempt(invitation: Invitation, home: Path, keys: Iterable[Path]) -> N
     (home / f"{_ATTEMPT}{name_of(invitation)}").touch(0o600)
 
 
+def check_expiry(invitation: Invitation) -> None:
+    """Raise a KVError if the invitation has expired."""
+    end = x509.load_der_x509_certificate(invitation.certificate).not_valid_after_utc
+    if end <= datetime.now(UTC):
+        text = f"this invitation has expired at {end:%Y-%m-%d %H:%M} UTC; ask for a new one"
+        raise RPCError(Code.FAILED_PRECONDITION, text)
+
+
 async def redeem(invitation: Invitation, request: RedeemRequest, scratch: Path, reactor: Reactor) -> RedeemResponse:
     """Ask the cluster for the certificates.
 
@@ -63,10 +71,8 @@ async def redeem(invitation: Invitation, request: RedeemRequest, scratch: Path, 
     Raises:
         KVError: the invitation is used, expired or foreign, or no member answers.
     """
+    check_expiry(invitation)
     certificate = x509.load_der_x509_certificate(invitation.certificate)
-    if certificate.not_valid_after_utc <= datetime.now(UTC):
-        end = f"{certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC"
-        raise RPCError(Code.FAILED_PRECONDITION, f"this invitation has expired at {end}; ask for a new one")
     endpoints = [Endpoint.parse(url) for url in (*invitation.endpoints, *invitation.proxies)]
     with TemporaryDirectory(dir=scratch) as directory:
         pair, trusted = Path(directory, "invitation.pem"), Path(directory, "ca.crt")

@@ -1,1 +1,1 @@
-"""Handles files: their permissions, ``~`` in their paths, and the lines of their errors."""
+"""Handles files: their permissions, their paths, and the lines of their errors."""

@@ -141,7 +141,7 @@ def _read_settings(text: str, suffix: str, has_sections: bool, warn: Warn) -> It
         return [{name: value} for name, value in read_properties(text)]
     if not has_sections:
         try:
-            return [{name: value} for name, value in _variables(text)]
+            return [{name: value} for name, value in read_variables(text)]
         except RecordError:
             if suffix == ".env" or not _SECTION.search(text):
                 raise
@@ -292,7 +292,7 @@ def _is_env(path: PurePath, start: str) -> bool:
     return bool(re.match(_ASSIGNMENT, first)) and (is_named or not _YAML_KEY.match(first))
 
 
-def _variables(text: str) -> Iterator[tuple[str, str]]:
+def read_variables(text: str) -> Iterator[tuple[str, str]]:
     """The names and values in a ``.env`` file. References to variables are not expanded."""
     at = 0
     while (at := _skip(_COMMENTS, text, at)) < len(text):

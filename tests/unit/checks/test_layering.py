@@ -15,7 +15,7 @@ from tests import ROOT
 # So may those that are joined by "+".
 ORDER = {
     "twistedkv": "errors files scheduling gocompat pb config raft storage "
-    "plugins state protocols client keyspace agent server quotas admin api console app cli embed testing",
+    "plugins state protocols client keyspace agent server quotas admin api console app setup cli embed testing",
     "twistedkv.storage": "optional backend checksums keyring columns interfaces urls paging previous mvcc wal sql "
     "mysql postgresql",
     "twistedkv.agent": "errors messages retries reads listening dns http supervisor templates environment "

@@ -9,6 +9,7 @@ from typing import Final
 
 from twistedkv.config.options import Config
 from twistedkv.errors import Code, RPCError
+from twistedkv.files import layout
 from twistedkv.pb.diagnosis_pb2 import InspectRequest, InspectResponse, RehearseRequest
 from twistedkv.pb.methods import INSPECT, REHEARSE
 from twistedkv.protocols.rpc import Call, ServerMethod
@@ -29,6 +30,8 @@ _CERTIFICATE_FILES: Final = (
 
 def common_options(config: Config) -> list[str]:
     """The options of a member that a new one needs too, or it would protect the data less. Values may be secret."""
+    if Path(config.config_file) == layout.CONFIG_FILE:
+        return [f"--config-file={layout.CONFIG_FILE}"]
     names = [name for name in _COMMON if getattr(config, name)]
     automatic = config.own_certificates_directory.absolute()
     for name in _CERTIFICATE_FILES:

@@ -43,6 +43,8 @@ class PeerPortService(Service):
         for member_id, urls in self._remotes.items():
             self._peers.set_peer(member_id, urls)
         self._peers.listen([str(url) for url in self._config.listen_peer_urls], self._config.shares_peer_port)
+        for url in self._config.listen_peer_urls:
+            _log.info("serving peers on {url}", url=str(url))
 
     def stopService(self) -> Deferred[None]:
         """Close the port and all connections."""

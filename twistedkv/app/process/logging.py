@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import stat
 import sys
@@ -33,21 +34,25 @@ from twisted.python.logfile import LogFile
 from zope.interface import provider
 
 from twistedkv.app.process.logstream import LogStream
-from twistedkv.app.process.systemd import JOURNAL, JournalObserver
+from twistedkv.app.process.systemd import JOURNAL, JournalObserver, is_journal, with_priority
 from twistedkv.config.options import JSON, Config
 from twistedkv.config.types import LogRotation
 
 _DAEMON_LOG = "twistd.log"  # twisted/scripts/_twistd_unix.py, UnixAppLogger
+_PORT_MESSAGE = re.compile(r"twistedkv starting on |\((TCP|UNIX) Port .* Closed\)")  # twisted/internet/tcp.py, unix.py
 
 
 class _LevelFilter(LogLevelFilterPredicate):
-    """Skips messages below a level, and Twisted's message that it cannot save its list of plugins.
+    """Skips messages below a level, and two kinds of Twisted's own messages.
 
-    That happens at each start if another user has installed the package, as in a container, and does no harm.
+    One says that it cannot save its list of plugins. That happens at each start if another user has installed the
+    package, as in a container, and does no harm. The other names each port, for which the member logs a whole URL.
     """
 
     def __call__(self, event: LogEvent) -> Any:
         if str(event.get("format")).startswith("Unable to write to plugin cache"):
+            return PredicateResult.no
+        if _PORT_MESSAGE.match(str(event.get("log_text"))):
             return PredicateResult.no
         return super().__call__(event)
 
@@ -97,13 +102,19 @@ class ProcessLog:
 
     def _observe(self, output: str) -> ILogObserver:
         if output == "systemd/journal":
-            text = json_line if self._config.log_format == JSON else partial(eventAsText, includeTimestamp=False)
-            return JournalObserver(lambda event: text(event).rstrip("\n"), self._observe("stderr"), self._journal)
+            return JournalObserver(self._journal_text, self._observe("stderr"), self._journal)
         streams = {"default": sys.stderr, "stderr": sys.stderr, "stdout": sys.stdout}
         file = self._without_blocking(streams[output]) if output in streams else cast(TextIO, self._open(output))
+        if output in streams and is_journal(streams[output]):
+            return FileLogObserver(file, partial(with_priority, self._journal_text))
         if self._config.log_format == JSON:
             return FileLogObserver(file, json_line)
         return textFileLogObserver(file)
+
+    def _journal_text(self, event: LogEvent) -> str:
+        """The journal records the time itself."""
+        text = json_line(event) if self._config.log_format == JSON else eventAsText(event, includeTimestamp=False)
+        return text.rstrip("\n")
 
     def _without_blocking(self, stream: TextIO) -> TextIO:
         try:

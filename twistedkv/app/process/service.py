@@ -6,6 +6,7 @@ member. To run a member inside another application, use :class:`~twistedkv.app.s
 
 from __future__ import annotations
 
+import faulthandler
 import os
 import sys
 from contextlib import ExitStack
@@ -70,6 +71,8 @@ class MemberProcess(MultiService):
 
     def startService(self) -> None:
         """Start the member."""
+        if sys.__stderr__ is not None:
+            faulthandler.enable(sys.__stderr__)  # prints the stacks when systemd's watchdog sends SIGABRT
         self._reactor.callWhenRunning(self._startup.end_on_sigterm, self._reactor)
         if self._log_output is not None:
             self._log_output.watch(self._reactor)

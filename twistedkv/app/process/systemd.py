@@ -1,9 +1,9 @@
 """Reports the state of the service to systemd, and writes the log to systemd's journal.
 
 Systemd gets the reports if its unit has ``Type=notify`` or ``WatchdogSec=``. The journal gets the log with
-``--log-outputs=systemd/journal``.
+``--log-outputs=systemd/journal``, or through standard error or standard output.
 
-Source: sd_notify(3), sd_watchdog_enabled(3) and systemd's "Native Journal Protocol".
+Source: sd_notify(3), sd_watchdog_enabled(3), sd-daemon(3), systemd.exec(5) and systemd's "Native Journal Protocol".
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, TextIO
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import ILogObserver, LogEvent, Logger
@@ -63,6 +63,20 @@ class ServiceManager:
             notify(self._address, message.encode())
         except OSError as error:
             _log.warn("cannot send {message} to systemd: {error}", message=message, error=error)
+
+
+def is_journal(stream: TextIO) -> bool:
+    """Whether systemd has connected this stream to its journal."""
+    try:
+        status = os.fstat(stream.fileno())
+    except (OSError, AttributeError):  # the program has replaced it by an object, or was started without it
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
+
+
+def with_priority(text: Callable[[LogEvent], str], event: LogEvent) -> str:
+    """The text of an event for a stream to the journal, which takes the priority from the beginning of each line."""
+    return "".join(f"<{_PRIORITIES[event['log_level'].name]}>{line}\n" for line in text(event).split("\n"))
 
 
 @implementer(ILogObserver)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
+import sysconfig
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, astuple, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
@@ -23,6 +25,7 @@ from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 from twistedkv.config.addresses import is_local
 from twistedkv.config.urls import parse_url
 from twistedkv.errors import Code, KVError, UserExistsError
+from twistedkv.files import layout
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
@@ -109,22 +112,43 @@ def proxies_among(used: Sequence[Endpoint], advertised: Sequence[str]) -> list[s
     return [url for url in urls if not is_local(parse_url(url))]
 
 
-async def options_note(channel: Channel, name: str) -> str:
-    """Say which options of the member that answers the new member ``name`` needs too; empty if it reports none."""
+class JoinInstructions(NamedTuple):
+    """How to start a new member like the existing ones."""
+
+    note: str = ""  # what the administrator has to do first, or to add to the command
+    command: tuple[str, ...] = ("twistedkv",)  # the words before --join
+
+
+async def join_instructions(channel: Channel, name: str) -> JoinInstructions:
+    """Ask a member which of its options the new member ``name`` needs too."""
     try:
         member = await channel.unary(methods.INSPECT, InspectRequest(skips_links=True))
     except KVError:  # etcd has no such call
-        return ""
+        return JoinInstructions()
     options = list(member.common_options) or (["--encryption-key-file"] if member.key else [])  # an earlier release
     if not options:
-        return ""
+        return JoinInstructions()
+    if f"--config-file={layout.CONFIG_FILE}" in options:
+        return _instructions_for_setup(name)
     notes = {
         "--encryption-key-file": f"a copy of the other members' file, with the key {member.key}",
         "--encryption-key-command": f"it has to print the key {member.key}",
         "--auth-token": "with copies of the other members' JWT keys",
     }
     lines = [f"  {option} ({notes[option]})" if option in notes else f"  {option}" for option in options]
-    return "\n".join([f"{name} does not inherit these options, so add them, with the files that they name:", *lines])
+    first = f"{name} does not inherit these options, so add them, with the files that they name:"
+    return JoinInstructions("\n".join([first, *lines]))
+
+
+def _instructions_for_setup(name: str) -> JoinInstructions:
+    """The new machine probably has twistedkv in the same place as this member, or else where the manual puts it."""
+    shared, here = layout.SHARED_DIRECTORY, Path(sysconfig.get_path("scripts"), "tkv")
+    tar = f"sudo tar -C {shared.parent}"
+    note = (
+        f"First copy {shared}, which has the options and the encryption key, from a member to the machine of {name}:\n"
+        f"  {tar} -cf - {shared.name} | ssh {shlex.quote(name)} {tar} -xf -"
+    )
+    return JoinInstructions(note, ("sudo", str(here) if shared.exists() else "/opt/twistedkv/bin/tkv", "setup"))
 
 
 def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:
@@ -147,7 +171,8 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
     same command restarts it later, and resumes an interrupted join.
 
     Options such as --encryption-key-file are not inherited, so the command lists those that you have to add. A member
-    without the cluster's encryption key is refused, and the invitation stays valid.
+    without the cluster's encryption key is refused, and the invitation stays valid. In a cluster from `tkv setup`, it
+    prints how to copy the options and the key, and a `tkv setup --join` command.
 
     If there are several invitations for one name, the first one used takes the name, and the others work only after
     that member is removed. A new invitation cancels an unfinished join under its name. To add a removed member again,
@@ -161,9 +186,10 @@ async def invite_member(channel: Channel, name: str, replica: bool, local: bool)
         raise CommandError(text, ExitStatus.BAD_ARGUMENTS)
     invitation = await create_invitation(channel, pb.InviteRequest(name=name, is_member=True, allows_loopback=local))
     invitation.is_replica = replica
-    if note := await options_note(channel, name):
-        _say(note)
-    line = "twistedkv --join {} --replica" if replica else "twistedkv --join {}"
+    instructions = await join_instructions(channel, name)
+    if instructions.note:
+        _say(instructions.note)
+    line = f"{shlex.join(instructions.command)} --join {{}}" + (" --replica" if replica else "")
     where = "with ports of its own, such as those of --address=127.0.0.2" if local else f"on the machine of {name}"
     _show_line(invitation, line, where)
 

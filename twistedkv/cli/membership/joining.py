@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from twistedkv.cli.admin.clustercerts import create_invitation, options_note
+from twistedkv.cli.admin.clustercerts import JoinInstructions, create_invitation, join_instructions
 from twistedkv.config.addresses import is_local
 from twistedkv.config.invitations import CLIENT_PORT, PEER_PORT, InvitationToken, urls_at
 from twistedkv.config.joining import is_to_vote
@@ -34,7 +34,7 @@ class JoinOffer:
     peer_urls: Sequence[MemberURL]
     invitation: pb.Invitation | None = None
     refusal: str = ""  # why the cluster has not issued one
-    note: str = ""  # which options the new member needs
+    instructions: JoinInstructions = JoinInstructions()
 
     def show(
         self,
@@ -52,8 +52,8 @@ class JoinOffer:
             members: their client ports are avoided, or reused if a member has the new one's peer URLs.
             may_move: the peer URLs are those of a former member, whose address the new machine need not have.
         """
-        if self.note:
-            click.echo(f"\n{self.note}", err=True)
+        if self.instructions.note:
+            click.echo(f"\n{self.instructions.note}", err=True)
         if self.refusal:
             click.echo(
                 f"\n{self.name} also needs certificates from the cluster's CA: see `tkv certs create --help`. "
@@ -67,7 +67,8 @@ class JoinOffer:
         may_move = may_move and len(self.peer_urls) == 1 and not is_local(self.peer_urls[0])
         if may_move:
             self.invitation.address = self.peer_urls[0].host
-        words = ["twistedkv", "--join", InvitationToken(self.invitation).text, *(["--replica"] if replica else [])]
+        words = [*self.instructions.command, "--join", InvitationToken(self.invitation).text]
+        words += ["--replica"] if replica else []
         words += port_options(self.peer_urls[0], members) if may_move else url_options(self.peer_urls, members)
         click.echo(
             f"\nRun this on the machine of {self.name}, with an empty data directory. It works once, within an hour; "
@@ -88,7 +89,7 @@ async def offer_to_join(
             None: as in its last invitation.
     """
     urls = [parse_url(url.strip()) for url in peer_urls]
-    offer = JoinOffer(name, urls, note=await options_note(channel, name))
+    offer = JoinOffer(name, urls, instructions=await join_instructions(channel, name))
     try:
         register = await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())  # fails without such a CA
     except KVError as error:

@@ -1,0 +1,115 @@
+"""``tkv setup`` on empty machines. ``tests/system/docs/test_production_page.py`` follows the whole guide."""
+
+from __future__ import annotations
+
+import re
+
+from tests.support.servers.hosts import TKV, HostsCase
+
+SETUP = f"sudo {TKV} setup"
+FIRST = f"{SETUP} --backup-dir=/mnt/backups"
+KEY = "/etc/twistedkv/encryption.key"
+
+
+class SetupTests(HostsCase):
+    def setUp(self):
+        super().setUp()
+        self.a = self.host("a")
+
+    def assert_refused(self, host, command, cause):
+        """The command fails, names the cause, and writes nothing."""
+        before = host.files()
+        status, output = host.attempt(command)
+        self.assertNotEqual(status, 0, output)
+        self.assertIn(cause, output)
+        self.assertNotIn("Traceback", output)
+        self.assertEqual(host.files(), before)
+
+    def token(self, name):
+        return re.search(r"tkv1\S+", self.a.run(f"sudo tkv member invite {name}"))[0]
+
+    def test_mistakes_are_found_before_anything_is_written(self):
+        self.a.run("mkdir /mnt/used /root/backups; touch /mnt/used/file")
+        for options, cause in (
+            ("", "--backup-dir"),
+            ("--backup-dir=/mnt/missing", "/mnt/missing"),
+            ("--backup-dir=/mnt/used", "/mnt/used"),
+            ("--backup-dir=backups", "/root"),
+            ("--backup-dir=/mnt/backups --address=10.0.0.250", "10.0.0.250"),
+            ("--backup-dir=/mnt/backups --storage=sqlite:////mnt/kv.db", "--storage"),
+            ("--backup-dir=/mnt/backups --storage=postgresql://kv@127.0.0.1/kv", "127.0.0.1"),
+            ("--backup-dir=/mnt/backups --join=", "--join"),
+            ("--join=tkv1abc", "--join"),
+        ):
+            self.assert_refused(self.a, f"{SETUP} {options}", cause)
+
+    def test_second_run_changes_nothing(self):
+        self.a.run(FIRST)
+        before, process = self.a.files(), self.a.run("cat /run/twistedkv.pid")
+        for command in (FIRST, "sudo tkv setup"):
+            self.a.run(command)
+        self.assertEqual((self.a.files(), self.a.run("cat /run/twistedkv.pid")), (before, process))
+        self.assert_refused(self.a, f"{FIRST} --name=other", "/etc/default/twistedkv")
+        self.assert_refused(self.a, f"{SETUP} --backup-dir=/mnt", "cluster.toml")
+        self.a.run(f"mv {KEY} /root")
+        self.assert_refused(self.a, FIRST, KEY)
+
+    def test_edited_files_are_kept(self):
+        """The unit's own additions follow an edited backup directory, whose name needs quotes."""
+        self.a.run(FIRST)
+        self.a.run("mkdir '/mnt/50% \"new\"'; echo '# mine' >> /etc/systemd/system/twistedkv.service")
+        self.a.run("""sed -i "s|^backup-dir.*|backup-dir = '/mnt/50% \\"new\\"'|" /etc/twistedkv/cluster.toml""")
+        edited = "cat /etc/twistedkv/cluster.toml /etc/systemd/system/twistedkv.service"
+        before = self.a.run(edited)
+        self.a.run("sudo tkv setup")
+        self.assertEqual(self.a.run(edited), before)
+        self.assertIn(r'ReadWritePaths="-/mnt/50%% \"new\""', self.a.run("cat /etc/systemd/system/*.d/10-setup.conf"))
+        self.assertEqual(self.a.run("stat -c %U /mnt/50*"), "twistedkv\n")
+
+    def test_dry_run_prints_a_script_that_does_the_same(self):
+        before = self.a.files()
+        script = self.a.run(f"{FIRST} --dry-run")
+        self.assertEqual(self.a.files(), before)
+        self.a.run("cat > script; sh script", script)
+        self.assertIn("true", self.a.run("sudo tkv auth status"))
+        before = self.a.files()
+        self.a.run(FIRST)
+        self.assertEqual(self.a.files(), before)
+
+    def test_join_is_repeated_after_failures(self):
+        self.a.run(FIRST)
+        b, token = self.host("b"), self.token("b")
+        self.assert_refused(b, f"{SETUP} --join {token}", "/etc/twistedkv")
+        self.copy_shared_directory(self.a, b)
+        self.assert_refused(b, SETUP, "--join")
+
+        b.run(f"head -c 32 /dev/urandom | base64 > {KEY}")
+        status, output = b.attempt(f"{SETUP} --join {token}")
+        self.assertEqual(status, 1)
+        self.assertIn("encrypts", output)  # the member's own reason
+        self.assertNotEqual(b.attempt("systemctl is-enabled twistedkv")[0], 0)
+
+        self.copy_shared_directory(self.a, b)
+        token = self.token("b")
+        b.run(f"echo {token} > invitation; {SETUP} --join invitation")
+        self.assertEqual(b.run("sudo tkv member list").count("started"), 2)
+        before = b.files()
+        b.run(f"{SETUP} --join {token}")
+        self.assertEqual(b.files(), before)
+        self.assert_refused(b, f"{SETUP} --join {self.token('c')}", "already has a member")
+
+    def test_only_root_is_the_administrator(self):
+        self.a.run(FIRST)
+        for command in (f"{TKV} user list", f"cat {KEY}", "cat /etc/default/twistedkv"):
+            status, output = self.a.attempt(
+                f"cd /; HOME=/ setpriv --reuid=65534 --regid=65534 --clear-groups {command}"
+            )
+            self.assertNotEqual(status, 0, output)
+        self.assertIn("root", self.a.run("sudo tkv user list"))
+
+    def test_hung_member_leaves_a_stack(self):
+        """The journal gets priorities and no second timestamp, and the stack after the watchdog's signal."""
+        self.a.run(FIRST)
+        self.assertRegex(self.a.run("cat /run/journal"), r"\A(<[2-7]>(?!\d{4}-).*\n)+\Z")
+        self.a.run("kill -ABRT $(cat /run/twistedkv.pid); systemctl stop twistedkv")
+        self.assertIn('File "', self.a.run("cat /run/journal"))

@@ -1,0 +1,129 @@
+"""``setup``: the options and the output of :mod:`twistedkv.setup`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+import click
+
+from twistedkv.cli.command import Command
+from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.options import ANY_PATH
+from twistedkv.client.config.profiles import LOCAL
+from twistedkv.files import layout
+
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.setup.options import MemberSetup
+    from twistedkv.setup.steps import Step
+
+
+@click.command(cls=Command)
+@click.option(
+    "--backup-dir",
+    metavar="PATH",
+    type=ANY_PATH,
+    help="Start a new cluster, with backups in this directory or in s3://BUCKET/PREFIX.",
+)
+@click.option(
+    "--join",
+    metavar="TOKEN|PATH",
+    type=ANY_PATH,
+    envvar="TWISTEDKV_JOIN",
+    help="Join a cluster with the token from `tkv member invite`.",
+)
+@click.option("--name", metavar="NAME", help="Name of the member.  [default: the invitation's, or the host name]")
+@click.option(
+    "--address",
+    metavar="HOST",
+    help="IP address or host name at which other machines reach this one.  [default: that of the route to them]",
+)
+@click.option(
+    "--storage",
+    metavar="URL",
+    envvar="TWISTEDKV_STORAGE",
+    help="An empty PostgreSQL or MySQL database for this member, instead of SQLite. If the URL has a password, set "
+    "TWISTEDKV_STORAGE instead.",
+)
+@click.option("--replica", is_flag=True, help="Join as a replica, which never votes.")
+@click.option("--dry-run", is_flag=True, help="Print the steps as a shell script, and change nothing.")
+def setup(backup_dir: str | None, replica: bool, dry_run: bool, **member_options: str | None) -> None:
+    """Install a production member on this machine, as a systemd service.
+
+    The member has authentication, encryption at rest, compaction and automatic backups, and no v2 API. Afterwards,
+    `sudo tkv` works as the administrator on this machine. `tkv help production` is a complete guide.
+
+    The options and the encryption key that all members share are in /etc/twistedkv. Copy that directory to a machine
+    before it joins. The options of a single member are in /etc/default/twistedkv. For a bucket, the variables
+    AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL and AWS_CA_BUNDLE are saved if they are set.
+
+    You can repeat the command, for example after a failure. It does only what is missing, and never replaces a key,
+    data or a file that you have edited. The output of --dry-run contains the token and the passwords, but no key.
+
+    \b
+    Examples:
+      sudo /opt/twistedkv/bin/tkv setup --backup-dir=/mnt/backups
+      sudo /opt/twistedkv/bin/tkv setup --join tkv1CgFiEAEa...
+    """
+    from twistedkv.config.sources import ConfigError  # slow to import
+    from twistedkv.setup import checks, options, plan
+    from twistedkv.setup.steps import InstallError
+    from twistedkv.storage.backend import BackendError
+
+    for flag, text in {"backup-dir": backup_dir, **member_options}.items():
+        if text == "":  # the command or the variable that was to provide it has failed
+            raise CommandError(f"--{flag} is empty", ExitStatus.BAD_ARGUMENTS)
+    if replica and not member_options["join"]:
+        raise CommandError("--replica requires --join", ExitStatus.BAD_ARGUMENTS)
+    flags = {flag: text for flag, text in member_options.items() if text} | ({"replica": "true"} if replica else {})
+    try:
+        if not dry_run:
+            checks.check_machine()
+        member = options.resolve(backup_dir or "", flags, os.environ)
+        steps, was_running = plan.steps_for(member), plan.is_running()
+        if dry_run:
+            _print_script(steps)
+        elif all(step.is_done() for step in steps):
+            click.echo(f"Member {member.config.name} is set up and running. Nothing was changed.")
+        else:
+            checks.check_member(member)
+            checks.check_as_service(member)
+            _run(steps)
+            for note in plan.notes_on(member):
+                click.echo(f"Warning: {note}", err=True)
+            click.echo("\n".join(["", *_summary(member, was_running)]))
+    except InstallError as error:
+        raise CommandError(str(error), hint=error.hint) from error
+    except (ConfigError, BackendError) as error:
+        raise CommandError(str(error), ExitStatus.BAD_ARGUMENTS) from error
+
+
+def _print_script(steps: Sequence[Step]) -> None:
+    from twistedkv.setup.steps import PREAMBLE
+
+    pending = [f"# {step.title}\n{step.script}\n" for step in steps if not step.is_done()]
+    click.echo("\n".join([f"#!/bin/sh\n{PREAMBLE}", *pending]), nl=False)
+
+
+def _run(steps: Sequence[Step]) -> None:
+    for step in steps:
+        if not step.is_done():
+            click.echo(step.title)
+            step.run()
+
+
+def _summary(member: MemberSetup, was_running: bool) -> Iterator[str]:
+    from twistedkv.cli.connections.target import load_profiles
+
+    config = member.config
+    yield f"Member {config.name} is running at {config.advertise_client_urls[0]}."
+    if was_running:
+        yield "If you have changed its options or upgraded twistedkv, run: sudo systemctl restart twistedkv"
+        return
+    if (profile := load_profiles().current) != LOCAL:
+        yield f"root's default profile is {profile}. To use this member instead, run: sudo tkv profile use {LOCAL}"
+    if not config.join:
+        yield f"Keep a copy of {layout.KEY_FILE} in a safe place. Without it, you cannot restore a backup."
+    yield "To add another member, run: sudo tkv member invite NAME"
+    yield "When there are three members, run: sudo tkv doctor --production"

@@ -1,0 +1,13 @@
+"""The paths of a member that ``tkv setup`` has installed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+SHARED_DIRECTORY: Final = Path("/etc/twistedkv")  # the same on all members of a cluster
+CONFIG_FILE: Final = SHARED_DIRECTORY / "cluster.toml"
+KEY_FILE: Final = SHARED_DIRECTORY / "encryption.key"
+S3_VARIABLES_FILE: Final = SHARED_DIRECTORY / "s3.env"
+MEMBER_VARIABLES_FILE: Final = Path("/etc/default/twistedkv")
+DATA_DIRECTORY: Final = Path("/var/lib/twistedkv")

@@ -1,0 +1,169 @@
+"""Combines the options of ``tkv setup`` with the files of an earlier run or of another member."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from twistedkv.config.addresses import own_addresses
+from twistedkv.config.files import read_file
+from twistedkv.config.invitations import InvitationToken
+from twistedkv.config.load import KNOWN, load_config
+from twistedkv.config.options import Config
+from twistedkv.files import layout
+from twistedkv.keyspace.formats import RecordError
+from twistedkv.keyspace.syntax import read_variables
+from twistedkv.server.backup.s3 import SCHEME
+from twistedkv.setup import templates
+from twistedkv.setup.steps import InstallError, is_edited
+from twistedkv.storage.wal.files import WAL
+
+# systemd keeps the data here, and makes the data directory a link to it.
+PRIVATE_DATA_DIRECTORY: Final = Path("/var/lib/private/twistedkv")
+
+# Those variables of AWS that a service can use. Others name temporary credentials, or files in a home directory.
+_S3_VARIABLES: Final = (
+    *("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION", "AWS_DEFAULT_REGION"),
+    *("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_CA_BUNDLE"),
+)
+_JOIN: Final = "TWISTEDKV_JOIN"
+_RESTART: Final = "edit that file, and then run `sudo tkv setup` and `sudo systemctl restart twistedkv`"
+
+
+@dataclass(frozen=True, slots=True)
+class MemberSetup:
+    """The member as it will be after the setup."""
+
+    config: Config  # before the configuration file is written, only with those of its options that are checked
+    has_data: bool
+    cluster_options: str | None  # the new text of the configuration file; None keeps the file
+    member_variables: Mapping[str, str]
+    s3_variables: Mapping[str, str]
+
+    @property
+    def backup_directory(self) -> Path | None:
+        """None if the backups go to a bucket, or are disabled."""
+        where = self.config.backup_dir
+        return Path(where) if where and not where.startswith(SCHEME) else None
+
+
+def resolve(backup_dir: str, member_flags: Mapping[str, str], environment: Mapping[str, str]) -> MemberSetup:
+    """Decide on the member's options. Once a member has data, they can only be changed in its files.
+
+    Args:
+        backup_dir: empty if it is not given.
+        member_flags: the given server options that differ between members, by flag.
+        environment: the process's variables, for the credentials of a bucket.
+
+    Raises:
+        InstallError, ConfigError: the options are invalid, or contradict the files.
+    """
+    has_data = any(map(_has_data, (layout.DATA_DIRECTORY, PRIVATE_DATA_DIRECTORY)))
+    if backup_dir and "://" not in backup_dir:
+        backup_dir = os.path.abspath(backup_dir)
+    if not backup_dir.isprintable():
+        raise InstallError("--backup-dir has a control character")
+    variables = _member_variables(member_flags, has_data)
+    _check_shared_files(is_joining=_JOIN in variables, has_data=has_data, has_backup_dir=bool(backup_dir))
+    text = _cluster_options(backup_dir, is_fixed=has_data or _JOIN in variables)
+
+    flags = {"data-dir": str(layout.DATA_DIRECTORY)}
+    if text is None:
+        flags["config-file"] = str(layout.CONFIG_FILE)
+    else:
+        flags |= {"backup-dir": backup_dir, "encryption-key-file": str(layout.KEY_FILE)}
+    config = load_config({**flags, **member_flags}, variables)  # as flags, so that errors name them
+    may_change = config.backup_dir.startswith(SCHEME) and text is not None
+    return MemberSetup(config, has_data, text, variables, _s3_variables(environment if may_change else {}))
+
+
+def variables_in(path: Path) -> dict[str, str]:
+    """The variables in a file for ``EnvironmentFile=``; none if it does not exist."""
+    try:
+        return dict(read_variables(path.read_text("utf-8-sig", "surrogateescape")))
+    except FileNotFoundError:
+        return {}
+    except RecordError as error:
+        raise InstallError(f"{path}: {error}") from None
+
+
+def _has_data(directory: Path) -> bool:
+    """A member has the CA's certificate as soon as it has joined or bootstrapped a cluster."""
+    return WAL.exists(directory / "wal") or (directory / "pki" / "ca.crt").exists()
+
+
+def _member_variables(flags: Mapping[str, str], has_data: bool) -> dict[str, str]:
+    path = layout.MEMBER_VARIABLES_FILE
+    given, current = _as_variables(flags), variables_in(path)
+    is_fixed = path.exists() and (has_data or is_edited(path))
+    changed = ", ".join(name for name in given if given[name] != current.get(name))
+    if _JOIN in given and given[_JOIN] != current.get(_JOIN) and has_data:
+        raise InstallError(
+            "this machine already has a member, which did not join with this invitation",
+            f"to discard its data, run `sudo systemctl stop twistedkv`, and delete {PRIVATE_DATA_DIRECTORY}",
+        )
+    if changed and is_fixed:
+        raise InstallError(f"{path} has another value for {changed}, or none", _RESTART)
+    if is_fixed or (current and not given):
+        return current
+    if _JOIN in given:  # the invitation has the name, and the member chooses its address
+        return given
+    address = flags.get("address") or next(iter(own_addresses("0.0.0.0")), "")
+    if not address:
+        raise InstallError("this machine has no network address", "configure the network, or set --address")
+    return _as_variables({"name": socket.gethostname().partition(".")[0], "address": address}) | given
+
+
+def _as_variables(flags: Mapping[str, str]) -> dict[str, str]:
+    if "join" in flags:  # the service could not read a file with the token
+        try:
+            token = InvitationToken.read(flags["join"])
+        except ValueError as error:
+            raise InstallError(f"--join cannot be used: {error}") from None
+        flags = {**flags, "join": token.text, **({"replica": "true"} if token.is_replica else {})}
+    return _checked({f"TWISTEDKV_{flag.upper()}": text for flag, text in flags.items()})
+
+
+def _checked(variables: dict[str, str]) -> dict[str, str]:
+    for name, text in variables.items():
+        if "'" in text or not text.isprintable():
+            raise InstallError(f"{name} would have a single quote or a control character", "in a URL, write ' as %27")
+    return variables
+
+
+def _check_shared_files(*, is_joining: bool, has_data: bool, has_backup_dir: bool) -> None:
+    """Never create a second key for existing data, or a second cluster from the files of the first one."""
+    copy = f"copy the directory {layout.SHARED_DIRECTORY} from a member to this machine, and run the command again"
+    for path in (layout.CONFIG_FILE, layout.KEY_FILE) if is_joining else ():
+        if not path.exists():
+            raise InstallError(f"{path} is missing", copy)
+    if has_data and not layout.KEY_FILE.exists():
+        raise InstallError(
+            f"{layout.DATA_DIRECTORY} has the data of a member, but {layout.KEY_FILE} is missing",
+            "put the member's key there; if the data is not encrypted, see `tkv help security encrypt data`",
+        )
+    is_repeated = layout.CONFIG_FILE.exists() and (has_data or layout.MEMBER_VARIABLES_FILE.exists())
+    if not (is_joining or is_repeated or has_backup_dir):
+        raise InstallError(
+            "specify --backup-dir to start a new cluster, or --join to join one",
+            "backups go to s3://BUCKET/PREFIX, or to a directory that is mounted from another machine",
+        )
+
+
+def _cluster_options(backup_dir: str, *, is_fixed: bool) -> str | None:
+    path = layout.CONFIG_FILE
+    if not path.exists() or (backup_dir and not is_fixed and not is_edited(path)):
+        return templates.cluster_options(backup_dir)
+    if backup_dir and backup_dir != read_file(KNOWN, str(path)).get("backup-dir"):
+        raise InstallError(f"{path} has another backup-dir", _RESTART)
+    return None
+
+
+def _s3_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    given = _checked({name: environment[name] for name in _S3_VARIABLES if environment.get(name)})
+    path = layout.S3_VARIABLES_FILE
+    return given if given and not is_edited(path) else variables_in(path)
