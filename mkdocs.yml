@@ -35,6 +35,7 @@ nav:
       - Testing: docs/testing.md
       - Examples: examples/README.md
   - Operations:
+      - Production setup: docs/production.md
       - Running a server: docs/running.md
       - Clustering and high availability: docs/cluster.md
       - Certificates: docs/certificates.md

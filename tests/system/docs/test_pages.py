@@ -27,6 +27,7 @@ RUN_BY: Final = {
     "install.md": "tests/install/test_packaging.py",
     "kubernetes.md": "tests/kubernetes/test_page.py",
     "plugins.md": "tests/system/process/test_plugins.py",
+    "production.md": "tests/system/docs/test_production_page.py",
     "reference/backup.md": "tests/system/docs/test_backup_page.py",
     "security.md": "tests/system/cli/test_profiles.py",
     "services.md": "tests/system/docs/test_services_page.py",

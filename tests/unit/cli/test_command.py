@@ -139,6 +139,10 @@ class NameTests(SynchronousTestCase):
             self.assertEqual(result.exit_code, 0, result.output)
         self.assertIn(" snapshot save ", result.output)
 
+    def test_setup_has_no_abbreviation(self) -> None:
+        self.assertIn(" service list ", self.run_main("se", "list", "--help").output)
+        self.assertIn("'put'", self.run_main("set", "a", "b").output)
+
     def test_unknown_names_get_suggestions(self) -> None:
         """The error for an unknown command suggests those with the same beginning, or else similar ones."""
         for words, expected in {

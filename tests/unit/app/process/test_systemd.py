@@ -156,6 +156,17 @@ class JournalTests(SynchronousTestCase):
             self.write(observer, "x")
         self.assertEqual(self.read()["MESSAGE"], b"[a#warn] x")
 
+    def test_stream_to_the_journal_has_priorities(self) -> None:
+        """Each line begins with its priority, but only on the stream that systemd has named."""
+        for is_named, expected in ((True, r"<4>\[a#warn\] one\n<4>two\n"), (False, r"1970-.* one\n\ttwo\n")):
+            with open("stream", "w+") as stream:
+                status = os.stat("stream" if is_named else ".")
+                self.patch(os, "environ", {"JOURNAL_STREAM": f"{status.st_dev}:{status.st_ino}"})
+                self.patch(sys, "stderr", stream)
+                self.write(ProcessLog(load_config({}, {}), "stderr").observer(), "one\ntwo")
+                stream.seek(0)
+                self.assertRegex(stream.read(), rf"\A{expected}\Z")
+
     def test_no_journal(self) -> None:
         """Without a journal the start is refused, as in etcd."""
         os.unlink("journal")

@@ -1,0 +1,121 @@
+"""The commands in ``docs/production.md`` work on empty machines, together with those that they print."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64encode
+from datetime import UTC, datetime, timedelta
+
+from tests.support.documentation import blocks, section
+from tests.support.servers.cluster import until
+from tests.support.servers.hosts import TIMEOUT_S, TKV, HostsCase
+
+SECRET = "a-value-that-must-stay-secret"
+PASSWORD = "a-password-that-must-stay-secret"
+KEY = "/etc/twistedkv/encryption.key"
+
+
+class ProductionPageTests(HostsCase):
+    def setUp(self):
+        super().setUp()
+        self.commands = []
+        self.printed = ""  # the last command that the product has told the reader to run
+        self.waiting = None  # a command that ends only after the next one
+        self.a = self.host("a")
+
+    def follow(self, heading, *, only=slice(None), **replacements):
+        """Run the blocks of a section, each on the machine that its first line names. Returns the last output."""
+        for block in list(blocks(section("production.md", heading)))[only]:
+            script = block.script.replace("\\\n", "")
+            for old, new in replacements.items():
+                script = re.sub(rf"\b{old}\b", new, script)
+            first, *commands = script.splitlines()
+            host = self.host(re.fullmatch(r"# On (?:the )?(\w+).*", first)[1])
+            for command in commands:
+                output = self.type(host, command)
+        return output
+
+    def type(self, host, command):
+        self.commands.append(command)
+        if command.endswith("tkv1…"):
+            self.assertTrue(self.printed.startswith(command.removesuffix("…")), self.printed)
+            command = self.printed
+        if copy := re.fullmatch(r"(.*) \| ssh (\w+) (.*)", command):
+            return self.host(copy[2]).run(copy[3], host.run(copy[1]))
+        if " member replace " in command:
+            self.waiting = host.start(command)
+            output = next(line for line in self.waiting.stdout if "tkv1" in line)
+        else:
+            output = host.run(command)
+        for line in output.splitlines():
+            if "tkv1" in line:
+                self.printed = line
+        if " member invite " in command:
+            self.assertIn(self.commands[-2], output)  # it also says how to copy the directory
+        return output
+
+    def assert_healthy(self):
+        """Doctor finds nothing, not even a warning."""
+        report = self.a.run("sudo tkv doctor --production")
+        self.assertNotRegex(report, r"(?im)^\W*(problem|warning)")
+
+    def files_with(self, text):
+        directories = [self.backups, *(host.disk for host in self.hosts.values())]
+        files = [path for top in directories for path in top.rglob("*") if path.is_file() and not path.is_symlink()]
+        forms = (text.encode(), b64encode(text.encode())[:-4])
+        return {path for path in files if any(form in path.read_bytes() for form in forms)}
+
+    def test_guide(self):
+        self.follow("Start the first member")
+        self.follow("Add two members", only=slice(2))
+        self.follow("Add two members", b="c")
+        self.assertLessEqual(len(self.commands), 8)
+        self.assert_healthy()
+
+        shop = self.host("shop")
+        shop.run(f"ln -s {TKV} /usr/local/bin")
+        self.follow("Add teams")
+        self.assertNotEqual(shop.attempt("tkv put teams/blog/theme dark")[0], 0)
+        shop.run(f"tkv put teams/shop/secret {SECRET}")
+        self.host("b").run(f"sudo tkv user add ann:{PASSWORD}")
+
+        self.recover_prefix(shop)
+        self.replace_machine()
+        self.follow("Change options")
+        self.assert_healthy()
+        self.assertEqual(shop.run("tkv get teams/shop/secret --print-value-only"), f"{SECRET}\n")
+
+        key = self.a.run(f"cat {KEY}")
+        self.follow("Uninstall")
+        for host in self.hosts.values():
+            host.power_off()
+        self.assertEqual(self.files_with(SECRET) | self.files_with(PASSWORD), set())
+        self.assertEqual(self.files_with(key.strip()), {self.host(name).disk / KEY[1:] for name in "acd"})
+        self.assertEqual([path for path in self.files_with("PRIVATE KEY") if path.is_relative_to(self.backups)], [])
+        self.restore_cluster(key)
+
+    def recover_prefix(self, shop):
+        before = (datetime.now(UTC) + timedelta(seconds=2)).replace(microsecond=0)
+        until("that time has passed", lambda: datetime.now(UTC) > before + timedelta(seconds=1))
+        revision = re.search(r'"revision":\s*(\d+)', shop.run("tkv del --prefix teams/shop/ -w json"))[1]
+        self.a.run(f"sudo tkv compaction {revision}")
+        status, output = self.a.attempt(f"sudo tkv revert --prefix teams/shop/ --to {before.isoformat()} --yes")
+        self.assertEqual(status, 1)
+        self.assertIn("--from-backup", output)
+        verify = f"sudo tkv snapshot verify /mnt/backups --rev={revision}"
+        until("the backups have the deletion", lambda: self.a.attempt(verify)[0] == 0, TIMEOUT_S)
+        self.follow("Recover a prefix", **{"14:05": f"{before.isoformat()} --yes"})
+
+    def replace_machine(self):
+        self.host("c").power_off()
+        self.follow("Replace a machine")
+        output, _ = self.waiting.communicate(timeout=TIMEOUT_S)
+        self.assertEqual(self.waiting.returncode, 0, output)
+        self.assertIn(self.host("d").address, self.host("d").run("sudo tkv member list"))
+
+    def restore_cluster(self, key):
+        new = self.host("e", 5)
+        new.run(f"mkdir /etc/twistedkv; cat > {KEY}", key)
+        self.follow("Restore a lost cluster")
+        self.assertEqual(new.run("sudo tkv get teams/shop/secret --print-value-only"), f"{SECRET}\n")
+        self.assertIn("tkv setup --join", new.run("sudo tkv member invite f"))

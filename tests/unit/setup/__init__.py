@@ -1,0 +1,1 @@
+"""Tests of twistedkv.setup."""
