@@ -49,7 +49,7 @@ _HEX: Final = re.compile(r"[0-9a-fA-F]+", re.ASCII)
 _MAX_ID: Final = (1 << 64) - 1
 
 
-def key_options(command: Callable[..., None]) -> Callable[..., None]:
+def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Pass a command ``encryption_key_file`` and ``encryption_key_command``."""
     for name, metavar, text in (("command", "COMMAND", "Command that prints"), ("file", "PATH", "File with")):
         command = click.option(

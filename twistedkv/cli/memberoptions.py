@@ -24,13 +24,17 @@ _SETTINGS: Final = "twistedkv.member_settings"  # keys in the context's meta
 _TAKEN: Final = "twistedkv.taken_settings"
 _FILE: Final = "twistedkv.config_file"
 
-Decorator = Callable[[Callable[..., None]], Callable[..., None]]
+Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
-def member_options(*flags: str) -> Decorator:
-    """Add ``--config-file``. Those of the command's options in ``flags`` that are not given are as for a member."""
+def member_options(*flags: str, only_with: str = "") -> Decorator:
+    """Add ``--config-file``. Those of the command's options in ``flags`` that are not given are as for a member.
 
-    def decorate(command: Callable[..., None]) -> Callable[..., None]:
+    Args:
+        only_with: an option without which the command does not need the member's settings, and does not read them.
+    """
+
+    def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
         @click.option(
             "--config-file",
             metavar="PATH",
@@ -40,11 +44,14 @@ def member_options(*flags: str) -> Decorator:
             "variables.",
         )
         @wraps(command)
-        def with_settings(*arguments: Any, config_file: str, **options: Any) -> None:
+        def with_settings(*arguments: Any, config_file: str, **options: Any) -> Any:
+            if only_with and not options[_name(only_with)]:
+                return command(*arguments, **options)
             meta = click.get_current_context().meta
             meta[_FILE], meta[_SETTINGS] = config_file, _read_settings(config_file)
             meta[_TAKEN] = _applicable(flags, options)
-            command(*arguments, **options | {_name(flag): _value(flag, raw) for flag, raw in meta[_TAKEN].items()})
+            taken = {_name(flag): _value(flag, raw) for flag, raw in meta[_TAKEN].items()}
+            return command(*arguments, **options | taken)
 
         return with_settings
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, Protocol
 
 from twistedkv.client import methods
 from twistedkv.client.kv.rangereader import RangeReader
@@ -18,6 +18,17 @@ from twistedkv.pb.kv_pb2 import KeyValue
 REPEATABLE_TXN: Final = replace(methods.TXN, repeatable=True)
 MAX_TXN_OPS: Final = 100  # etcd's default limit is 128
 _REPORT_KEYS: Final = 500  # between two reports of progress
+
+
+class PagedKeys(Protocol):
+    """The keys with a prefix, such as those of a :class:`RangeReader`."""
+
+    @property
+    def prefix(self) -> bytes:
+        """With which all keys start."""
+
+    def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:
+        """The keys and values, in order."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +47,7 @@ class KeyDifference:
         return self.left.value != self.right.value
 
 
-async def contents(reader: RangeReader | None) -> AsyncGenerator[tuple[bytes, KeyValue], None]:
+async def contents(reader: PagedKeys | None) -> AsyncGenerator[tuple[bytes, KeyValue], None]:
     """Each key without the prefix, and the whole pair."""
     if reader is not None:
         async with aclosing(reader.pages()) as pages:
@@ -45,7 +56,7 @@ async def contents(reader: RangeReader | None) -> AsyncGenerator[tuple[bytes, Ke
                     yield pair.key[len(reader.prefix) :], pair
 
 
-async def side_by_side(left: RangeReader, right: RangeReader | None) -> AsyncGenerator[KeyDifference, None]:
+async def side_by_side(left: RangeReader, right: PagedKeys | None) -> AsyncGenerator[KeyDifference, None]:
     """All keys of two sides in their order, also the equal ones, in constant memory."""
     async with aclosing(contents(left)) as ours, aclosing(contents(right)) as theirs:
         here, there = await anext(ours, None), await anext(theirs, None)

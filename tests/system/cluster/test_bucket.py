@@ -49,6 +49,17 @@ class BucketTests(ClusterCase):
         self.check_a_prefix_like_a_file(member.endpoint)
         self.cluster.ctl("put", "k", "second")
         self.cluster.ctl("put", "k", "mistake")
+        self.cluster.ctl("compact", "4")
+        revert = (
+            "revert",
+            "k",
+            "--to=2",
+            "--from-backup=s3://backups/manual",
+            "--dry-run",
+            "--endpoints",
+            member.endpoint,
+        )
+        self.assertIn(b"+ first", run(TWISTEDKVCTL, revert, os.environ, ROOT).stdout)
         member.stop()
         self.assertIn("(revision 4)", self.snapshot("list", PLACE))
 

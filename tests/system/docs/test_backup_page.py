@@ -37,6 +37,11 @@ class BackupPageTests(DocumentationCase):
         wanted = datetime.now(UTC) + timedelta(seconds=2)
         until("that time has passed", lambda: datetime.now(UTC) > wanted + timedelta(seconds=1))
         self.run_block(Block("", "sh", "tkv put greeting mistake\n"))
-        recovery = section("backup.md", "Point-in-time recovery")
-        self.run_page(recovery.replace("1 minute ago", f"{wanted:%Y-%m-%dT%H:%M:%SZ}"))
+        until("the changes are saved", lambda: any(self.directory.glob("backups/changes/*/0*.gz")), HANG_S)
+        time = f"{wanted:%Y-%m-%dT%H:%M:%SZ}"
+        keys = section("backup.md", "Recover individual keys").replace("1 minute ago", time)
+        self.run_page(keys.replace("tkv revert", "tkv revert --yes"))
+        self.check_old_client("127.0.0.1", "wanted")
+        self.run_block(Block("", "sh", "tkv put greeting mistake\n"))
+        self.run_page(section("backup.md", "Point-in-time recovery").replace("1 minute ago", time))
         self.check_old_client("127.0.0.1", "wanted")

@@ -9,7 +9,8 @@
 5. ``newmember`` creates a member of a new cluster from that snapshot and that trust.
 
 ``pointintime`` runs the steps; a single snapshot skips the first two. ``report`` has the messages about the result.
-``verifyworker`` is the process in which a running member verifies its backups.
+``verifyworker`` is the process in which a running member verifies its backups. ``savedkeys`` stops after the second
+step, and reads some keys for ``tkv revert``.
 """
 
 from twistedkv.app.restore.pointintime import BackupSource, RestoreRequest, RestoreResult, VerifyResult, restore, verify

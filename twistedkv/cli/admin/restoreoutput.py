@@ -28,6 +28,10 @@ _COPIED_OPTIONS: Final = (  # from the restore to the command that starts the me
     *("address", "wal-dir", "storage-password-command"),
     *("encryption-key-file", "encryption-key-command"),
 )
+_COPY_WARNING: Final = (
+    "Warning: if this member is only a copy, as in a drill, start it with an empty --backup-dir= instead. Otherwise "
+    "its data becomes the newest backup. To recover only some keys, use `tkv revert --from-backup`."
+)
 
 
 def restore_and_report(request: RestoreRequest) -> None:
@@ -47,6 +51,8 @@ def restore_and_report(request: RestoreRequest) -> None:
         note = " (add the database's password)" if lacks_password else ""
         if variables := [setting.source for setting in taken.values() if not setting.file]:
             note += f" (with {', '.join(variables)} set)"
+        if result.restored or "backup-dir" in member_settings():
+            lines.append(_COPY_WARNING)
         lines += [f"Start the member with{note}:", f"  {shlex.join(command)}"]
     click.echo("\n".join([*lines, *root_login_lines(result)]), err=True)
 

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import Final
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from twistedkv.cli.arguments import prefix_option
+from twistedkv.cli.admin.restorepoints import series_option
+from twistedkv.cli.arguments import key_options, prefix_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, ExitStatus
@@ -20,29 +23,49 @@ from twistedkv.cli.keyspace.review import (
     live_leases_option,
     show_all_option,
 )
-from twistedkv.cli.keyspace.revisions import HistoryGoneError, Point, compaction_error, parse_point, resolve_point
+from twistedkv.cli.keyspace.revisions import (
+    HistoryGoneError,
+    Point,
+    UnknownTimeError,
+    compaction_error,
+    parse_point,
+    resolve_point,
+)
 from twistedkv.cli.kv.prefixes import check_prefix
+from twistedkv.cli.memberoptions import KEY_OPTIONS, member_options
+from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import key_count
+from twistedkv.client import methods
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import CompactedError, EmptyKeyError
-from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, plan_revert
+from twistedkv.keyspace.plans.kinds import EVERYTHING, ONLY_THE_KEY, plan_revert, plan_revert_to_saved
 from twistedkv.keyspace.plans.plan import Plan
 from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.timeparse import time_text
 from twistedkv.pb.keys import prefix_range
+from twistedkv.pb.rpc_pb2 import RangeRequest
+
+if TYPE_CHECKING:
+    from twistedkv.app.restore.savedkeys import SavedState
 
 _NO_KEY: Final = "The key does not exist, and did not exist then. To revert all keys that start with it, add --prefix."
 _NO_PREFIX: Final = "Nothing to revert: no key starts with this prefix, and none did then."
 _EMPTY_STORE: Final = 1  # the revision before the first change
-_BACKUPS: Final = "older values are only in backups, from which `tkv snapshot restore --at TIME` can fetch them"
+_BACKUPS: Final = "to read older values from the backups, add --from-backup with the members' --backup-dir"
 
 
 @click.command(cls=Command)
 @click.argument("key", shell_complete=complete_key)
 @prefix_option
 @click.option("--to", required=True, metavar="TIME|REVISION", help="Time or revision whose values to restore.")
+@click.option(
+    "--from-backup",
+    metavar="LOCATION",
+    type=ANY_PATH,
+    help="Read the earlier values from a directory with backups, s3://BUCKET/PREFIX, or a snapshot file.",
+)
 @click.option("-y", "--yes", is_flag=True, help="Revert without a preview or confirmation.")
 @dry_run_option
 @click.option(
@@ -52,17 +75,24 @@ _BACKUPS: Final = "older values are only in backups, from which `tkv snapshot re
 )
 @live_leases_option
 @show_all_option
+@series_option
+@key_options
+@member_options(*KEY_OPTIONS, only_with="from-backup")
 @connected
 async def revert(
     channel: Channel,
+    /,
     key: str,
     prefix: bool,
     to: str,
+    from_backup: str | None,
     yes: bool,
     dry_run: bool,
     with_leases: bool | None,
     live_leases: bool,
     show_all: bool,
+    series: str,
+    **keys: str,
 ) -> ExitStatus:
     """Revert keys to an earlier time or revision.
 
@@ -75,13 +105,22 @@ async def revert(
 
     The preview does not hide secrets. When written to a pipe or a file, it lists all changes.
 
+    With --from-backup, the earlier values come from backups, so they may have been compacted. The backups are only
+    read. That needs space for two copies of the database in TMPDIR, and the key if they are encrypted. Backups of
+    another cluster are used only if you name their --series, or a single snapshot.
+
     \b
     Examples:
       tkv revert /config/theme --to="1 hour ago"
       tkv revert --prefix /config/ --to=1200
+      tkv revert --prefix shop/ --to=14:05 --from-backup=s3://backups/kv
     """
     if not key and not prefix:
         raise EmptyKeyError
+    if from_backup == "":  # probably an unset variable
+        raise CommandError("--from-backup requires a location", ExitStatus.BAD_ARGUMENTS)
+    if series and not from_backup:
+        raise CommandError("--series requires --from-backup", ExitStatus.BAD_ARGUMENTS)
     flags = ReviewFlags(
         yes=yes,
         dry_run=dry_run,
@@ -90,17 +129,21 @@ async def revert(
         show_all=show_all or not sys.stdout.isatty(),  # a pager or a script gets the whole list
         show_secrets=True,
     )
+    name, point = os.fsencode(key), parse_point(to)
+    if from_backup:
+        return await _revert_from_backup(channel, name, prefix, point, flags, from_backup, series, keys)
     try:
-        return await _revert(channel, os.fsencode(key), prefix, parse_point(to), flags)
+        return await _revert(channel, name, prefix, point, flags)
     except HistoryGoneError as error:
         raise CommandError(str(error), hint=f"{error.hint}; --to={error.oldest} reverts to it; {_BACKUPS}") from None
 
 
 async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, flags: ReviewFlags) -> ExitStatus:
-    revision = await resolve_point(channel, point)
-    if revision == _EMPTY_STORE and not isinstance(point, int):  # probably a wrong time zone; would delete all keys
-        hint = "times are local unless they have a zone; to delete the keys, use `del`"
-        raise CommandError(f"there were no keys yet at {time_text(point)}", hint=hint)
+    try:
+        revision = await resolve_point(channel, point)
+    except UnknownTimeError as error:
+        raise CommandError(str(error), hint=f"{error.hint}; {_BACKUPS}") from None
+    _check_not_empty(revision, point)
     if is_prefix:
         await check_prefix(channel, key, (0, revision))
 
@@ -108,22 +151,60 @@ async def _revert(channel: Channel, key: bytes, is_prefix: bool, point: Point, f
         try:
             return await plan_revert(planner, key, revision, EVERYTHING if is_prefix else ONLY_THE_KEY)
         except CompactedError:
-            start, end = prefix_range(key) if is_prefix else (key, b"")
-            raise await compaction_error(channel, start, end) from None
+            raise await compaction_error(channel, *_range_of(key, is_prefix)) from None
 
     return await PlanReview(_RevertMessages(channel, revision, is_prefix), flags).run(channel, make_plan)
 
 
+async def _revert_from_backup(
+    channel: Channel,
+    key: bytes,
+    is_prefix: bool,
+    point: Point,
+    flags: ReviewFlags,
+    location: str,
+    series: str,
+    keys: Mapping[str, str],
+) -> ExitStatus:
+    # This also finds a missing login or permission before the backup is read, which can take long.
+    start, end = _range_of(key, is_prefix)
+    header = (await channel.unary(methods.RANGE, RangeRequest(key=start, range_end=end, count_only=True))).header
+    from twistedkv.cli.keyspace.frombackup import read_backup  # slow to import
+
+    saved = read_backup(
+        location, point, key, is_prefix=is_prefix, cluster_id=header.cluster_id, series=series, keys=keys
+    )
+    _check_not_empty(saved.state.revision, point)
+    if is_prefix:
+        await check_prefix(channel, key, others=(row.key for row in saved.rows))
+    messages = _RevertMessages(channel, saved.state.revision, is_prefix, saved.state)
+    review = PlanReview(messages, flags, spills=False)  # decrypted values must not reach the disk
+    return await review.run(channel, partial(plan_revert_to_saved, saved=saved, is_prefix=is_prefix))
+
+
+def _check_not_empty(revision: int, point: Point) -> None:
+    if revision == _EMPTY_STORE and not isinstance(point, int):  # probably a wrong time zone; would delete all keys
+        hint = "times are local unless they have a zone; to delete the keys, use `del`"
+        raise CommandError(f"there were no keys yet at {time_text(point)}", hint=hint)
+
+
+def _range_of(key: bytes, is_prefix: bool) -> tuple[bytes, bytes]:
+    return prefix_range(key) if is_prefix else (key, b"")
+
+
 class _RevertMessages(ReviewMessages):
-    def __init__(self, channel: Channel, revision: int, is_prefix: bool) -> None:
+    def __init__(self, channel: Channel, revision: int, is_prefix: bool, saved: SavedState | None = None) -> None:
         super().__init__(verb="revert", write="restore", had_lease="whose lease has ended", skips_to_stderr=True)
         self._channel = channel
         self._revision = revision
         self._is_prefix = is_prefix
+        self._saved = saved
 
     async def planned(self, plan: Plan) -> str:
         if not plan.count:
             return self._nothing(plan)
+        if self._saved is not None:
+            return f"{key_count(plan.count)} would change to {self._saved} of the backup."
         times = await known_times(self._channel, [self._revision])
         when = f" ({time_text(times[self._revision])})" if times else ""
         return f"{key_count(plan.count)} would change to revision {self._revision}{when}."

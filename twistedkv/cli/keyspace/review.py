@@ -114,11 +114,13 @@ class PlanReview:
 
     Attributes:
         report_others: prints the keys that the command cannot pass to a plan, and returns whether that is an error.
+        spills: a large plan may be kept in a temporary file, which is not encrypted.
     """
 
     messages: ReviewMessages
     flags: ReviewFlags
     report_others: Callable[[], bool] = lambda: False
+    spills: bool = True
     _lines: list[str] = field(default_factory=list, init=False)  # of all changes, for --show-all
     _replaces_leases: bool = field(default=False, init=False)  # which `revert` would not restore
 
@@ -128,7 +130,7 @@ class PlanReview:
             planner = Planner(
                 channel=channel,
                 leases=LeasePolicy(live=self.flags.live_leases, ended=bool(self.flags.with_leases)),
-                limit_bytes=None,
+                limit_bytes=None if self.spills else sys.maxsize,
                 request_bytes=settings().max_request_bytes,
                 on_change=self.note,
                 report=report,

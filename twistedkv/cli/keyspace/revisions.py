@@ -27,6 +27,10 @@ class HistoryGoneError(CommandError):
         self.oldest = oldest
 
 
+class UnknownTimeError(CommandError):
+    """The server has not recorded times as early as the requested one."""
+
+
 def parse_past_time(text: str, or_else: str = "") -> datetime:
     """A time on the command line. ``or_else`` is added to the error, and names an alternative.
 
@@ -68,7 +72,7 @@ async def resolve_point(channel: Channel, point: Point) -> int:
         hint = (
             f"it did not record times then; use a revision instead, from {error.revision} on: `history KEY` lists them"
         )
-        raise CommandError(f"the server does not know its revision at {when}", hint=hint) from None
+        raise UnknownTimeError(f"the server does not know its revision at {when}", hint=hint) from None
 
 
 async def compaction_error(channel: Channel, key: bytes, range_end: bytes = b"") -> CommandError:

@@ -37,8 +37,13 @@ def warn_of_joined_names(old: bytes, new: bytes) -> None:
         click.echo(f"Warning: A key such as {change}. For a folder, write {quoted(new + b'/')}.", err=True)
 
 
-async def check_prefix(channel: Channel, prefix: bytes, revisions: Iterable[int] = (0,)) -> None:
+async def check_prefix(
+    channel: Channel, prefix: bytes, revisions: Iterable[int] = (0,), others: Iterable[bytes] = ()
+) -> None:
     """Warn if the prefix selects a key that is probably not meant, at one of these revisions; 0 is the current one.
+
+    Args:
+        others: further keys with the prefix, which the cluster need not have.
 
     Raises:
         KVError: the cluster does not answer. A refusal is ignored, because the user may only be allowed to write.
@@ -46,6 +51,7 @@ async def check_prefix(channel: Channel, prefix: bytes, revisions: Iterable[int]
     if not may_lack_slash(prefix):
         return
     overlap = PrefixOverlap(prefix)
+    overlap.add(others)
     try:
         for revision in revisions:
             for start, end in sample_ranges(prefix):

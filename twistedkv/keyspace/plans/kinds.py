@@ -13,7 +13,7 @@ from typing import Final
 
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
-from twistedkv.keyspace.comparing import KeyDifference, side_by_side
+from twistedkv.keyspace.comparing import KeyDifference, PagedKeys, side_by_side
 from twistedkv.keyspace.formats import RecordError
 from twistedkv.keyspace.plans.access import Found
 from twistedkv.keyspace.plans.executor import PlanReceipt, PlanStoppedError, digest
@@ -78,6 +78,17 @@ async def plan_revert(planner: Planner, prefix: bytes, revision: int, choice: Ke
     async with aclosing(_sides(planner, prefix, prefix, revision, choice)) as sides:
         async for state in sides:
             await planner.set(prefix + state.key, state.left, state.right, is_own_lease=True)
+    return await planner.finish()
+
+
+async def plan_revert_to_saved(planner: Planner, saved: PagedKeys, *, is_prefix: bool) -> Plan:
+    """Like :func:`plan_revert`, with the former keys from a backup. Without ``is_prefix``, the prefix is one key."""
+    prefix = saved.prefix
+    current = RangeReader(planner.channel, prefix, await planner.begin(prefix), is_prefix=is_prefix)
+    async with aclosing(side_by_side(current, saved)) as sides:
+        async for state in sides:
+            await planner.set(prefix + state.key, state.left, state.right, is_own_lease=True)
+            await planner.advance(current.count)
     return await planner.finish()
 
 

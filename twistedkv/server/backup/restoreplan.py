@@ -51,6 +51,10 @@ class AmbiguousError(BackupError):
         self.choices = choices
 
 
+class OutOfReachError(BackupError):
+    """The target is before the first snapshot or in a gap, so no replay leads to it."""
+
+
 class SeriesHistory(NamedTuple):
     """The recovery windows and parent links of one series."""
 
@@ -119,7 +123,8 @@ def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> R
 
     Raises:
         AmbiguousError: several series could be meant, or several restore points have the time.
-        BackupError: the target is in a gap or outside the backups.
+        OutOfReachError: the target is in a gap or before the backups.
+        BackupError: the target is a position after the backups, or they cannot be read.
     """
     histories = _histories(archive, series)
     target = _with_printed_time(target, histories)
@@ -129,6 +134,21 @@ def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> R
     else:
         plan = _plan_for_time(archive, history, target.time_ms)
     return plan._replace(others=tuple(other for other in histories if other is not history))
+
+
+def choose_series(archive: BackupArchive, target: RestoreTarget, cluster_id: int) -> str:
+    """The series of a running cluster that is meant by a target, which may be before its first snapshot.
+
+    Raises:
+        AmbiguousError: several could be meant, or only those of other clusters.
+    """
+    histories = _histories(archive, "")
+    candidates = _candidates(histories, target) or histories
+    own = [history for history in candidates if history.cluster == f"{cluster_id:x}"]
+    if not own:
+        reason = f"the backups in {archive.store} are of another cluster, or from before this cluster was restored"
+        raise AmbiguousError(reason, _series_choices(candidates, target))
+    return _only_history(str(archive.store), own, target).series
 
 
 def newest_snapshot(archive: BackupArchive, series: str = "") -> Backup:
@@ -158,24 +178,35 @@ def _histories(archive: BackupArchive, series: str) -> list[SeriesHistory]:
 
 
 def _choose_history(location: str, histories: list[SeriesHistory], target: RestoreTarget) -> SeriesHistory:
+    candidates = _candidates(histories, target)
+    if not candidates:
+        raise OutOfReachError(f"the backups in {location} begin later, at {_earliest(histories)}")
+    return _only_history(location, candidates, target)
+
+
+def _candidates(histories: list[SeriesHistory], target: RestoreTarget) -> list[SeriesHistory]:
+    """The series that a target could mean; none if all begin later."""
     if target.time_ms is None:
         begun = [history for history in histories if not target.is_before(history.windows[0].start)]
     else:
         begun = [history for history in histories if history.earliest_ms <= target.time_ms]
-    if not begun:
-        raise BackupError(f"the backups in {location} begin later, at {_earliest(histories)}")
 
     if target.is_position:
         candidates = [history for history in begun if not target.is_after(history.end)]
     else:
         candidates = [history for history in begun if not _was_replaced(history, begun, target)]
-    candidates = candidates or begun
+    return candidates or begun
+
+
+def _only_history(location: str, candidates: list[SeriesHistory], target: RestoreTarget) -> SeriesHistory:
     if len(candidates) > 1:
-        choices = [
-            RestoreCandidate(match.series, target, f"--series {match.series}", str(match)) for match in candidates
-        ]
-        raise AmbiguousError(f"{location} has {len(choices)} possible histories", choices)
+        reason = f"{location} has {len(candidates)} possible histories"
+        raise AmbiguousError(reason, _series_choices(candidates, target))
     return candidates[0]
+
+
+def _series_choices(histories: list[SeriesHistory], target: RestoreTarget) -> list[RestoreCandidate]:
+    return [RestoreCandidate(match.series, target, f"--series {match.series}", str(match)) for match in histories]
 
 
 def _was_replaced(history: SeriesHistory, others: list[SeriesHistory], target: RestoreTarget) -> bool:
@@ -224,7 +255,7 @@ def _plan(window: RecoveryWindow, target: RestoreTarget, time_ms: int | None) ->
     return RestorePlan(window.series, snapshot, segments, target, time_ms)
 
 
-def _gap(location: str, history: SeriesHistory, window: RecoveryWindow) -> BackupError:
+def _gap(location: str, history: SeriesHistory, window: RecoveryWindow) -> OutOfReachError:
     """The error for a target in the gap after a recovery window, or in a window that has no snapshot."""
     following = history.windows.index(window) + 1
     earlier = [window for window in history.windows[:following] if window.snapshots]
@@ -235,7 +266,7 @@ def _gap(location: str, history: SeriesHistory, window: RecoveryWindow) -> Backu
         text = f"the changes after {end} are missing; {end.option} restores that moment"
     if later:
         text += f"; the backups continue at {later[0].start}"
-    return BackupError(f"{location} has a gap: {text}")
+    return OutOfReachError(f"{location} has a gap: {text}")
 
 
 # --- a time --------------------------------------------------------------------------------------------------
@@ -261,7 +292,7 @@ def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int)
     runs = _runs(marks)
     fitting = _fitting(runs, time_ms)
     if not fitting:
-        raise BackupError(f"the backups in {location} begin later, at {history.windows[0].start}")
+        raise OutOfReachError(f"the backups in {location} begin later, at {history.windows[0].start}")
 
     restorable = [mark for mark in fitting if not _is_in_gap(history, mark, time_ms)]
     if not restorable:

@@ -313,11 +313,12 @@ class EncryptedTests(RestoreCase):
         self.assert_trusts(self.restored(), self.new)
 
     def test_start_command(self) -> None:
-        """It has the options that the member needs."""
+        """It has the options that the member needs, and comes with the option for a mere copy."""
         self.restored("--name=a", "--address=192.0.2.1")
         (line,) = [each for each in self.said.splitlines() if each.startswith("  twistedkv ")]
         expected = {"--name=a", "--address=192.0.2.1", f"--data-dir={self.data}", f"--backup-dir={self.store}"}
         self.assertEqual(set(shlex.split(line)[1:]), {*expected, *self.keys})
+        self.assertIn("--backup-dir= ", self.said)
 
     def test_verify(self) -> None:
         """It reports on the data and the CA, and leaves no file. Damage fails it."""

@@ -127,7 +127,9 @@ class RevertTests(ChangeCase):
         self.compact(oldest)
         self.know_times({past: 1_000_000_000, oldest: 1_000_000_100}, oldest)
         for arguments in ((f"--to={past}",), (f"--to={past}", "--prefix"), ("--to=2001-09-09T01:46:41Z",)):
-            self.assertRegex(self.refusal("revert", "a", *arguments).hint, f"--to={oldest} .*backups")
+            self.assertRegex(self.refusal("revert", "a", *arguments).hint, f"--to={oldest} .*--from-backup")
+        self.know_times({}, oldest)
+        self.assertIn("--from-backup", self.refusal("revert", "a", "--to=2001-09-09T01:46:41Z").hint)
 
     def test_many_keys(self) -> None:
         """More keys than the server changes at once take several transactions, which the user is told first."""
