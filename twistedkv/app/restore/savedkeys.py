@@ -129,7 +129,10 @@ def _open_next_snapshot(
     try:
         return file, _find_in_history(file, target, str(archive.store))._replace(warnings=())  # it ends later
     except NotSavedError as error:
-        raise _not_saved(str(archive.store), target, [*earlier[-1:], error.nearest[0]]) from None
+        (oldest,) = error.nearest
+        if oldest.time_ms is None:
+            oldest = SavedState(later.point.revision, later.point.time_ms)
+        raise _not_saved(str(archive.store), target, [*earlier[-1:], oldest]) from None
 
 
 def _open_verified(opened: ExitStack, path: Path, progress: OnProgress) -> EtcdFile:

@@ -29,8 +29,8 @@ _COPIED_OPTIONS: Final = (  # from the restore to the command that starts the me
     *("encryption-key-file", "encryption-key-command"),
 )
 _COPY_WARNING: Final = (
-    "Warning: if this member is only a copy, as in a drill, start it with an empty --backup-dir= instead. Otherwise "
-    "its data becomes the newest backup. To recover only some keys, use `tkv revert --from-backup`."
+    "If this member is only a copy, as in a drill, start it with an empty --backup-dir= instead. Otherwise its "
+    "data becomes the newest backup. To recover only some keys, use `tkv revert --from-backup`."
 )
 
 

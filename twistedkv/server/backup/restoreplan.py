@@ -23,6 +23,7 @@ from twistedkv.server.backup.windows import (
     recovery_windows,
     time_text,
 )
+from twistedkv.storage.keyring import MissingKeyError
 
 SKEW_MS: Final = 1000  # times that go back by no more than this are a normal difference between the members' clocks
 _SEGMENT_MS: Final = 3_600_000  # far more than the time between the first and the last entry of a usual segment
@@ -335,6 +336,8 @@ def _marks_of(archive: BackupArchive, window: RecoveryWindow, time_ms: int) -> l
             marks += _marks_in(archive, window, segment, after=before.last)
         except BackupError as error:
             if max(before.time_ms, segment.time_ms) > time_ms:
+                if isinstance(error.__cause__, MissingKeyError):  # an earlier moment would need the key, too
+                    raise
                 raise BackupError(f"{error}; {before.target.option} restores the moment before it") from error
             marks.append(_end_of(window, segment))  # the restore may start from a later snapshot, and not need it
     return marks

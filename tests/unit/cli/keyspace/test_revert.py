@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from tests.support.commands.changes import ChangeCase, Terminal
+from tests.support.etcdfiles import buckets, saved
 from twistedkv.errors import KVError
+from twistedkv.keyspace.plans import units
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 
 
@@ -130,6 +134,21 @@ class RevertTests(ChangeCase):
             self.assertRegex(self.refusal("revert", "a", *arguments).hint, f"--to={oldest} .*--from-backup")
         self.know_times({}, oldest)
         self.assertIn("--from-backup", self.refusal("revert", "a", "--to=2001-09-09T01:46:41Z").hint)
+
+    def test_snapshot_of_etcd(self) -> None:
+        """It has revisions, but no times. However large the plan is, its values are not written to a file."""
+        file = Path(self.mktemp())
+        file.write_bytes(saved(buckets()))
+        self.put("created since", "x")
+        command = ("revert", "--prefix", "", f"--from-backup={file}", "--yes", "--with-leases")
+        self.assertIn("revision", self.refusal(*command, "--to=1 hour ago").hint)
+        self.assertIn("--series", str(self.refusal(*command, "--to=0", "--series=a")))
+        self.assertEqual(self.data(), {"created since": ("x", 0)})
+        self.patch(units, "SPILL_BYTES", 1)
+        self.patch(units, "TemporaryFile", self.fail)
+        self.assertIn("revision 7", self.tkv(*command, "--to=0", "--dry-run"))  # the latest
+        self.tkv(*command, "--to=5")
+        self.assertEqual(self.data(), {"a": ("2", 0), "b": ("", 0)})
 
     def test_many_keys(self) -> None:
         """More keys than the server changes at once take several transactions, which the user is told first."""

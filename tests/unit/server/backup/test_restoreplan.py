@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.encryption import OLD, keyring
 from tests.unit.server.backup.support import MemoryPlace
 from twistedkv.config.load import load_config
 from twistedkv.raft.messages import Entry
@@ -105,6 +106,15 @@ class TimeTests(ChoiceCase):
         self.piece(21, 30)
         self.assertEqual((self.index_at(10.2), self.index_at(25)), (1, 6))
         self.assertTrue(choose(self.archive, at(18)).is_vague)
+
+    def test_missing_key(self) -> None:
+        """The error asks for the key, and does not offer an earlier moment, which needs the key, too."""
+        self.archive = BackupArchive(self.store, keyring(OLD))
+        self.snapshot(0)
+        self.piece(5, 10)
+        error = self.assertRaises(BackupError, choose, BackupArchive(self.store, None), at(7))
+        self.assertIn("--encryption-key-file", str(error))
+        self.assertNotIn("--index", str(error))
 
     def test_few_pieces_are_read(self) -> None:
         """The names of the others are enough."""
