@@ -50,6 +50,8 @@ class ProductionPageTests(HostsCase):
         for line in output.splitlines():
             if "tkv1" in line:
                 self.printed = line
+        if " snapshot restore " in command:
+            self.assertIn(f"sudo {TKV} setup --name=e --address=10.0.0.5 --backup-dir=/mnt/backups", output)
         if " member invite " in command:
             self.assertIn(self.commands[-2], output)  # it also says how to copy the directory
         return output

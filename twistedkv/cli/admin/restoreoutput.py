@@ -13,6 +13,7 @@ import click
 
 from twistedkv.admin.ages import age_text
 from twistedkv.app.data.urls import shown_storage
+from twistedkv.app.hints import tkv
 from twistedkv.app.restore import BackupSource, RestoreRequest, RestoreResult, VerifyResult, restore, verify
 from twistedkv.app.restore.report import outcome_lines, restore_lines, root_login_lines
 from twistedkv.cli.admin.restorepoints import asking_if_ambiguous
@@ -21,6 +22,7 @@ from twistedkv.cli.memberoptions import config_file, member_settings, taken_sett
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.terminal import progress
 from twistedkv.config.options import Config
+from twistedkv.files import layout
 from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.windows import RestoreTarget
 
@@ -83,6 +85,10 @@ def _saved_s(name: str) -> float:
 
 
 def _start_command(config: Config, options: Mapping[str, str], backup_dir: str) -> list[str]:
+    is_for_setup = config.data_dir == layout.DATA_DIRECTORY and Path(config.encryption_key_file) == layout.KEY_FILE
+    if is_for_setup and "address" in options and "storage" not in options:
+        words = ["sudo", *tkv(), "setup", f"--name={config.name}", f"--address={options['address']}"]
+        return [*words, f"--backup-dir={backup_dir}"] if backup_dir else words
     words = ["twistedkv", f"--name={config.name}", f"--data-dir={config.data_dir}"]
     if config_file():
         words.append(f"--config-file={config_file()}")
