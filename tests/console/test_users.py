@@ -6,11 +6,13 @@ from playwright.sync_api import Locator, Page, expect
 
 from tests.console.browser import BrowserCase
 from tests.support.console import PASSWORD
+from tests.support.servers.command import CommandProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission, UserAddOptions
 from twistedkv.pb.keys import FROM_KEY
 
 READ, WRITE, READWRITE = Permission.READ, Permission.WRITE, Permission.READWRITE
+_URLS = ("--listen-client-urls=https://127.0.0.1:@C", "--listen-peer-urls=https://127.0.0.1:@P")
 
 
 class UsersCase(BrowserCase):
@@ -57,6 +59,7 @@ class ManagementTests(UsersCase):
 
         self.press("New user")
         dialog.get_by_label("Name", exact=True).fill(user)
+        dialog.get_by_label("Logs in with").select_option("a password")
         dialog.get_by_label("Password", exact=True).fill(PASSWORD)
         dialog.get_by_label("Confirm password").fill("another")
         dialog.get_by_role("button", name="Create").click()
@@ -81,6 +84,31 @@ class ManagementTests(UsersCase):
         dialog.get_by_role("button", name="Delete").click()
         expect(page.get_by_text("There are no users.")).to_be_visible()
         expect(page.get_by_role("region", name="Users", exact=True)).to_be_focused()
+
+    def test_invite_team(self) -> None:
+        """A new user gets a role for its prefixes and services, and the invitation that the page shows works."""
+        member = CommandProcess(self.directory / "member", ["--data-dir=@D", *_URLS], {})
+        member.ready_text = "ready to serve client requests"
+        self.addCleanup(member.kill9)
+        member.start()
+        self.server = None
+        pki = member.directory / "data" / "pki"
+        files = (f"--cacert={pki}/ca.crt", f"--cert={pki}/client.crt", f"--key={pki}/client.key")
+        page = self.open_view(f"--endpoints=https://{member.address}", *files)
+        dialog = page.get_by_role("dialog")
+        self.press("New user")
+        dialog.get_by_label("Name", exact=True).fill("shop")
+        dialog.get_by_label("Key prefixes").fill("services/")
+        dialog.get_by_label("Services to register").fill("shop")
+        dialog.get_by_role("button", name="Create").click()
+        expect(dialog.get_by_role("alert")).to_contain_text("services/")
+        dialog.get_by_label("Key prefixes").fill("teams/shop, cart/")
+        dialog.get_by_role("button", name="Create").click()
+        expect(dialog).to_contain_text("service-status/shop/")
+        self.assertIn("shop", self.tkv(*dialog.get_by_text("tkv login").inner_text().split()[1:]))
+        dialog.get_by_role("button", name="Close").click()
+        for prefix in ("teams/shop/", "cart/", "services/shop/"):
+            expect(self.entry(page, "Roles", "shop")).to_contain_text(prefix)
 
     def test_enable(self) -> None:
         """Turning authentication on creates what it needs, and keeps it from being deleted."""

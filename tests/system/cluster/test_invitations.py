@@ -38,7 +38,7 @@ from tests.support.servers.production import AUTHENTICATION, BACKUPS
 from twistedkv.app.main import run as run_member
 from twistedkv.app.pki.files.directory import CertificateFiles, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer
-from twistedkv.client import BlockingClient, Client, ConnectError
+from twistedkv.client import BlockingClient, Client, ConnectError, Instance
 from twistedkv.client.transport.renewal import check_file
 from twistedkv.config.invitations import InvitationToken
 from twistedkv.protocols.tls.issued import DER, PEM
@@ -435,6 +435,54 @@ class ClientTests(_Case):
         self.assert_fails(self.attempt("--profile=ann", "user", "invite", "root"), "(administrator|denied)")
         self.assertRegex(self.tkv("--profile=root", "certs", "list"), r"ann\W+client\W+\w{8}.*valid")
         self.assert_secret(lines["root"].split()[2], ended.stdout, ended.stderr)
+
+    def test_teams(self) -> None:
+        """A team can use its keys and services without a single refusal, and a second team can only find them."""
+        self.found("--audit-log=audit")
+        self.admin("user", "add", "root:secret")
+        self.login("root")
+        self.tkv("auth", "enable")
+        for name in ("shop", "shopping"):
+            line = self.tkv("user", "invite", name, f"--prefix=teams/{name}", f"--service={name}")
+            self.tkv(*line.split()[1:], f"--directory={name}", "--keep-default")
+        self.assertIn("root", self.tkv("whoami"))
+        shop, other = partial(self.tkv, "--profile=shop"), partial(self.attempt, "--profile=shopping")
+        shop("put", "teams/shop/web/size", "1")
+        shop("lock", "teams/shop/migration", "true")
+        shop("service", "register", "shop", "127.0.0.1:81", f"--check=tcp://{self.first.address}", "--", "true")
+        for folder, size in (("teams/shop/", "2"), ("teams/shop/web/", "3")):
+            # The program changes its own setting, and ends once it has been restarted with the new value.
+            put = f"{sys.executable} -m twistedkv.cli --profile=shop put teams/shop/web/size {size}"
+            program = f'[ "$SIZE$WEB_SIZE" = {size} ] || {{ {put}; exec sleep 600; }}'
+            shop("run", f"--env={folder}", "--on-change=restart", "--", "sh", "-c", program)
+        files = {"ca_file": "ca.crt", "cert_file": "client.crt", "key_file": "client.key"}
+        files = {argument: self.directory / "shop" / name for argument, name in files.items()}
+        with (
+            BlockingClient(f"https://{self.first.address}", **files) as kv,
+            kv.register(Instance("shop", "127.0.0.1:80"), check=lambda: True),
+            kv.lock("teams/shop/migration"),
+            kv.leading("teams/shop/scheduler"),
+        ):
+            self.assertEqual(len(kv.mirror("teams/shop/web/")), 1)
+            until("the instance is registered", lambda: b":80" in other("service", "list").stdout)
+            self.assertEqual(len(kv.catalog().instances("shopping")), 0)
+            (self.directory / "in").write_text('{{ service("shop")[0].address }} {{ key("teams/shopping/a", "b") }}')
+            self.tkv("--profile=shopping", "render", "in", "out")
+            self.assertEqual((self.directory / "out").read_text(), "127.0.0.1:80 b")
+            shop("service", "disable", "shop", "127.0.0.1:80")
+            shop("service", "enable", "shop", "127.0.0.1:80")
+            shop("put", "teams/shop/end", "")
+            audit = self.first.directory / "audit"
+            until("the audit log is written", lambda: "teams/shop/end" in audit.read_text())
+            entries = [json.loads(line) for line in audit.read_text().splitlines()]
+            self.assertEqual(
+                [each for each in entries if each["user"].startswith("shop") and each["result"] != "OK"], []
+            )
+            for command in (
+                *("get teams/shop/web/size", "put teams/shop/a b", "lock service-restarts/teams.shop true"),
+                *("service register shop 127.0.0.1:82", "service disable shop 127.0.0.1:80"),
+            ):
+                self.assertIn(b"permission denied", other(*command.split()).stderr, command)
 
     def test_login_at_second_cluster(self) -> None:
         """Neither the profile nor the files of the first cluster are replaced, and the token stays usable."""

@@ -160,9 +160,8 @@ class CommandTests(_PageCase):
 
     def test_other_certificates(self) -> None:
         """curl works with the files from an invitation, and with those from ``certs/make.py``."""
-        invite, login, start, curl = (block for block in blocks(PAGE) if block.language == "sh")
-        token = f"$({invite.code.strip()} | grep -o 'tkv1[^ ]*')"
-        self.run_block(Block("", "sh", login.code.replace("TOKEN", token)))
+        start, curl = (block for block in blocks(PAGE) if block.language == "sh")
+        self.run_block(Block("", "sh", "$(tkv user invite shop) --directory=shop-certs\n"))
         self.check(curl.code.replace("certs/", "shop-certs/"), '{"health":"true"…\n')
         self.stop_servers()
         (self.directory / "certs").mkdir()

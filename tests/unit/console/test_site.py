@@ -100,7 +100,7 @@ class AccessTests(SiteCase):
         for name in (
             *("v3/kv/txn", "v3/lease/grant", "copy", "delete-level", "defragment"),
             *("add-member", "promote-member", "remove-member", "move-leader", "v2"),
-            *("disable-instance", "enable-instance"),
+            *("disable-instance", "enable-instance", "add-user"),
         ):
             self.request("POST", f"/ui/{name}", fields, '{"method": "PUT", "key": "/a"}')
             self.assertIn(b"this console is read-only", self.body, name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import asdict, astuple, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from twistedkv.admin.users.invitations import is_only_local, issue_invitation
 from twistedkv.cli.command import Command, settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
@@ -19,17 +20,13 @@ from twistedkv.cli.options import Duration, UserPath
 from twistedkv.cli.output import show
 from twistedkv.cli.session import connected
 from twistedkv.cli.terminal import live, show_table
-from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
-from twistedkv.config.addresses import is_local
-from twistedkv.config.urls import parse_url
-from twistedkv.errors import Code, KVError, UserExistsError
+from twistedkv.client.transport.endpoints import Endpoint
+from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.pb import methods
-from twistedkv.pb.auth_pb2 import UserAddOptions
 from twistedkv.pb.diagnosis_pb2 import InspectRequest
 from twistedkv.pb.methods import Method, Q, R
-from twistedkv.pb.rpc_pb2 import AuthUserAddRequest
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
@@ -89,24 +86,9 @@ def _say(text: str) -> None:
 
 
 async def create_invitation(channel: Channel, request: pb.InviteRequest) -> pb.Invitation:
-    """Have the cluster issue an invitation. Its secret is created here, so that no member ever has it."""
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
-    secret = Ed25519PrivateKey.generate()
-    request.public_key = secret.public_key().public_bytes_raw()
-    invitation = (await _ask(channel, methods.INVITE, request)).invitation
-    invitation.secret = secret.private_bytes_raw()
-    if not settings().insecure_skip_tls_verify:  # otherwise the members' certificates may not be valid there
-        invitation.proxies.extend(proxies_among(channel.known_endpoints, invitation.endpoints))
-    return invitation
-
-
-def proxies_among(used: Sequence[Endpoint], advertised: Sequence[str]) -> list[str]:
-    """The URLs of a load balancer through which this command has reached the cluster, as the invited machine may."""
-    urls = [f"https://{endpoint.authority}" for endpoint in used if endpoint.secure and not endpoint.socket]
-    if not set(urls).isdisjoint(advertised):
-        return []
-    return [url for url in urls if not is_local(parse_url(url))]
+    """Have the cluster issue an invitation, or explain that it runs etcd."""
+    with _explaining_etcd():
+        return await issue_invitation(channel, request)
 
 
 async def options_note(channel: Channel, name: str) -> str:
@@ -177,36 +159,36 @@ def _is_member_name(name: str) -> bool:
         return False
 
 
-@click.command("invite", cls=Command, example="user invite shop")
+@click.command("invite", cls=Command, example="user invite shop --prefix teams/shop/ --service shop")
 @click.argument("name")
+@click.option(
+    "--prefix", "prefixes", multiple=True, metavar="PREFIX", help="Let the user read and write these keys. Repeatable."
+)
+@click.option(
+    "--service", "services", multiple=True, metavar="NAME", help="Let the user register this service. Repeatable."
+)
 @connected
-async def invite_user(channel: Channel, name: str) -> None:
-    """Print the command with which a user gets a certificate.
+async def invite_user(channel: Channel, name: str, prefixes: Sequence[str], services: Sequence[str]) -> None:
+    """Create a user with access to its keys and services, and print the command with which it logs in.
 
-    If the user does not exist and is not root, it is created without a password or roles. Create one invitation for
-    each machine.
+    If the user does not exist and is not root, it is created without a password. Create one invitation for each
+    machine.
+
+    With --prefix or --service, the user gets a role of the same name, and the command lists its permissions. A prefix
+    covers settings, locks and elections whose names start with it, and the rolling restarts of `tkv run`. A / is
+    appended to a prefix that ends in a letter or digit. With either option, the user can also find all services.
+
+    Permissions are only added, so you can run the command again to add a prefix, or after a failure.
     """
-    invitation = await create_invitation(channel, pb.InviteRequest(name=name))
-    if name != "root":  # which needs a password for the day on which its certificate is lost
-        with suppress(UserExistsError):
-            await channel.unary(
-                methods.USER_ADD, AuthUserAddRequest(name=name, options=UserAddOptions(no_password=True))
-            )
-            _say(f"Created the user {name}, without roles.")
-            await _warn_of_earlier_certificates(channel, name)
-    is_here = not invitation.proxies and all(Endpoint.parse(url).host in LOOPBACK_HOSTS for url in invitation.endpoints)
-    where = "on this machine, because the cluster listens only on loopback" if is_here else f"on the machine of {name}"
-    _show_line(invitation, "tkv login {}", where)
+    from twistedkv.admin.users.creation import NewUser  # slow to import
+    from twistedkv.admin.users.teams import team_grants
 
-
-async def _warn_of_earlier_certificates(channel: Channel, name: str) -> None:
-    """Warn if a new user has certificates: made by hand, or left when an earlier release deleted its namesake."""
-    now_s = datetime.now(UTC).timestamp()
-    with suppress(KVError):  # the invitation has to be printed in any case
-        for cert in (await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())).issued:
-            is_of_user = cert.name == name and cert.use == pb.Issued.CLIENT and not cert.member
-            if is_of_user and not cert.is_revoked and cert.expires > now_s:
-                _say(f"Warning: an earlier certificate has this name; `tkv certs revoke {cert.key[:8]}` shuts it out.")
+    with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
+        grants = team_grants(prefixes, services)
+    with _explaining_etcd():
+        invitation = await NewUser(channel, name, grants, _say).invite()
+    here = "on this machine, because the cluster listens only on loopback"
+    _show_line(invitation, "tkv login {}", here if is_only_local(invitation) else f"on the machine of {name}")
 
 
 @click.command("list", cls=Command, example="certs list")

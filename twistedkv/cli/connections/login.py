@@ -35,7 +35,8 @@ from twistedkv.scheduling.reactor import Reactor
     "--directory", type=UserPath(file_okay=False), help="With a token: the directory for the key and certificates."
 )
 @click.option("--password-command", metavar="COMMAND", default="", help="Command that prints the password.")
-def login(urls: tuple[str, ...], directory: str | None, password_command: str) -> None:
+@click.option("--keep-default", is_flag=True, help="Do not make the new profile the default.")
+def login(urls: tuple[str, ...], directory: str | None, password_command: str, keep_default: bool) -> None:
     """Save a connection and make it the default.
 
     With the token from `tkv user invite`, creates a key, gets a certificate for it, and saves the connection under the
@@ -58,7 +59,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     \b
     Examples:
       tkv login tkv1CgRzaG9w...
-      tkv login ./invitation.txt --directory=/etc/shop/kv
+      tkv login ./invitation.txt --directory=/etc/shop/kv --keep-default
       tkv login https://db1.example.com:2379
       tkv login https://db1:2379 https://db2:2379 --profile=prod --cacert=ca.crt
       tkv login https://db1:2379 --user=root --password-command='pass show etcd'
@@ -93,10 +94,14 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str) -
     profiles = load_profiles()  # another login may have ended meanwhile
     check_replaceable(profiles, name, endpoints, authority_ids)
     profiles.saved[name] = replace(new, auto_sync=auto_sync)
-    profiles.current = name
+    if not keep_default:
+        profiles.current = name
     save_profiles(profiles)
-    click.echo(f"{outcome}. Saved as profile {name}, which is now the default.")
-    _report_variables()
+    if profiles.current == name:
+        click.echo(f"{outcome}. Saved as profile {name}, which is now the default.")
+        _report_variables()
+    else:
+        click.echo(f"{outcome}. Saved as profile {name}; the default is still {profiles.current}.")
 
 
 def _with_tls(endpoints: Sequence[str]) -> list[str]:

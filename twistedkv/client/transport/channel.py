@@ -350,6 +350,11 @@ class Channel:
             link.endpoint = secured.get(link.endpoint, link.endpoint)
         return True
 
+    @property
+    def verifies(self) -> bool:
+        """Whether the servers' certificates are checked."""
+        return self._verify
+
     def _new_http_context(self, tls: TLSConfig, verify: bool) -> ReloadingContext[SSL.Context]:
         """The TLS context for HTTP/1.1 requests, such as those for metrics. The first request loads it."""
 

@@ -50,6 +50,7 @@ Stream = Callable[[ConsoleSession, Parameters], AsyncGenerator[object, None]]
 ACTIONS: Final[Mapping[str, Action]] = {
     "access": users.check_access,
     "add-member": cluster.add_member,
+    "add-user": users.add_user,
     "authors": history.read_authors,
     "check-cluster": cluster.check_cluster,
     "compare-members": cluster.compare_members,

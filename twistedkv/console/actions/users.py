@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from twistedkv.admin.users.creation import NewUser
+from twistedkv.admin.users.invitations import is_only_local
+from twistedkv.admin.users.teams import team_grants
 from twistedkv.client import methods
-from twistedkv.console.encoding import base64_of, bytes_of, parameter_of
+from twistedkv.config.invitations import InvitationToken
+from twistedkv.console.encoding import base64_of, bytes_of, parameter_of, strings_of
 from twistedkv.console.permissions import roles_of
 from twistedkv.console.sessions import ConsoleSession
-from twistedkv.errors import PermissionDeniedError, UserEmptyError
+from twistedkv.errors import Code, KVError, PermissionDeniedError, RPCError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.state.auth.store import ROOT
@@ -41,6 +45,31 @@ async def list_users(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     except _REFUSALS:
         return {**answer, "isComplete": False, "user": "", "users": [], "roles": []}
     return {**answer, "users": list(users.users), "roles": list(roles.roles)}
+
+
+async def add_user(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
+    """Create the user ``name`` with access to ``prefixes`` and ``services``, as ``tkv user invite`` does.
+
+    Unless it ``isInvited``, it gets the ``password``, which may be empty. Returns the lines of a ``report``, and any
+    invitation's ``token``.
+    """
+    session.check_may_change()
+    try:
+        grants = team_grants(strings_of(parameters, "prefixes"), strings_of(parameters, "services"))
+    except ValueError as error:
+        raise RPCError(Code.INVALID_ARGUMENT, str(error)) from error
+    report: list[str] = []
+    user = NewUser(session.channel, parameter_of(parameters, "name", str), grants, report.append)
+    if not parameter_of(parameters, "isInvited", bool):
+        await user.create(parameter_of(parameters, "password", str, default=""))
+        return {"report": report}
+    try:
+        invitation = await user.invite()
+    except KVError as error:
+        if error.code != Code.UNIMPLEMENTED:
+            raise
+        raise RPCError(error.code, "this cluster issues no invitations; choose another way to log in") from error
+    return {"report": report, "token": InvitationToken(invitation).text, "isOnlyLocal": is_only_local(invitation)}
 
 
 async def check_access(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:

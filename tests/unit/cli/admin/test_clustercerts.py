@@ -11,10 +11,11 @@ from twisted.internet.interfaces import IProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.reconcilers import KeeperCase, peer_with
+from twistedkv.admin.users.invitations import proxies_among
 from twistedkv.app.member.client import own_endpoint
 from twistedkv.app.member.ports import log_failure
 from twistedkv.app.pki.cluster.records import id_of
-from twistedkv.cli.admin.clustercerts import RotationMonitor, proxies_among
+from twistedkv.cli.admin.clustercerts import RotationMonitor
 from twistedkv.cli.failures import CommandError
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint

@@ -8,6 +8,10 @@ declare namespace server {
       { name: string; peerURLs: string[]; isLearner: boolean; isReplica: boolean },
       Record<string, string>,
     ];
+    "add-user": [
+      { name: string; prefixes: string[]; services: string[]; isInvited: boolean; password?: string },
+      { report: string[]; token?: string; isOnlyLocal?: boolean },
+    ];
     authors: [{ key: string; revisions: string[] }, Record<string, string>];
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];

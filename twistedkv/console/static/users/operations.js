@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { ask, call } from "../server/api.js";
 import { session } from "../server/session.js";
 import { useAnswer } from "../shared/answers.js";
-import { confirm } from "../shared/dialogs.js";
+import { confirm, inform } from "../shared/dialogs.js";
 import { html, withValue } from "../shared/html.js";
 import { PermissionLabel, rangeOf, SCOPES } from "./permissions.js";
 
@@ -21,29 +21,77 @@ function checkPassword({ password, repeated }) {
   if (password !== repeated) throw new Error("The passwords do not match.");
 }
 
+const NO_INVITATIONS = html`<p class="muted">Invitations require an administrator's certificate. To create one, open
+  the console with <code class="command">tkv ui</code>.</p>`;
+
 function NewUserFields() {
-  const [hasPassword, setHasPassword] = useState(true);
+  const [login, setLogin] = useState(session.hasPassword ? "password" : "invitation");
   return html`
     <label>Name<input name="name" required spellcheck=${false} autocomplete="off" autofocus /></label>
-    <label>
-      <input type="checkbox" name="isWithout" checked=${!hasPassword} onChange=${() => setHasPassword(!hasPassword)} />
-      ${" "}No password: the user needs a client certificate with this common name
-    </label>
-    ${hasPassword && html`<${PasswordFields} />`}
+    <label>Key prefixes
+      <input name="prefixes" spellcheck=${false} autocomplete="off" placeholder="such as teams/shop/" /></label>
+    <label>Services to register
+      <input name="services" spellcheck=${false} autocomplete="off" placeholder="such as shop, shop-admin" /></label>
+    <p class="muted">Both are optional lists, separated by commas. With either, the user gets a role of the same name,
+      and can also find all services.</p>
+    <label>Logs in with<select name="login" value=${login} onChange=${withValue(setLogin)}>
+      <option value="invitation" disabled=${session.hasPassword}>an invitation, which provides a certificate</option>
+      <option value="password">a password</option>
+      <option value="certificate">your own certificate with this common name</option>
+    </select></label>
+    ${session.hasPassword && NO_INVITATIONS}
+    ${login === "password" && html`<${PasswordFields} />`}
   `;
 }
 
-export function createUser() {
-  return confirm({
+/** @param {string} text */
+const listIn = (text) => text.split(",").flatMap((item) => item.trim() || []);
+
+/** @param {server.Actions["add-user"][1] & {name: string}} properties */
+function CreatedUser({ name, report, token, isOnlyLocal }) {
+  const [copying, setCopying] = useState("");
+  const command = `tkv login ${token}`;
+  const copy = async () => {
+    try {
+      await navigator.clipboard.writeText(command);
+      setCopying("Copied.");
+    } catch {
+      setCopying("The browser does not allow this. Select the command and copy it.");
+    }
+  };
+  const where = isOnlyLocal ? "the cluster's machine, because it listens only on loopback" : `the machine of ${name}`;
+  return html`<div class="created-user">
+    ${report.length ? html`<pre tabindex="0">${report.join("\n")}</pre>` : html`<p>No user or role was changed.</p>`}
+    ${
+      token &&
+      html`<p>Run this on ${where}. It works once, within an hour; keep it secret until then.</p>
+        <pre class="value invitation" tabindex="0">${command}</pre>
+        <p><button onClick=${copy}>Copy</button> <span role="status">${copying}</span></p>`
+    }
+  </div>`;
+}
+
+export async function createUser() {
+  /** @type {Parameters<typeof CreatedUser>[0]} */
+  let created = { name: "", report: [] };
+  const isDone = await confirm({
     title: "New user",
     content: html`<${NewUserFields} />`,
     action: "Create",
     act: async (fields) => {
       checkPassword(fields);
-      const { name, password, isWithout } = fields;
-      await call("auth/user/add", isWithout ? { name, options: { no_password: true } } : { name, password });
+      const { name, password, login } = fields;
+      const access = { prefixes: listIn(fields.prefixes), services: listIn(fields.services) };
+      created = { name, ...(await ask("add-user", { name, ...access, isInvited: login === "invitation", password })) };
     },
   });
+  if (isDone && (created.token || created.report.length > 1)) {
+    await inform(
+      `${created.token ? "Invitation for" : "User"} ${created.name}`,
+      html`<${CreatedUser} ...${created} />`,
+    );
+  }
+  return isDone;
 }
 
 /** @param {string} name @param {string} you the user of this console */

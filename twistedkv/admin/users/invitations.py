@@ -1,0 +1,43 @@
+"""Has the cluster issue invitations."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
+from twistedkv.config.addresses import is_local
+from twistedkv.config.urls import parse_url
+from twistedkv.pb import certificates_pb2 as pb
+from twistedkv.pb import methods
+
+if TYPE_CHECKING:  # slow to import
+    from twistedkv.client.transport.channel import Channel
+
+_TIMEOUT_S: Final = 30.0  # the first invitation waits for all members
+
+
+async def issue_invitation(channel: Channel, request: pb.InviteRequest) -> pb.Invitation:
+    """Have the cluster issue an invitation. Its secret is created here, so that the cluster never stores it."""
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+    secret = Ed25519PrivateKey.generate()
+    request.public_key = secret.public_key().public_bytes_raw()
+    invitation = (await channel.unary(methods.INVITE, request, max(channel.timeout_s, _TIMEOUT_S))).invitation
+    invitation.secret = secret.private_bytes_raw()
+    if channel.verifies:  # otherwise the members' certificates may not be valid there
+        invitation.proxies.extend(proxies_among(channel.known_endpoints, invitation.endpoints))
+    return invitation
+
+
+def proxies_among(used: Sequence[Endpoint], advertised: Sequence[str]) -> list[str]:
+    """The URLs of a load balancer through which this command has reached the cluster, as the invited machine may."""
+    urls = [f"https://{endpoint.authority}" for endpoint in used if endpoint.secure and not endpoint.socket]
+    if not set(urls).isdisjoint(advertised):
+        return []
+    return [url for url in urls if not is_local(parse_url(url))]
+
+
+def is_only_local(invitation: pb.Invitation) -> bool:
+    """Whether an invitation works only on the cluster's own machine."""
+    return not invitation.proxies and all(Endpoint.parse(url).host in LOOPBACK_HOSTS for url in invitation.endpoints)

@@ -1,0 +1,79 @@
+"""The permissions that a team needs for its prefixes and services."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from twistedkv.agent.supervisor.restarts import RESTARTS, group_of
+from twistedkv.client.discovery.instances import SERVICES, prefix_of
+from twistedkv.client.discovery.statuses import STATUSES
+from twistedkv.keyspace.prefixes import may_lack_slash
+from twistedkv.keyspace.printable import printable
+from twistedkv.pb.auth_pb2 import Permission
+from twistedkv.pb.keys import FROM_KEY, prefix_end
+
+_DISCOVERY: Final = (SERVICES, STATUSES)
+_SHARED: Final = (*_DISCOVERY, RESTARTS.encode())  # each team has only a part of these
+
+
+@dataclass(frozen=True, slots=True)
+class TeamGrant:
+    """A permission for a prefix, and what the team needs it for."""
+
+    prefix: bytes
+    purpose: str
+    kind: Permission.Type = Permission.READWRITE
+
+    @property
+    def keys(self) -> tuple[bytes, bytes]:
+        """The key and the range end of the permission."""
+        return self.prefix, prefix_end(self.prefix)
+
+    def conflicts_with(self, other: Permission) -> bool:
+        """Whether another role's permission reaches keys that should be the team's own. All teams read services."""
+        if self.kind == Permission.READ or (other.permType == Permission.READ and self.prefix.startswith(_SHARED)):
+            return False
+        start, end = self.keys
+        return other.key < end and (other.range_end == FROM_KEY or start < (other.range_end or other.key + b"\0"))
+
+
+def team_grants(prefixes: Sequence[str], services: Sequence[str]) -> list[TeamGrant]:
+    """The permissions for these prefixes and services; none if both are empty.
+
+    Raises:
+        ValueError: a team cannot have such a prefix or service.
+    """
+    grants = [grant for prefix in prefixes for grant in _prefix_grants(prefix)]
+    for service in services:
+        grants.append(TeamGrant(prefix_of(service), f"registering {service}"))
+        grants.append(TeamGrant(STATUSES + service.encode() + b"/", f"health checks and maintenance of {service}"))
+    if grants:
+        grants += [TeamGrant(prefix, "finding all services", Permission.READ) for prefix in _DISCOVERY]
+    return list(dict.fromkeys(grants))
+
+
+def _prefix_grants(text: str) -> Iterator[TeamGrant]:
+    if not text.strip("/ "):
+        raise ValueError(f"the prefix {text!r} would include the keys of other teams; use one such as teams/shop/")
+    if may_lack_slash(text.encode()):  # shop is not shopping/
+        text += "/"
+    prefix = text.encode()
+    for shared in _SHARED:
+        if prefix.startswith(shared) or shared.startswith(prefix):
+            raise ValueError(
+                f"the prefix {text!r} overlaps {shared.decode()}, which all teams share; "
+                "choose another prefix, and specify services by their names"
+            )
+    yield TeamGrant(prefix, "settings, locks and elections")
+    # The lock for teams/shop/ is teams.shop/, and that for teams/shop/web/ is teams.shop.web/.
+    for end in ("/", ".") if text.endswith("/") else ("",):
+        yield TeamGrant(f"{RESTARTS}{group_of(text)}{end}".encode(), "rolling restarts of tkv run")
+
+
+def grant_lines(grants: Iterable[TeamGrant]) -> list[str]:
+    """An indented table of the permissions."""
+    rows = [(Permission.Type.Name(grant.kind).lower(), printable(grant.prefix), grant.purpose) for grant in grants]
+    width = max(len(prefix) for _, prefix, _ in rows)
+    return [f"  {kind:9}  {prefix:{width}}  {purpose}" for kind, prefix, purpose in rows]
