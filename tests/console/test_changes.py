@@ -78,6 +78,21 @@ class LiveTests(SharedServerCase):
         expect(entries).to_have_count(1)
         expect(entries.first).to_contain_text("created b 3")
 
+    def test_repeats(self) -> None:
+        """Earlier and new changes of one key share a line, in the overview and in the log."""
+        self.put("rare")
+        for number in range(20):
+            self.put("job", str(number))
+        self.open_with({})
+        for count, view, lines in ((19, "Keys", ".latest li"), (20, "Changes", ".log li")):
+            self.page.get_by_role("link", name=view, exact=True).click()
+            repeated = self.page.locator(lines).filter(has_text="changed job")
+            expect(repeated).to_contain_text(f"{count} times")
+            self.put("job", view)
+            expect(repeated).to_contain_text(f"{count + 1} times")
+            expect(repeated).to_contain_text(view)
+            expect(self.page.locator(lines).nth(2)).to_contain_text("created rare")
+
     def test_earlier_changes(self) -> None:
         """The view of changes begins with those that were made before it was opened and are not compacted."""
         self.put_all(dict.fromkeys("abcd", "1"))

@@ -27,6 +27,7 @@ class ClusterTests(BrowserCase):
         self.open_console("--command-timeout=5s", view="cluster")
         summary = self.page.locator(".summary")
         expect(summary).to_contain_text("The cluster is healthy: 3 of 3 voting members are up")
+        expect(self.card(self.server.name)).to_contain_text("SQLite")
         plot = self.page.get_by_role("slider", name="Latency")
         plot.focus()
         self.page.keyboard.press("Home")

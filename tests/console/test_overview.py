@@ -47,6 +47,12 @@ class OverviewTests(SharedServerCase):
         page.locator(".bars a").click()
         expect(page.get_by_role("heading", name=f"{MARKUP}/")).to_be_visible()
 
+    def test_largest(self) -> None:
+        """Prefixes are ranked and drawn by their bytes, not by their numbers of keys."""
+        self.open_with({"one/a": "x" * 195} | {f"many/{number}": "x" * 4 for number in range(10)})
+        expect(self.page.locator(".bars .label")).to_have_text(["one/", "many/"])
+        expect(self.page.locator(".bar").last).to_have_attribute("style", "width: 50%;")
+
     def test_narrow(self) -> None:
         """On a phone, the introduction, the tree and all tabs are on the first screen."""
         self.open_with({"registry/pods/a": "", "registry/pods/b": "", "registry/nodes/a": ""}, size=NARROW)
@@ -206,7 +212,9 @@ class OwnServerTests(BrowserCase):
         expect(page.locator(".health")).to_have_text("unreachable")
 
     def test_profile(self) -> None:
-        """The cluster is named after the profile."""
+        """The header names the profile. The title names the members, because most profiles are named after a user."""
         self.start_server(plaintext=True)
         self.tkv("login", self.server.endpoint, "--profile=production")
-        expect(self.open_console("--profile=production").locator(".overview h2")).to_have_text("production")
+        page = self.open_console("--profile=production")
+        expect(page.locator(".server")).to_have_text("production")
+        expect(page.locator(".overview h2")).to_have_text(self.server.name)

@@ -39,6 +39,13 @@ _STANDBY_TIMEOUT_S: Final = 1.0
 _HANDLED: Final = "grpc_server_handled_total"
 _NOT_COUNTED: Final = ("etcdserverpb.Maintenance", "etcdserverpb.Cluster")  # services that the monitor itself calls
 _SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
+_DATABASES: Final = {
+    "sqlite": "SQLite",
+    "postgres": "PostgreSQL",
+    "postgresql": "PostgreSQL",
+    "mysql": "MySQL or MariaDB",
+    "mariadb": "MariaDB",
+}
 _EVENTS: Final = "etcd_debugging_mvcc_events_total"
 
 
@@ -373,6 +380,7 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "isLeader": status.leader == member.member_id,
         "hasLeader": status.leader != 0,
         "release": member.release,
+        "database": _database_of(member.metrics),
         "size": status.dbSize,
         "used": status.dbSizeInUse,
         "quota": status.dbSizeQuota or member.metrics.get("etcd_server_quota_backend_bytes", 0),
@@ -384,6 +392,14 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
         "metricsError": member.probe_error,
         "protection": _describe_protection(member.metrics) if member.release.startswith("twistedkv") else None,
     }
+
+
+def _database_of(metrics: ScrapedMetrics) -> str:
+    """The kind of a member's database; empty if the member does not report it."""
+    for sample in metrics.samples("twistedkv_storage_info"):
+        scheme = sample.labels.get("scheme", "").partition("+")[0]  # without the driver
+        return _DATABASES.get(scheme, scheme)
+    return ""
 
 
 def _describe_protection(metrics: ScrapedMetrics) -> dict[str, object]:

@@ -37,6 +37,7 @@ OWN = {  # without TLS and peers
     "twistedkv_reactor_slow_turns_total",
     "twistedkv_reactor_turn_duration_seconds",
     "twistedkv_storage_accepts_changes",
+    "twistedkv_storage_info",
     "twistedkv_storage_several_primaries",
     "twistedkv_stuck_seconds",
 }

@@ -48,6 +48,17 @@ class LatestTests(MemoryClusterCase):
         self.run_now(self.session.channel.unary(methods.COMPACT, pb.CompactionRequest(revision=20)))
         self.assertEqual(self.latest(), newest)
 
+    def test_repeats(self) -> None:
+        """Keys that are written again and again take one line each, with their latest value, and hide no others."""
+        self.put("rare")
+        for number in range(150):
+            self.put("job/a", str(number))
+            self.put("job/b")
+        changes = self.ask(read_latest)["changes"]
+        self.assertEqual([b64decode(each["name"]) for each in changes], [b"job/b", b"job/a"] * 2 + [b"rare"])
+        self.assertEqual([each["repeats"] for each in changes], [149, 149, 1, 1, 1])
+        self.assertEqual(b64decode(changes[1]["preview"]), b"149")
+
     def test_large_deletion(self) -> None:
         """Although a large revision is read in slices, all of its keys are counted and covered."""
         self.patch(search, "SLICE", 2)

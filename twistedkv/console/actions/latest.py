@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from heapq import nlargest
 from typing import Any, Final
 
+from twisted.internet.interfaces import IReactorTime
+
 from twistedkv.client import methods
 from twistedkv.client.kv.history import KeyRevision
 from twistedkv.client.kv.times import known_times
@@ -46,6 +48,7 @@ from twistedkv.pb.kv_pb2 import Event
 
 SHOWN: Final = 10  # changes; of deletions, so many of the latest, and so many of the largest
 MAX_MARKS: Final = 200  # of the latest revisions, and as many again from the keys that exist
+_MAX_GROUPED: Final = 5000  # revisions that one search reads to find other changes than repeated ones
 _LISTED: Final = 3  # keys; if a revision changes more of them in the same way, they get one line together
 
 Answer = dict[str, Any]
@@ -97,6 +100,7 @@ async def read_latest(session: ConsoleSession, parameters: Mapping[str, Any]) ->
     """The latest changes ``after`` a revision that the user may read.
 
     A change with a ``count`` above 1 stands for that many keys, and is named after the folder that contains them.
+    It also stands for the earlier changes of the same kind and name: ``repeats`` in all, ``since`` a revision.
 
     Args:
         parameters: with ``deletedIn``, a prefix, this is the last answer of :func:`find_deletions` for it.
@@ -115,18 +119,35 @@ async def _latest(
     session: ConsoleSession, parameters: Mapping[str, Any], limits: SearchLimits
 ) -> AsyncGenerator[Answer, None]:
     search = HistorySearch(
-        session.channel, await readable_ranges(session), SearchTopic(summary=_Changes, kept=SHOWN), limits
+        session.channel, await readable_ranges(session), SearchTopic(summary=_Changes, kept=_MAX_GROUPED), limits
     )
     await search.begin(after=number_of(parameters, "after", 0), before=number_of(parameters, "before", 0))
     async for _ in search.windows():
-        times = await known_times(session.channel, {summary.revision for summary in search.found})
-        changes = []
-        for summary in search.found:
-            time = times[summary.revision].timestamp() if summary.revision in times else 0
+        changes = await _grouped(search.found, session.channel.reactor)
+        if len(changes) == SHOWN and search.end is None:
+            search.end = StopReason.FULL
+        times = await known_times(session.channel, {int(line["revision"]) for line in changes})
+        for line in changes:
+            time = times.get(int(line["revision"]))
+            line["time"] = time.timestamp() if time else 0
+        yield search.answer(changes)
+
+
+async def _grouped(summaries: Sequence[_Changes], clock: IReactorTime) -> list[Answer]:
+    """The first :data:`SHOWN` different lines. Deletions of folders stay apart, because each can be restored."""
+    lines: dict[object, Answer] = {}
+    async for some in slices_of(summaries, clock):
+        for summary in some:
+            revision = str(summary.revision)
             for change, group in summary.groups.items():
-                common = {"revision": str(summary.revision), "change": change, "time": time}
-                changes += [common | line for line in group.lines()]
-        yield search.answer(changes[:SHOWN])
+                for line in group.lines():
+                    is_folder_gone = change == "deleted" and line["count"] != 1
+                    identity = (change, line["name"], line["count"], is_folder_gone and revision)
+                    if identity not in lines and len(lines) == SHOWN:
+                        return list(lines.values())
+                    first = lines.setdefault(identity, line | {"revision": revision, "change": change, "repeats": 0})
+                    first.update(repeats=first["repeats"] + 1, since=revision)
+    return list(lines.values())
 
 
 async def find_deletions(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[Answer, None]:

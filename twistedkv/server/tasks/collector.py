@@ -87,10 +87,12 @@ class MemberMetrics(Collector):
         build = {"version": twistedkv.__version__, "python": platform.python_version()}
         yield single("twistedkv_build_info", "gauge", "Versions of twistedkv and Python.", 1, build)
         cluster_version = applier.cluster_version.rpartition(".")[0]
+        scheme = member.config.storage.partition(":")[0]
         for name, text, label, fact in (
             ("etcd_server_id", "Hexadecimal id of this member.", "server_id", f"{cluster.member_id:x}"),
             ("etcd_server_version", "Version of this member.", "server_version", cluster.release.server),
             ("etcd_cluster_version", "Cluster version.", "cluster_version", cluster_version),
+            ("twistedkv_storage_info", "The scheme of this member's database URL.", "scheme", scheme),
         ):
             if fact:  # the cluster may not have decided on its version yet
                 yield single(name, "gauge", text, 1, {label: fact})

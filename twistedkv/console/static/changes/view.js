@@ -9,15 +9,19 @@ import { clockLabel, countLabel, numberLabel, sizeLabel } from "../shared/labels
 import { Secret } from "../shared/secrets.js";
 import { loadStyles } from "../shared/styles.js";
 import { subscribe, useFeedProblem } from "./feed.js";
+import { grouped, repeatsOf } from "./repeats.js";
 
 loadStyles("changes/style.css");
 
-const KEPT = 500; // changes
+const KEPT = 500; // lines
 const EARLIER = 100; // revisions whose changes are shown at first
 /** @type {Record<string, [import("../shared/icons.js").IconName, string]>} the icon and badge of each kind of change */
 const LOOKS = { created: ["plus", "good"], changed: ["pencil", ""], deleted: ["trash", "danger"] };
 
-/** @typedef {server.Change & {time: string, isMarked?: boolean, line?: Markup}} Entry a change in the log */
+/** @typedef {server.Change & server.Repeated & {time: string, isMarked?: boolean}} Entry a line of the log */
+
+/** @type {WeakMap<Entry, Markup>} */
+const lines = new WeakMap();
 
 /**
  * The latest changes before now, newest first. Only twistedkv records when they were made.
@@ -47,6 +51,12 @@ function readEarlierOnce(signal) {
 /** @param {server.Change} change */
 const idOf = (change) => `${change.revision} ${change.name}`;
 
+/** @param {server.Change} change */
+const kindOf = (change) => (change.isDeleted ? "deleted" : change.isNew ? "created" : "changed");
+
+/** @param {Entry[]} changes */
+const withoutRepeats = (changes) => grouped(changes, (change) => `${kindOf(change)} ${change.name}`);
+
 /** @param {{path: string}} properties */
 export function View({ path }) {
   const [prefix, setPrefix] = useState(decodeURIComponent(path));
@@ -67,7 +77,7 @@ export function View({ path }) {
         const time = clockLabel(Date.now() / 1000);
         const isMarked = !batch.skipped; // too many marks keep the browser busy
         const added = batch.changes.map((change) => ({ ...change, time, isMarked })).reverse();
-        if (added.length) setChanges((before) => [...added, ...before].slice(0, KEPT));
+        if (added.length) setChanges((before) => withoutRepeats([...added, ...before]).slice(0, KEPT));
         setCounts(({ seen, skipped }) => ({
           seen: seen + added.length + batch.skipped,
           skipped: skipped + batch.skipped,
@@ -80,9 +90,8 @@ export function View({ path }) {
     setCleared(true);
   };
   const start = atob(typedKey(prefix));
-  const live = new Set(changes.map(idOf));
-  const older = earlier.changes.filter((change) => !live.has(idOf(change)));
-  const shown = [...changes, ...older].filter((change) => atob(change.name).startsWith(start));
+  const all = withoutRepeats([...changes, ...earlier.changes]);
+  const shown = all.filter((change) => atob(change.name).startsWith(start));
   return html`<div class="changes">
     <div class="toolbar">
       <input type="search" placeholder="Key prefix" aria-label="Filter changes by key prefix"
@@ -117,13 +126,13 @@ function nothingYet(prefix, isPaused) {
 
 /** The line of a change. It is created once, so Preact skips it when lines are added. @param {Entry} change */
 function lineOf(change) {
-  change.line ??= html`<${Change} key=${idOf(change)} change=${change} />`;
-  return change.line;
+  if (!lines.has(change)) lines.set(change, html`<${Change} key=${idOf(change)} change=${change} />`);
+  return lines.get(change);
 }
 
 /** @param {{change: Entry}} properties */
 function Change({ change }) {
-  const kind = change.isDeleted ? "deleted" : change.isNew ? "created" : "changed";
+  const kind = kindOf(change);
   const [picture, badge] = LOOKS[kind];
   const address = addressOf(change.name);
   const label = keyLabel(change.name);
@@ -133,7 +142,7 @@ function Change({ change }) {
       >${toText(change.preview) ?? sizeLabel(change.bytes)}<//>`;
   return html`<li class="${kind} ${change.isMarked ? "is-marked" : ""}">
     <time>${change.time}</time> <span class="kind badge ${badge}">${icon(picture)}${kind}</span>
-    ${" "}<a href=${address}>${label}</a>
+    ${" "}<span class="name"><a href=${address}>${label}</a>${repeatsOf(change)}</span>
     ${" "}<span class="preview">${value}</span>
   </li>`;
 }

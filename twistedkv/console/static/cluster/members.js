@@ -56,7 +56,7 @@ export function Member({ member, cluster, rights }) {
         hasStatus &&
         html`
           <dt>Version</dt><dd>${member.release}</dd>
-          <dt>Database</dt><dd><${Space} member=${member} /></dd>
+          <dt>Database</dt><dd>${member.database && `${member.database}, `}<${Space} member=${member} /></dd>
           <dt>Raft index</dt>
           <dd>${numberLabel(member.index)} <span class="muted">(${lag}, term ${member.term})</span></dd>
           ${member.certificateEnd && html`<dt>Certificate</dt><dd><${Certificate} end=${member.certificateEnd} /></dd>`}

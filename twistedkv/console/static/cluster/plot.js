@@ -22,6 +22,11 @@ function valueLabel(value) {
   return value === 0 ? "0" : value.toFixed(value < 10 ? 1 : 0);
 }
 
+/** @param {number | null} value @param {string} unit */
+function amountLabel(value, unit) {
+  return valueLabel(value) + (value === null ? "" : unit === "per second" ? "/s" : ` ${unit}`);
+}
+
 /**
  * The line through the samples, which are [x, y], or null where there is no value.
  * @param {(number[] | null)[]} points
@@ -117,7 +122,7 @@ export function Plot({ title, unit, hint, value, empty, members, samples }) {
               <svg width="18" height="8" aria-hidden="true">
                 <path class="line line-${member.number % LINES}" d="M0 4H18" />
               </svg>
-              ${" "}${member.name} <strong>${valueLabel(valueIn(shown, member))}</strong>
+              ${" "}${member.name} <strong>${amountLabel(valueIn(shown, member), unit)}</strong>
             </li>`,
           )}
         </ul>

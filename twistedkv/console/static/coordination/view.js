@@ -25,6 +25,7 @@ const REFUSED = html`<p>
   You do not have permission to list leases, which requires read access to all of their keys. To see a lock or an
   election, enter its full name.
 </p>`;
+const LOADING = html`<p class="muted">Loading…</p>`;
 const NO_MATCH = html`<p class="empty">No matches.</p>`;
 const NO_LOCKS = emptyState(
   "lock",
@@ -96,6 +97,7 @@ export function View() {
     ${problem && html`<p class="error" role="alert">${messageOf(problem)}. Retrying…</p>`}
     <section aria-labelledby="locks">
       <h2 id="locks">${icon("lock")}Locks and elections</h2>
+      ${!isLoaded && !problem && !names.length && LOADING}
       ${isLoaded && !index.isRefused && !names.length && (text ? NO_MATCH : NO_LOCKS)}
       <ul class="queues">
         ${shownNames.map((name) => html`<${Queue} key=${name} name=${name} queue=${index.queues.get(name)} />`)}
@@ -106,6 +108,7 @@ export function View() {
       !index.isRefused &&
       html`<section aria-labelledby="leases" tabindex="-1">
         <h2 id="leases">${icon("clock")}Leases</h2>
+        ${!isLoaded && !problem && !leases.length && LOADING}
         ${isLoaded && !leases.length && (text ? NO_MATCH : NO_LEASES)}
         <ul class="leases">${shownLeases.map(
           (lease) => html`<${Lease} key=${lease.id} index=${index} lease=${lease}

@@ -141,7 +141,7 @@ function Size({ size }) {
 export function TimeLeft({ lease }) {
   const seconds = useSecondsLeft(lease);
   if (seconds === undefined) return null;
-  return html`<span class="fact ttl">${seconds === null ? "expired" : `${durationLabel(seconds)} left`}</span>`;
+  return html`<span class="fact">${seconds === null ? "expired" : `${durationLabel(seconds)} left`}</span>`;
 }
 
 /** Loads the next page when it comes into view. @param {{row: MoreRow, tree: KeyTree}} properties */

@@ -59,15 +59,17 @@ export function useSearch(stream, parameters, occasion) {
  * @template {Exclude<Stream, "deleted">} Name
  * @param {Name} stream @param {server.Streams[Name][1] | undefined} latest
  * @param {number} wanted with so many changes, the list is what it claims to be, and needs no note
+ * @param {(changes: server.Streams[Name][1]["changes"]) => unknown[]} [group] merges changes that share a line
  */
-export function useEarlier(stream, latest, wanted) {
+export function useEarlier(stream, latest, wanted, group = (changes) => changes) {
   /** @typedef {server.Streams[Name][1]["changes"]} Changes */
   const start = latest?.searched.oldest;
   const [asked, setAsked] = useState(/** @type {{start?: string, before: string, found: Changes} | null} */ (null));
   const further = asked?.start === start ? asked : null; // otherwise there would be a gap between the two
   const { answer, error, retry } = useSearch(stream, further && { before: further.before });
   const found = /** @type {Changes} */ ([...(further?.found ?? []), ...(answer?.changes ?? [])]);
-  const changes = /** @type {Changes} */ ([...(latest?.changes ?? []), ...found].slice(0, wanted));
+  const all = /** @type {Changes} */ ([...(latest?.changes ?? []), ...found]);
+  const changes = /** @type {Changes} */ (group(all).slice(0, wanted));
   const searched = further ? answer?.searched : latest?.searched;
   /** @param {string} before */
   const onFurther = (before) => (before === further?.before ? retry() : setAsked({ start, before, found }));

@@ -65,11 +65,12 @@ export function useLive(read, { prefixes = [""], rest = 2 } = {}) {
  * The new changes, followed by those that were known, unless a restore has undone those, or there is a gap between.
  * @template T
  * @param {server.Latest<T>} news @param {server.Latest<T> | undefined} before @param {number} kept
+ * @param {(changes: T[]) => T[]} [group] merges changes that share a line
  */
-export function joined(news, before, kept) {
+export function joined(news, before, kept, group = (changes) => changes) {
   const follows = before && Number(before.revision) <= Number(news.revision) && news.searched.end === "complete";
   if (!follows) return news;
-  return { ...news, changes: [...news.changes, ...before.changes].slice(0, kept), searched: before.searched };
+  return { ...news, changes: group([...news.changes, ...before.changes]).slice(0, kept), searched: before.searched };
 }
 
 /** A folder as it was before a deletion, or the page of a single key. @param {server.LatestChange} deletion */

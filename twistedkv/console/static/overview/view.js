@@ -1,4 +1,5 @@
 // The first page, while no key is selected: which cluster this is, how it is, what it holds, and what has changed.
+import { grouped, repeatsOf } from "../changes/repeats.js";
 import { LEVELS, useHealth } from "../cluster/health.js";
 import { ask, follow } from "../server/api.js";
 import { session } from "../server/session.js";
@@ -42,7 +43,7 @@ async function readLargest(signal) {
   const prefixes = levels.length || !prefix ? levels : [prefix];
   const sizes = [];
   if (prefixes.length) for await (const size of follow("sizes", { prefixes }, signal)) sizes.push(size);
-  sizes.sort((one, other) => other.count - one.count || other.bytes - one.bytes);
+  sizes.sort((one, other) => other.bytes - one.bytes || other.count - one.count);
   return { sizes: sizes.slice(0, BARS), among: more && levels.length ? entries.length : 0 };
 }
 
@@ -60,7 +61,7 @@ function Largest() {
       <a href=${address}>
         <span class="label">${keyLabel(name)}</span>${" "}
         <span class="muted">${countLabel(count, "key")} · ${isExact ? "" : "≈ "}${sizeLabel(bytes)}</span>
-        <span class="bar" style=${{ width: `${(100 * count) / (sizes[0].count || 1)}%` }}></span>
+        <span class="bar" style=${{ width: `${(100 * bytes) / (sizes[0].bytes || 1)}%` }}></span>
       </a>
     </li>`;
   });
@@ -82,18 +83,25 @@ function lineOf(latest) {
     <span class="badge ${BADGES[change]}">${change}</span>${" "}
     <a class="label" href=${address} onClick=${open}>${keyLabel(name) || "several folders"}</a>${" "}
     <span class="excerpt muted">${count > 1 ? countLabel(count, "key") : value}</span>${" "}
-    ${when(latest)}
+    <span class="when">${repeatsOf(latest)} ${when(latest)}</span>
   </li>`;
+}
+
+/** The same grouping as in latest.py. @param {server.LatestChange[]} changes */
+function withoutRepeats(changes) {
+  return grouped(changes, ({ change, name, count, revision }) =>
+    [change, name, count, change === "deleted" && count > 1 && revision].join(),
+  );
 }
 
 /** @param {AbortSignal} signal @param {server.Latest<server.LatestChange>} [before] */
 async function readLatest(signal, before) {
-  return joined(await ask("latest", { after: before?.revision ?? "0" }, signal), before, CHANGES);
+  return joined(await ask("latest", { after: before?.revision ?? "0" }, signal), before, CHANGES, withoutRepeats);
 }
 
 function Latest() {
   const [answer, error] = useLive(readLatest);
-  const { changes, note, isComplete } = useEarlier("earlier-changes", answer, CHANGES);
+  const { changes, note, isComplete } = useEarlier("earlier-changes", answer, CHANGES, withoutRepeats);
   if (!answer) return unknown(error);
   if (changes.length || !isComplete) return html`<ol class="latest">${changes.map(lineOf)}</ol>${note}`;
   return emptyState("pulse", html`No recent changes. Try <code class="command">tkv put greeting hello</code>.`);
@@ -106,7 +114,7 @@ export function Overview() {
   const text = health?.state === "unreachable" ? "The cluster cannot be reached." : health?.text;
   return html`<div class="overview">
     <div class="introduction">
-      <h2>${session.name || named.slice(0, 3).join(", ") + others || session.servers[0]}</h2>
+      <h2>${named.slice(0, 3).join(", ") + others || session.servers[0]}</h2>
       <p class="state ${health ? LEVELS[health.state] : ""}">${text ?? "Loading cluster status…"}</p>
       <div class="time-travel">
         ${icon("history")}

@@ -62,10 +62,11 @@ const highestUrgencyOf = ({ meters }) => Math.max(...meters.map(urgencyOf));
 /** @param {server.Meter} meter */
 function meterOf(meter) {
   const { name, used, limit, isDefault, member } = meter;
-  const title = html`<span class="muted">${TITLES[name]}${member && ` at ${member}`}</span>`;
+  const title = html`<span class="muted">${TITLES[name]}</span>`;
+  const place = member && html`<span class="place muted">on member ${member}</span>`;
   if (limit === null) {
     return html`<div class="measure">
-      ${title} <span>${amountLabel(name, used)}</span> <span class="share muted">no limit</span>
+      ${title} <span>${amountLabel(name, used)}</span> <span class="share muted">no limit</span> ${place}
     </div>`;
   }
   const amounts = `${amountLabel(name, used)} of ${amountLabel(name, limit)}`;
@@ -77,6 +78,7 @@ function meterOf(meter) {
     <div class="track" role="meter" aria-label=${TITLES[name]} aria-valuenow=${filled} aria-valuetext=${amounts}>
       ${used > 0 && html`<div style=${{ width: `${filled}%` }} />`}
     </div>
+    ${place}
   </div>`;
 }
 

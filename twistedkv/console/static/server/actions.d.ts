@@ -162,12 +162,14 @@ declare namespace server {
     of: number;
   };
   type Dated = { name: string; revision: string; time: number };
-  type LatestChange = Dated & {
-    change: "created" | "changed" | "deleted";
-    count: number;
-    bytes: number;
-    preview: string;
-  };
+  type Repeated = { revision: string; repeats?: number; since?: string };
+  type LatestChange = Dated &
+    Repeated & {
+      change: "created" | "changed" | "deleted";
+      count: number;
+      bytes: number;
+      preview: string;
+    };
   type Deletion = LatestChange & {
     lastRevision: string;
     prefix: string;
@@ -246,6 +248,7 @@ declare namespace server {
     isLeader: boolean;
     hasLeader: boolean;
     release: string;
+    database: string;
     size: number;
     used: number;
     quota: number;

@@ -24,7 +24,7 @@ const REPORTED = { prefixes: ["services/", "service-status/"] };
 const SERVICES_SHOWN = 20;
 const ROWS_SHOWN = 20;
 const CHANGES = 20;
-const COLUMNS = ["Address", "State", "Tags and details", "Since", "Maintenance"];
+const COLUMNS = { place: "Address", state: "State", labels: "Tags and details", number: "Since" }; // by their classes
 const BADGES = { came: "good", changed: "", went: "danger" };
 const CHANGE_LABELS = { came: "registered", changed: "changed", went: "deregistered" };
 const STATES = { failing: "danger", maintenance: "warning", leaving: "", passing: "good" }; // the most urgent first
@@ -145,7 +145,10 @@ function Service({ name, instances, passing, rights }) {
     </div>
     <div class="instances">
       <table>
-        <thead class="visually-hidden"><tr>${COLUMNS.map((each) => html`<th scope="col">${each}</th>`)}</tr></thead>
+        <thead><tr>
+          ${Object.entries(COLUMNS).map(([look, title]) => html`<th scope="col" class=${look}>${title}</th>`)}
+          <th scope="col" class="change"><span class="visually-hidden">Maintenance</span></th>
+        </tr></thead>
         <tbody>${shown.map(
           (each) => html`<${Row} key="${each.service} ${each.address}" instance=${each} passing=${passing}
             rights=${rights} />`,

@@ -3,7 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { ask } from "../server/api.js";
 
 const REFRESH_MS = 10_000; // a lease that is renewed jumps up at the latest after this time
-const PAUSE_MS = 500; // between requests if the time of a lease is not known, or over
+const PAUSE_MS = 500; // at least, between requests
 
 /** @type {Map<string, number>} how many components show each lease, by its ID */
 const shown = new Map();
@@ -14,7 +14,8 @@ let refreshed = 0;
 
 async function tick() {
   const now = Date.now();
-  const isDue = [...shown.keys()].some((id) => !ends.has(id) || (ends.get(id) ?? now) < now);
+  // Asking again when half of the time is over keeps a lease that is being renewed from counting down to zero.
+  const isDue = [...shown.keys()].some((id) => !ends.has(id) || (ends.get(id) ?? Infinity) - now < now - refreshed);
   if (!document.hidden && now - refreshed > (isDue ? PAUSE_MS : REFRESH_MS)) {
     refreshed = Infinity; // one request at a time
     try {
