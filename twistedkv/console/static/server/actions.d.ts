@@ -8,6 +8,10 @@ declare namespace server {
       { name: string; peerURLs: string[]; isLearner: boolean; isReplica: boolean },
       Record<string, string>,
     ];
+    "add-user": [
+      { name: string; prefixes: string[]; services: string[]; isInvited: boolean; password?: string },
+      { report: string[]; token?: string; isOnlyLocal?: boolean },
+    ];
     authors: [{ key: string; revisions: string[] }, Record<string, string>];
     "check-cluster": [Empty, Finding[]];
     "compare-members": [Empty, Finding[]];
@@ -158,12 +162,14 @@ declare namespace server {
     of: number;
   };
   type Dated = { name: string; revision: string; time: number };
-  type LatestChange = Dated & {
-    change: "created" | "changed" | "deleted";
-    count: number;
-    bytes: number;
-    preview: string;
-  };
+  type Repeated = { revision: string; repeats?: number; since?: string };
+  type LatestChange = Dated &
+    Repeated & {
+      change: "created" | "changed" | "deleted";
+      count: number;
+      bytes: number;
+      preview: string;
+    };
   type Deletion = LatestChange & {
     lastRevision: string;
     prefix: string;
@@ -242,6 +248,7 @@ declare namespace server {
     isLeader: boolean;
     hasLeader: boolean;
     release: string;
+    database: string;
     size: number;
     used: number;
     quota: number;
