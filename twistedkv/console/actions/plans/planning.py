@@ -23,7 +23,7 @@ from twistedkv.keyspace.plans.planner import LeasePolicy, Planner, PlanTooLargeE
 from twistedkv.scheduling.deferreds import DeferredGroup
 
 _PAUSE_S: Final = 0.005  # now and then, so that a member has time for other clients
-_BACKUPS: Final = "Older values can be fetched from a backup: see `tkv snapshot list` and `tkv snapshot restore`"
+_BACKUPS: Final = "`tkv revert --from-backup` can restore older values from a backup"
 
 
 @dataclass(frozen=True, slots=True)
