@@ -1,10 +1,15 @@
-# One member. To start and use it:
+# One member; compose-cluster.yaml has three. To start and use it:
 #
-#     docker compose --file contrib/compose.yaml up --detach
+#     docker compose --file contrib/compose.yaml up --wait
 #     docker compose --file contrib/compose.yaml exec twistedkv tkv put greeting hello
 #
-# Clients on other machines need the certificates in /var/lib/twistedkv/pki: ca.crt, client.crt and client.key.
-# For them, also replace localhost below with this machine's name.
+# Invite each client, and run the printed `tkv login` command where the client runs:
+#
+#     docker compose --file contrib/compose.yaml exec twistedkv tkv user invite shop
+#
+# In another service of this file, add --endpoints=https://twistedkv:2379 to the login. Such a service can wait for the
+# image's health check with `depends_on: {twistedkv: {condition: service_healthy}}`. For clients on other machines,
+# replace localhost below with this machine's name, and remove 127.0.0.1 from the port.
 services:
   twistedkv:
     image: twistedkv
@@ -15,8 +20,9 @@ services:
       - --data-dir=/var/lib/twistedkv
       - --listen-client-urls=https://0.0.0.0:2379
       - --advertise-client-urls=https://localhost:2379
+      - --extra-cert-hosts=twistedkv
     ports:
-      - "2379:2379"
+      - "127.0.0.1:2379:2379"
     volumes:
       - data:/var/lib/twistedkv
     restart: unless-stopped  # with on-failure, Docker would not start it after a reboot

@@ -93,7 +93,7 @@ class Pod(ServerProcess):
 
     def tkv(self, *arguments: str) -> str:
         """Run ``tkv`` as ``kubectl exec`` does, and return its output."""
-        done = self._execute([sys.executable, "-m", "twistedkv.cli", "--command-timeout=60s", *arguments])
+        done = self.execute([sys.executable, "-m", "twistedkv.cli", "--command-timeout=60s", *arguments])
         if done.returncode:
             raise ServerFailed(done.stderr)
         return done.stdout
@@ -119,7 +119,7 @@ class Pod(ServerProcess):
         """Whether the probe of this kind succeeds."""
         probe = self._container[f"{kind}Probe"]
         if "exec" in probe:
-            return self._execute([self._local(each) for each in probe["exec"]["command"]]).returncode == 0
+            return self.execute([self._local(each) for each in probe["exec"]["command"]]).returncode == 0
         with closing(HTTPConnection(self.host, self._metrics_port, timeout=HANG_S)) as connection:
             try:
                 connection.request("GET", probe["httpGet"]["path"])
@@ -127,7 +127,8 @@ class Pod(ServerProcess):
             except (OSError, HTTPException):
                 return False
 
-    def _execute(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
+    def execute(self, command: Sequence[str]) -> subprocess.CompletedProcess[str]:
+        """Run a command as ``kubectl exec`` does."""
         return subprocess.run(
             command,
             env=self._environment(),

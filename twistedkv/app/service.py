@@ -36,6 +36,7 @@ from twistedkv.config.options import Config
 from twistedkv.config.sources import one_line
 from twistedkv.config.version import described_version
 from twistedkv.errors import MustStopError
+from twistedkv.files.private import ownership_advice
 from twistedkv.protocols.tls.contexts import CertificateError
 from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.reactor import Reactor
@@ -344,7 +345,7 @@ def explain(error: BaseException) -> str:
     """Describe an error to the operator, in one line."""
     if isinstance(error, CannotListenError):
         return explain_port(error)
-    text = one_line(error)
+    text = one_line(error) + ownership_advice(error.__cause__ or error)
     if isinstance(error, WALDamagedError):
         return f"{text}; restore a backup, or replace this member of the cluster"
     if isinstance(error, _EXPECTED):

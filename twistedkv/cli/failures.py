@@ -19,6 +19,7 @@ from twistedkv.errors import (
     RateLimitedError,
     RequestTimeoutError,
     TooManyLearnersError,
+    UnhealthyError,
     UserEmptyError,
 )
 
@@ -74,6 +75,11 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
         return "`tkv doctor` explains how to free space in the database or on its disk"
     if TooManyLearnersError.text in text:
         return "replicas count as learners; remove or promote one, or raise --max-learners on all members"
+    if UnhealthyError.text in text:
+        return (
+            "nothing was changed, because too few members have been connected for the last seconds; after a restart, "
+            "wait and try again, or else run `tkv doctor`"
+        )
     if NotServingError.text in text:
         return (
             "this server is a standby, or has restarted without a quorum; add the URL of a process that serves to "

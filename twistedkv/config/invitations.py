@@ -22,6 +22,7 @@ from twistedkv.config.addresses import is_wildcard
 from twistedkv.config.redaction import TOKEN_PREFIX
 from twistedkv.config.urls import MemberURL, is_address, parse_url
 from twistedkv.files.home import expand_home
+from twistedkv.files.private import ownership_advice
 
 if TYPE_CHECKING:  # slow to import
     from twistedkv.pb.certificates_pb2 import Invitation
@@ -98,7 +99,7 @@ class JoinRecord:
         except FileNotFoundError:
             return None
         except (OSError, ValueError, TypeError) as error:
-            raise ValueError(f"{cls.file(data_dir)} cannot be read: {error}") from error
+            raise ValueError(f"{cls.file(data_dir)} cannot be read: {error}{ownership_advice(error)}") from error
 
     def encoded(self) -> bytes:
         """The content of the file."""

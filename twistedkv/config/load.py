@@ -200,7 +200,7 @@ def _resolve(given: Mapping[str, RawSetting]) -> Config:
     by_flag = {option.flag: values[name] for name, option in OPTION_OF_FIELD.items()}
     values["feature_gates"] = gate_states(values["feature_gates"], by_flag)
     named = Path(f"{values['name']}.twistedkv")
-    if settings["data-dir"].source.startswith(DEFAULT_PREFIX) and named.is_dir():
+    if settings["data-dir"].source.startswith(DEFAULT_PREFIX) and os.path.isdir(named):
         # Earlier images put the data there if the container had arguments.
         if _has_data(values["data_dir"]):
             raise ConfigError(f"both {values['data_dir']} and {named.absolute()} have data: choose one with --data-dir")

@@ -122,6 +122,22 @@ def overwrite_file(path: Path, content: bytes, mode: int | None = None) -> None:
         raise OSError(error.errno, error.strerror, str(path)) from None
 
 
+def ownership_advice(error: BaseException | None) -> str:
+    """The end of a message about ``error``, with both UIDs if another user's file has caused it; otherwise empty."""
+    if not isinstance(error, PermissionError) or not isinstance(error.filename, str | Path):
+        return ""
+    denied = Path(os.path.abspath(error.filename))
+    # If the file is missing or hidden, the permissions of a directory above it are the cause.
+    path = next(path for path in (denied, *denied.parents) if os.path.exists(path))
+    owner, user = path.stat().st_uid, os.geteuid()
+    if owner == user:
+        return ""
+    return (
+        f"; {path} belongs to UID {owner}, but this process runs as UID {user}: run it as the owner, or give UID "
+        f"{user} access"
+    )
+
+
 def keep_private(path: Path) -> None:
     """Remove other users' permissions from ``path`` and, if it is a directory, from everything in it.
 

@@ -45,6 +45,15 @@ class FirstAuthority:
             pair.key.unlink(missing_ok=True)
         self._provisional.unlink(missing_ok=True)
 
+    def valid_from(self) -> datetime | None:
+        """When the CA of the Secret becomes valid; None without a Secret."""
+        if self.directory is None:
+            return None
+        try:
+            return read_certificate(CertificateFiles.at(self.directory).ca).not_valid_before_utc
+        except ValueError:  # reported when the certificate is used
+            return None
+
     def peer_files(self) -> TLSConfig:
         """The files with which a pod without data connects to members. They are created, unless options name them."""
         config, own = self._config, self._own

@@ -26,6 +26,7 @@ _PATH: Final = "/without-data"
 _TIMEOUT_S: Final = 5.0
 _PAUSE_S: Final = 0.5  # before a pod asks again
 _MAX_ANSWER_BYTES: Final = 1 << 20
+_WRONG_DATES: Final = (9, 10)  # OpenSSL x509_vfy.h: X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
 
 
 def log(text: str) -> None:
@@ -89,7 +90,9 @@ class PeerPods:
             pass  # a member opens that port only when it has a quorum, or has waited for one in vain
         try:
             return _running_cluster(peer_url, tls)
-        except ssl.SSLCertVerificationError:
+        except ssl.SSLCertVerificationError as error:
+            if error.verify_code in _WRONG_DATES:
+                return UnknownPod(f"is rejected ({error.verify_message}); compare the clocks of both machines")
             return UnknownPod("has a certificate that this pod does not trust; see tkv help helm lost volume")
         except (OSError, HTTPException, ValueError) as error:
             return UnknownPod(f"does not answer ({error})")

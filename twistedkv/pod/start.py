@@ -7,14 +7,17 @@ import os
 import signal
 import sys
 from collections.abc import Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, assert_never
 
 from twistedkv.app.data.urls import recorded_storage
 from twistedkv.app.data.wal import has_wal
 from twistedkv.app.pki.files.directory import CertificateFileError
+from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.options import Config
 from twistedkv.config.usage import MemberOptions
+from twistedkv.files.private import ownership_advice
 from twistedkv.pod.authority import FirstAuthority
 from twistedkv.pod.decision import Bootstrap, EmptyPod, JoinCluster, KeepWaiting, decide
 from twistedkv.pod.peers import PeerPods
@@ -36,7 +39,7 @@ def run() -> NoReturn:
     try:
         options = _start_of(given).cluster_options()
     except (BackendError, BackupError, CertificateFileError, OSError) as error:
-        sys.exit(f"twistedkv: {error}")
+        sys.exit(f"twistedkv: {error}{ownership_advice(error)}")
     os.execvp("twistedkv", ["twistedkv", *options, *given.member_options])
 
 
@@ -68,9 +71,14 @@ class PodStartup:
         while True:
             has_data = self._has_data()
             if self._invitation is not None and self._invitation.exists():
-                if not has_data:
-                    self._authority.uninstall()
-                return [f"--join={self._invitation}"]
+                fault = _fault_of(self._invitation)
+                if not fault:
+                    if not has_data:
+                        self._authority.uninstall()
+                    return [f"--join={self._invitation}"]
+                if not has_data:  # the member would exit, and be restarted after ever longer pauses
+                    self._peers.pause(f"replace {self._invitation} with the output of `tkv member invite`: {fault}")
+                    continue
             if has_data:
                 if self._restore is not None:
                     self._restore.settle()
@@ -91,6 +99,12 @@ class PodStartup:
     def _begin(self) -> Bootstrap | JoinCluster | KeepWaiting:
         """Ask the other pods, and restore this one if that is due."""
         config = self._config
+        begins = self._authority.valid_from()
+        if begins is not None and datetime.now(UTC) < begins:  # this pod would reject all certificates
+            return KeepWaiting(
+                f"the CA is not valid until {begins:%Y-%m-%d %H:%M:%S} UTC; this machine's clock is behind that of the "
+                "machine that created the CA"
+            )
         answers = {} if config.standby else self._peers.ask(self._authority.peer_files())
         beginning = decide(config.name, config.initial_cluster, config.initial_cluster_token, answers)
         if self._restore is None or not isinstance(beginning, Bootstrap):
@@ -126,9 +140,17 @@ class PodStartup:
         return self._restore is None and recorded_storage(config.data_dir) is not None
 
 
+def _fault_of(invitation: Path) -> str:
+    """Why a member cannot join with this file; empty if it can try."""
+    try:
+        return "" if InvitationToken.read(str(invitation)).invitation.is_member else "it has the invitation of a user"
+    except ValueError as error:
+        return str(error)
+
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m twistedkv.pod", description="Starts a pod of the Helm chart.")
-    parser.add_argument("--pod", required=True, help="name of this pod")
+    parser.add_argument("--pod", help="name of this pod, for a restore")
     parser.add_argument("--release", required=True, help="name and namespace of the release")
     parser.add_argument("--members", help="all pods, as for --initial-cluster; not for a standby pair")
     parser.add_argument("--ca", type=Path, help="directory with the first CA")

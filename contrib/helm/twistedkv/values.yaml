@@ -101,6 +101,7 @@ probes:
 
 resources:
   requests: {cpu: 100m, memory: 256Mi}
+# The image runs as any user. OpenShift assigns the IDs, so set runAsUser and fsGroup to null there.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 1000

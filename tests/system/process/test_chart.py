@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import base64
 import os
+import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 from tempfile import mkdtemp
 
+import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import ROOT
 from tests.support.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
 from tests.support.programs import require
 from tests.support.servers.cluster import start_together, until
@@ -105,6 +109,13 @@ class RenderingTests(SynchronousTestCase):
         self.assertNotIn("ServiceAccount/ours", objects)
 
 
+def _clock_variables(**settings: str) -> dict[str, str]:
+    """The variables for a process with another clock. faketime itself would not pass signals on to it."""
+    command = [require("faketime", package="faketime"), "-m", "-f", "+0", "printenv", "LD_PRELOAD"]
+    library = subprocess.check_output(command, text=True).strip()
+    return {"LD_PRELOAD": library, "FAKETIME_DONT_FAKE_MONOTONIC": "1", **settings}
+
+
 class MembersTests(ChartCase):
     def remove(self, name: str, pod: Pod) -> None:
         """Remove a member, as soon as the others have been connected for long enough."""
@@ -116,12 +127,9 @@ class MembersTests(ChartCase):
         pods = self.pods()
         start_together(pods)
         pods[0].tkv("put", "greeting", "hello")
-        # faketime itself would stay between the test and the member, and not pass signals on.
-        command = [require("faketime", package="faketime"), "-m", "-f", "+0", "printenv", "LD_PRELOAD"]
-        library = subprocess.check_output(command, text=True).strip()
         for pod in pods:
             pod.kill9()
-            pod.variables = {"LD_PRELOAD": library, "FAKETIME": "+400d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+            pod.variables = _clock_variables(FAKETIME="+400d")
         server = CertificateFiles.at(pods[2].working_directory / "pki").server
         before = read_certificate(server)
         start_together(pods)
@@ -129,6 +137,38 @@ class MembersTests(ChartCase):
         self.assertGreater(read_certificate(server).not_valid_after_utc, before.not_valid_after_utc)
         for name in (SERVICE, "kv-client", "kv.shop", "kv-2.kv.shop.svc", "kv-client.shop.svc.cluster.local"):
             self.assertTrue(is_good_for(read_certificate(server), name), name)
+
+    def test_clock_behind_helm(self) -> None:
+        """A pod for which Helm's CA is not valid yet blames the clock, and starts when that is corrected."""
+        (pod,) = self.pods("--set=members=1")
+        offset = self.directory / "offset"
+        offset.write_text("-1h")
+        pod.variables = _clock_variables(FAKETIME_TIMESTAMP_FILE=str(offset), FAKETIME_CACHE_DURATION="1")
+        pod.spawn()
+        until("the pod waits", lambda: pod.waits("clock"))
+        offset.write_text("+0")
+        pod.wait_until_ready()
+        self.assertEqual(pod.tkv("put", "greeting", "hello"), "OK\n")
+
+    def test_application(self) -> None:
+        """The manual's commands export a client's certificate, with which the manual's pod connects."""
+        (pod,) = self.pods("--set=members=1")
+        pod.start()
+        text = (ROOT / "docs" / "helm.md").read_text()
+        (export,) = re.findall(r"(?s)sh -c '(cd /tmp .*?)' \| tar x", text)
+        done = pod.execute(["sh", "-c", f"({export.replace('/tmp', str(self.directory))}) | tar x -C {pod.directory}"])
+        self.assertEqual(done.returncode, 0, done.stderr)
+        (container,) = yaml.safe_load(re.findall(r"(?s)```yaml\n(.*?)```", text)[0])["spec"]["containers"]
+        mount = container["volumeMounts"][0]["mountPath"]
+        pod.variables = {
+            each["name"]: each["value"]
+            .replace(mount, str(pod.directory / "shop"))
+            .replace("kv-client:2379", pod.address)
+            for each in container["env"]
+        }
+        self.assertIn("shop", pod.tkv("whoami"))
+        program = "from twistedkv.client import BlockingClient\nwith BlockingClient() as kv: print(kv.put('a', 'b'))"
+        self.assertEqual(pod.execute([sys.executable, "-c", program]).stdout, "2\n")
 
     def test_after_a_new_ca(self) -> None:
         """With an outdated Secret, a pod restarts, and one that has lost its volume returns by an invitation."""
@@ -144,6 +184,9 @@ class MembersTests(ChartCase):
         until("the empty pod waits", lambda: third.waits("kv-0 has a certificate"))
         self.assertTrue(third.passes("liveness"))
         self.remove("kv-2", first)
+        self.secret("kv-join", {"kv-1": b"", "kv-2": b""})  # the command that prints the invitation has failed
+        until("the empty pod waits for a token", lambda: third.waits("no token"))
+        second.restart()
         self.invite(third, by=first)
         third.wait_until_ready()
         self.assertTrue(

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from twisted.logger import Logger
 
-from twistedkv.files.private import OTHERS, keep_private, make_directory
+from twistedkv.files.private import OTHERS, keep_private, make_directory, ownership_advice
 
 LOCK_NAME = "lock"
 CONTENT = frozenset({LOCK_NAME, "fixtures", "incoming", "pki", "wal", "wal.new"})  # created by a member
@@ -86,7 +86,8 @@ class DataDirectory:
                 raise DataDirectoryError(f"cannot use the data directory {self._path}: {foreign}")
             lock = os.open(self._path / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            raise DataDirectoryError(f"cannot use the data directory {self._path}: {error.strerror}") from error
+            why = f"{error.strerror}{ownership_advice(error)}"
+            raise DataDirectoryError(f"cannot use the data directory {self._path}: {why}") from None
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
@@ -104,7 +105,11 @@ class DataDirectory:
 
     def _keep_private(self) -> None:
         """Remove other users' access, which earlier versions or copying may have left. Only changes our own files."""
-        ours, foreign = [], bool(self._path.stat().st_mode & stat.S_ISVTX)  # such as /tmp, even if it is empty
+        status = self._path.stat()
+        is_shared = bool(status.st_mode & stat.S_ISVTX)  # such as /tmp, even if it is empty
+        # A container can use a volume of another user only because of its mode, as with Kubernetes' fsGroup.
+        is_volume = not is_shared and status.st_uid != os.geteuid() and os.path.ismount(self._path)
+        ours, foreign = [], is_shared or is_volume
         for path in self._path.iterdir():
             if is_ours(path.name):
                 ours.append(path)
@@ -113,7 +118,14 @@ class DataDirectory:
         for path in ours if foreign else [self._path]:
             keep_private(path)
         mode = stat.S_IMODE(self._path.stat().st_mode)
-        if mode & OTHERS:  # etcd client/pkg/fileutil/fileutil.go, CheckDirPermission: it warns, too
+        if is_volume:
+            _log.info(
+                "the volume {path} belongs to UID {owner} and keeps its mode {mode}; the member's files are private",
+                path=self._path,
+                owner=status.st_uid,
+                mode=oct(mode),
+            )
+        elif mode & OTHERS:  # etcd client/pkg/fileutil/fileutil.go, CheckDirPermission: it warns, too
             _log.warn(
                 "other users can access the data directory {path}, because it has mode {mode}; 0o700 is recommended",
                 path=self._path,
@@ -140,7 +152,7 @@ def foreign_data(directory: Path) -> str:
                     advice = _HOW_TO_IMPORT if signature.owner is _ETCD else ""
                     return f"it contains the data of {signature.owner} ({path.relative_to(directory)}){advice}"
     except PermissionError as error:  # etcd's files are only readable by their owner
-        return f"{error.filename} cannot be read by this user"
+        return f"{error.filename} cannot be read by this user{ownership_advice(error)}"
     return ""
 
 
