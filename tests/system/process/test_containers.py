@@ -198,6 +198,7 @@ class ContainerTests(SynchronousTestCase):
         first, second, third = members
         self.assertEqual(authority.run_to_end().returncode, 0)
         start_together(members)
+        self.assertNotIn("anyone who can reach", first.log_since())  # the metrics port serves no keys
         first.tkv("certs", "adopt")
         self.run_client("tkv login $1; tkv put greeting hello", first.tkv("user", "invite", "shop").split()[-1])
 

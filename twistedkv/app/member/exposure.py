@@ -28,7 +28,8 @@ class PortExposure(Collector):
     def __init__(self, config: Config, auth: AuthStore) -> None:
         self._auth = auth
         self._has_v2 = config.enable_v2
-        self._client_urls = _exposed(config.all_client_urls, tls_for_clients(config))
+        with_keys = config.listen_client_urls + config.listen_client_http_urls  # the metrics URLs serve none
+        self._client_urls = _exposed(with_keys, tls_for_clients(config))
         self._peer_urls = _exposed(config.listen_peer_urls, tls_for_peers(config))
         self._had_users: bool | None = None
 
