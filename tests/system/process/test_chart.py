@@ -212,6 +212,11 @@ class MembersTests(ChartCase):
         self.assertEqual(pods[0].tkv("put", "greeting", "hello"), "OK\n")
         until("there is a backup", lambda: any((self.directory / "backups").glob("*.db")))
         pods[2].lose_data()
+        pods[2].variables = _clock_variables(FAKETIME="+400d")
+        pods[2].spawn()
+        until("a pod for which the certificates have expired blames the clocks", lambda: pods[2].waits("clocks"))
+        pods[2].kill9()
+        pods[2].variables = {}
         self.remove("kv-2", pods[0])
         url = f"https://{pods[2].host}:{pods[2].peer_port}"
         until("the member is added", lambda: bool(pods[0].tkv("member", "add", "kv-2", f"--peer-urls={url}")))

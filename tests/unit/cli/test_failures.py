@@ -13,6 +13,7 @@ from twistedkv.errors import (
     NotServingError,
     PermissionDeniedError,
     RequestTimeoutError,
+    UnhealthyError,
     UserEmptyError,
 )
 
@@ -35,6 +36,10 @@ class HintTests(SynchronousTestCase):
     def test_full_database(self) -> None:
         """If the database is full, the hint is to run doctor, which says how to make room."""
         self.assertIn("`tkv doctor`", hint(NoSpaceError.text, GlobalSettings()))
+
+    def test_refused_change_of_members(self) -> None:
+        """Just after a restart, a member cannot be removed. The hint is to try again."""
+        self.assertIn("try again", hint(UnhealthyError.text, GlobalSettings()))
 
     def test_standby(self) -> None:
         """If all servers are standbys, the hint explains that, because the error's text is meant for etcd's clients."""

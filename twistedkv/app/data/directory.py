@@ -86,8 +86,8 @@ class DataDirectory:
                 raise DataDirectoryError(f"cannot use the data directory {self._path}: {foreign}")
             lock = os.open(self._path / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            why = f"{error.strerror}{ownership_advice(error)}"
-            raise DataDirectoryError(f"cannot use the data directory {self._path}: {why}") from None
+            reason = f"{error.strerror}{ownership_advice(error)}"
+            raise DataDirectoryError(f"cannot use the data directory {self._path}: {reason}") from None
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
