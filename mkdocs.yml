@@ -4,6 +4,8 @@ docs_dir: build/pages
 site_dir: build/site
 use_directory_urls: false
 theme:
+  logo: docs/images/site.svg
+  favicon: docs/images/site.svg
   font: false  # the default fonts come from another site
   features: [content.code.copy, navigation.footer, navigation.sections, navigation.top, search.highlight]
   palette:
@@ -52,9 +54,9 @@ nav:
       - Commands: docs/reference/commands.md
       - Server options: docs/configuration.md
       - Python API: docs/reference/python.md
-      - HTTP API: docs/reference/http.md
-      - Service discovery: docs/reference/discovery.md
-      - Certificates: docs/reference/certificates.md
+      - HTTP endpoints: docs/reference/http.md
+      - Service discovery in detail: docs/reference/discovery.md
+      - Certificates in detail: docs/reference/certificates.md
       - Read replicas: docs/reference/replicas.md
       - Backups: docs/reference/backup.md
       - Databases: docs/reference/databases.md
@@ -66,6 +68,7 @@ nav:
       - Stability and testing: docs/stability.md
       - Embedding: docs/embedding.md
       - Storage plugins: docs/plugins.md
+      - Releases before 1.0: docs/reference/upgrading.md
       - Changelog: CHANGELOG.md
       - Development:
           - Contributing: CONTRIBUTING.md

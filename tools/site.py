@@ -11,6 +11,8 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from twistedkv import __version__
+
 ROOT: Final = Path(__file__).resolve().parents[1]
 _LINK: Final = re.compile(r"\]\((?!\w+:)([^)#\s]+)")
 
@@ -32,6 +34,8 @@ def copy_pages(target: Path) -> None:
         copy = target / file.relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(file, copy)
+    with (target / "docs" / "images" / "site.css").open("a", encoding="utf-8") as styles:
+        styles.write(f':root {{ --version: "{__version__}"; }}\n')
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from playwright.sync_api import expect
 from tests import ROOT
 from tests.console.browser import NARROW, BrowserCase
 from tools.site import pages
+from twistedkv import __version__
 
 _SITE = ROOT / "build" / "site"
 # Text that is left of Markdown which GitHub understands, but the generator does not
@@ -24,6 +25,14 @@ _PROSE = """() => {
 _SCROLLING_TABLES = """() => [...document.querySelectorAll("article table")]
     .filter((each) => each.scrollWidth > each.clientWidth + 1 || each.getBoundingClientRect().right > innerWidth)
     .map((each) => each.rows[0].textContent)"""
+_WIDE_TABLES = """() => [...document.querySelectorAll("article table")]
+    .filter((each) => each.scrollWidth > document.querySelector("article").clientWidth + 1)
+    .map((each) => each.rows[0].textContent)"""
+_AFTER_THE_NAME = "getComputedStyle(document.querySelector('.md-header__topic .md-ellipsis'), '::after').content"
+
+
+def _address(source):
+    return source.relative_to(ROOT).with_suffix(".html").as_posix().replace("README", "index")
 
 
 class _QuietHandler(SimpleHTTPRequestHandler):
@@ -44,7 +53,7 @@ class SiteTests(BrowserCase):
     def test_pages_on_a_phone(self):
         """Each page fits the width, is rendered completely, shows its pictures, and loads nothing from elsewhere."""
         for source in pages():
-            name = source.relative_to(ROOT).with_suffix(".html").as_posix().replace("README", "index")
+            name = _address(source)
             page = self.open_page(self.site + name, NARROW)
             self.assertLessEqual(page.evaluate("document.documentElement.scrollWidth"), NARROW[0], name)
             self.assertEqual(page.evaluate(_SCROLLING_TABLES), [], name)
@@ -52,6 +61,13 @@ class SiteTests(BrowserCase):
             self.assertTrue(page.evaluate("[...document.images].every((each) => each.naturalWidth)"), name)
             loaded = page.evaluate("performance.getEntriesByType('resource').map((each) => each.name)")
             self.assertEqual([url for url in loaded if not url.startswith(self.site)], [], name)
+
+    def test_pages_on_a_laptop(self):
+        """No table is wider than the column of text, and the header has the version."""
+        for source in pages():
+            page = self.open_page(self.site + _address(source), (1366, 768))
+            self.assertEqual(page.evaluate(_WIDE_TABLES), [], source.name)
+        self.assertIn(__version__, page.evaluate(_AFTER_THE_NAME))
 
     def test_search(self):
         """A word leads to the section that has it."""
