@@ -127,7 +127,7 @@ def _hint_for(reason: str, setup: MemberSetup) -> str:
         return _INSTALL if "No module named" in reason or "PermissionError" in reason else ""
     if setup.backup_directory:
         return f"choose an empty directory, or make the user {USER} (UID {service_ids()[0]}) the owner of this one"
-    return f"the service cannot read ~/.aws; write its AWS variables into {layout.S3_VARIABLES_FILE}, or after `sudo`"
+    return f"the service cannot read ~/.aws; write the AWS variables into {layout.S3_VARIABLES_FILE}"
 
 
 def _hiding(path: Path) -> str:

@@ -99,23 +99,27 @@ def _has_data(directory: Path) -> bool:
 def _member_variables(flags: Mapping[str, str], has_data: bool) -> dict[str, str]:
     path = layout.MEMBER_VARIABLES_FILE
     given, current = _as_variables(flags), variables_in(path)
-    is_fixed = path.exists() and (has_data or is_edited(path))
-    changed = ", ".join(name for name in given if given[name] != current.get(name))
-    if _JOIN in given and given[_JOIN] != current.get(_JOIN) and has_data:
+    if has_data and _JOIN in given and given[_JOIN] != current.get(_JOIN):
         raise InstallError(
             "this machine already has a member, which did not join with this invitation",
             f"to discard its data, run `sudo systemctl stop twistedkv`, and delete {PRIVATE_DATA_DIRECTORY}",
         )
-    if changed and is_fixed:
-        raise InstallError(f"{path} has another value for {changed}, or none", _RESTART)
-    if is_fixed or (current and not given):
-        return current
-    if _JOIN in given:  # the invitation has the name, and the member chooses its address
-        return given
-    address = flags.get("address") or next(iter(own_addresses("0.0.0.0")), "")
+    if not (path.exists() and (has_data or is_edited(path))):
+        return _with_defaults(given or current)
+    wanted = given if has_data else _with_defaults(current | given)
+    if changed := ", ".join(name for name in wanted if wanted[name] != current.get(name)):
+        hint = _RESTART if has_data else "`tkv setup` does not change an edited file, so edit it, or move it away"
+        raise InstallError(f"{path} has another value for {changed}, or none", hint)
+    return current
+
+
+def _with_defaults(variables: dict[str, str]) -> dict[str, str]:
+    if _JOIN in variables:  # the invitation has the name, and the member chooses its address
+        return variables
+    address = variables.get("TWISTEDKV_ADDRESS") or next(iter(own_addresses("0.0.0.0")), "")
     if not address:
         raise InstallError("this machine has no network address", "configure the network, or set --address")
-    return _as_variables({"name": socket.gethostname().partition(".")[0], "address": address}) | given
+    return _as_variables({"name": socket.gethostname().partition(".")[0], "address": address}) | variables
 
 
 def _as_variables(flags: Mapping[str, str]) -> dict[str, str]:

@@ -42,6 +42,8 @@ class SetupTests(HostsCase):
             ("--join=tkv1abc", "--join"),
         ):
             self.assert_refused(self.a, f"{SETUP} {options}", cause)
+        self.a.run("echo TWISTEDKV_NAME=a > /etc/default/twistedkv")
+        self.assert_refused(self.a, FIRST, "TWISTEDKV_ADDRESS")
 
     def test_second_run_changes_nothing(self):
         self.a.run(FIRST)
