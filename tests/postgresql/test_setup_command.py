@@ -24,6 +24,9 @@ class SetupTests(HostsCase):
                 "the key is in PostgreSQL", lambda: connection.execute("SELECT count(*) FROM keys").fetchone() == (1,)
             )
 
+        self.assertIn("--storage", a.run("sudo tkv member invite b"))
+        b.run("mkdir /mnt/other")
+        setup = setup.replace("/mnt/backups", "/mnt/other")
         before = b.files()
         self.assertEqual(b.attempt(setup)[0], 1)
         a.run("systemctl stop twistedkv")

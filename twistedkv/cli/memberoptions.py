@@ -49,7 +49,7 @@ def member_options(*flags: str, only_with: str = "") -> Decorator:
         def with_settings(*arguments: Any, config_file: str, **options: Any) -> Any:
             if only_with and not options[_name(only_with)]:
                 return command(*arguments, **options)
-            meta, config_file = click.get_current_context().meta, config_file or _use_installed_member()
+            meta, config_file = click.get_current_context().meta, config_file or use_installed_member()
             meta[_FILE], meta[_SETTINGS] = config_file, _read_settings(config_file)
             meta[_TAKEN] = _applicable(flags, options)
             taken = {_name(flag): _value(flag, raw) for flag, raw in meta[_TAKEN].items()}
@@ -99,7 +99,7 @@ def with_member_login(url: str, password_command: str) -> tuple[str, str]:
         return url, password_command
 
 
-def _use_installed_member() -> str:
+def use_installed_member() -> str:
     """After ``tkv setup``, give root the variables for the bucket, and return the member's configuration file."""
     if not os.access(layout.CONFIG_FILE, os.R_OK) or any(name.startswith(_PREFIXES) for name in os.environ):
         return ""

@@ -80,6 +80,7 @@ def check_as_service(setup: MemberSetup) -> None:
     config, directory = setup.config, setup.backup_directory
     arguments = {
         "backup_dir": "" if directory and is_unused(directory) else config.backup_dir,
+        "is_new_cluster": setup.is_new_cluster,
         "storage": "" if setup.has_data or not setup.member_variables.get("TWISTEDKV_STORAGE") else config.storage,
         "password_command": config.storage_password_command,
     }
@@ -127,7 +128,7 @@ def _hint_for(reason: str, setup: MemberSetup) -> str:
         return _INSTALL if "No module named" in reason or "PermissionError" in reason else ""
     if setup.backup_directory:
         return f"choose an empty directory, or make the user {USER} (UID {service_ids()[0]}) the owner of this one"
-    return f"the service cannot read ~/.aws; write the AWS variables into {layout.S3_VARIABLES_FILE}"
+    return f"the service takes AWS's variables from {layout.S3_VARIABLES_FILE}, and does not read ~/.aws"
 
 
 def _hiding(path: Path) -> str:

@@ -31,6 +31,7 @@ _S3_VARIABLES: Final = (
     *("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_CA_BUNDLE"),
 )
 _JOIN: Final = "TWISTEDKV_JOIN"
+_EDITED: Final = "`tkv setup` does not change an edited file, so edit it, or move it away"
 _RESTART: Final = "edit that file, and then run `sudo tkv setup` and `sudo systemctl restart twistedkv`"
 
 
@@ -43,6 +44,11 @@ class MemberSetup:
     cluster_options: str | None  # the new text of the configuration file; None keeps the file
     member_variables: Mapping[str, str]
     s3_variables: Mapping[str, str]
+
+    @property
+    def is_new_cluster(self) -> bool:
+        """Whether the member will bootstrap a cluster without data."""
+        return not (self.has_data or self.config.join)
 
     @property
     def backup_directory(self) -> Path | None:
@@ -77,7 +83,8 @@ def resolve(backup_dir: str, member_flags: Mapping[str, str], environment: Mappi
     else:
         flags |= {"backup-dir": backup_dir, "encryption-key-file": str(layout.KEY_FILE)}
     config = load_config({**flags, **member_flags}, variables)  # as flags, so that errors name them
-    may_change = config.backup_dir.startswith(SCHEME) and text is not None
+    # Without these options, the variables in root's shell may have nothing to do with the backups.
+    may_change = config.backup_dir.startswith(SCHEME) and (backup_dir or "join" in member_flags)
     return MemberSetup(config, has_data, text, variables, _s3_variables(environment if may_change else {}))
 
 
@@ -105,10 +112,13 @@ def _member_variables(flags: Mapping[str, str], has_data: bool) -> dict[str, str
             f"to discard its data, run `sudo systemctl stop twistedkv`, and delete {PRIVATE_DATA_DIRECTORY}",
         )
     if not (path.exists() and (has_data or is_edited(path))):
-        return _with_defaults(given or current)
+        outdated = ("TWISTEDKV_NAME", "TWISTEDKV_REPLICA") if _JOIN in given else ()  # a new invitation has these
+        return _with_defaults({name: text for name, text in current.items() if name not in outdated} | given)
     wanted = given if has_data else _with_defaults(current | given)
     if changed := ", ".join(name for name in wanted if wanted[name] != current.get(name)):
-        hint = _RESTART if has_data else "`tkv setup` does not change an edited file, so edit it, or move it away"
+        hint = _RESTART if has_data else _EDITED
+        if has_data and "TWISTEDKV_STORAGE" in changed:
+            hint = f"first copy the data, as `tkv help databases` describes; {hint}"
         raise InstallError(f"{path} has another value for {changed}, or none", hint)
     return current
 
@@ -150,8 +160,12 @@ def _check_shared_files(*, is_joining: bool, has_data: bool, has_backup_dir: boo
             f"{layout.DATA_DIRECTORY} has the data of a member, but {layout.KEY_FILE} is missing",
             "put the member's key there; if the data is not encrypted, see `tkv help security encrypt data`",
         )
-    is_repeated = layout.CONFIG_FILE.exists() and (has_data or layout.MEMBER_VARIABLES_FILE.exists())
-    if not (is_joining or is_repeated or has_backup_dir):
+    if layout.CONFIG_FILE.exists() and not (is_joining or has_data or layout.MEMBER_VARIABLES_FILE.exists()):
+        raise InstallError(
+            f"{layout.CONFIG_FILE} is from an existing cluster, so specify --join",
+            f"to start another cluster, move {layout.SHARED_DIRECTORY} away",
+        )
+    if not (is_joining or layout.CONFIG_FILE.exists() or has_backup_dir):
         raise InstallError(
             "specify --backup-dir to start a new cluster, or --join to join one",
             "backups go to s3://BUCKET/PREFIX, or to a directory that is mounted from another machine",
@@ -170,4 +184,7 @@ def _cluster_options(backup_dir: str, *, is_fixed: bool) -> str | None:
 def _s3_variables(environment: Mapping[str, str]) -> dict[str, str]:
     given = _checked({name: environment[name] for name in _S3_VARIABLES if environment.get(name)})
     path = layout.S3_VARIABLES_FILE
-    return given if given and not is_edited(path) else variables_in(path)
+    current = variables_in(path)
+    if is_edited(path) and (changed := ", ".join(name for name in given if given[name] != current.get(name))):
+        raise InstallError(f"{path} differs from your environment in {changed}", "unset the variables, or edit it")
+    return current | given

@@ -39,7 +39,7 @@ def notes_on(setup: MemberSetup) -> Iterator[str]:
     if _link_path().resolve() != program("tkv").resolve():
         yield f"{_link_path()} is another program, so it was kept. Run {program('tkv')} instead."
     directory = setup.backup_directory
-    if not setup.has_data and directory and directory.stat().st_dev == layout.DATA_DIRECTORY.stat().st_dev:
+    if directory and directory.stat().st_dev == layout.DATA_DIRECTORY.stat().st_dev:
         yield f"{directory} is on the same disk as the data, so the backups do not survive the loss of this machine."
 
 
@@ -52,10 +52,14 @@ def _user(setup: MemberSetup) -> Iterator[Step]:
     yield writing(SYSTEM_USER_FILE, templates.SYSTEM_USER, 0o644)
     exists = partial(succeeds, f"grep -q ^{USER}: /etc/passwd")  # getent would also find the unit's dynamic user
     yield Step(f"Create the user {USER}", f"systemd-sysusers {SYSTEM_USER_FILE}", exists)
-    if directory := setup.backup_directory:
-        script = f"chown {USER}: {shlex.quote(str(directory))}"
+    directory = setup.backup_directory
+    # Once the service uses the directory, an empty one of root is a mount point whose file system is missing.
+    if directory and not (setup.has_data and _drop_in(setup).is_done()):
         yield Step(
-            f"Let that user write to {directory}", script, lambda: directory.is_dir() and not is_unused(directory)
+            f"Let that user write to {directory}",
+            f"chown {USER}: {shlex.quote(str(directory))}",
+            lambda: directory.is_dir() and not is_unused(directory),
+            lambda: f"root cannot give {directory} to UID {service_ids()[0]}; for NFS, export it with no_root_squash",
         )
 
 
@@ -97,11 +101,12 @@ def _link_path() -> Path:
     return usual if str(usual.parent) in os.get_exec_path() or usual.exists() else Path("/usr/bin/tkv")
 
 
+def _drop_in(setup: MemberSetup) -> Step:
+    return writing(DROP_IN_FILE, templates.drop_in(program("twistedkv"), setup.backup_directory), 0o644)
+
+
 def _service(setup: MemberSetup) -> Iterator[Step]:
-    files = [
-        writing(UNIT_FILE, templates.unit(), 0o644),
-        writing(DROP_IN_FILE, templates.drop_in(program("twistedkv"), setup.backup_directory), 0o644),
-    ]
+    files = [writing(UNIT_FILE, templates.unit(), 0o644), _drop_in(setup)]
     yield from files
     were_current = all(step.is_done() for step in files)
     yield Step("Reload systemd", "systemctl daemon-reload", lambda: were_current and setup.has_data)

@@ -12,18 +12,19 @@ from contextlib import closing
 
 from twistedkv.app.data.stopped import unless_running
 from twistedkv.app.data.urls import open_backend, without_password
-from twistedkv.server.backup.archive import open_store
+from twistedkv.server.backup.archive import BackupArchive, open_store
 from twistedkv.server.backup.store import BackupError
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.copying import is_empty
 
 
-def probe(backup_dir: str, storage: str, password_command: str) -> None:
-    """Write and delete a file in the backup location, and check that the database is empty. Skips empty arguments."""
+def probe(backup_dir: str, is_new_cluster: bool, storage: str, password_command: str) -> None:
+    """Write and delete a file in the backup location, and check that the database is empty. Skips empty locations."""
     if backup_dir:
         store, name = open_store(backup_dir), f"setup-check-{secrets.token_hex(8)}"
-        store.size(name)  # needs the permission to list
+        if BackupArchive(store, keyring=None).backups() and is_new_cluster:  # a restore could no longer tell them apart
+            sys.exit(f"a cluster already has backups in {store}; join or restore it, or choose another --backup-dir")
         store.write(name, [name.encode()])
         store.delete(name)
     if storage:

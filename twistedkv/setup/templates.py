@@ -62,6 +62,9 @@ backup-dir = {json.dumps(backup_dir, ensure_ascii=False)}
 # Keep a week of hourly snapshots with their changes, for point-in-time recovery, and four weekly snapshots.
 backup-keep = "24,168h,4w"
 
+# Room for three read replicas, and for one member that is joining.
+max-learners = 4
+
 # Record who has changed which key.
 # audit-log = "{layout.DATA_DIRECTORY}/audit.log"
 

@@ -132,9 +132,9 @@ class HostsCase(SynchronousTestCase):
         return self.hosts[name]
 
     def copy_shared_directory(self, source: Host, target: Host) -> None:
-        """Copy /etc/twistedkv as ``scp`` would, without its owner and with other modes."""
-        archive = source.run("tar -C /etc -cf - twistedkv | base64")
-        target.run("base64 -d | tar -C /etc --no-same-owner -xf -; chmod -R go= /etc/twistedkv", archive)
+        """Copy /etc/twistedkv.d as ``scp`` would, without its owner and with other modes."""
+        archive = source.run("tar -C /etc -cf - twistedkv.d | base64")
+        target.run("base64 -d | tar -C /etc --no-same-owner -xf -; chmod -R go= /etc/twistedkv.d", archive)
 
     def _on_switch(self, arguments: str) -> None:
         subprocess.run(["nsenter", f"--target={self._switch.pid}", "--net", "ip", *arguments.split()], check=True)

@@ -8,7 +8,7 @@ from tests.support.servers.hosts import TKV, HostsCase
 
 SETUP = f"sudo {TKV} setup"
 FIRST = f"{SETUP} --backup-dir=/mnt/backups"
-KEY = "/etc/twistedkv/encryption.key"
+KEY = "/etc/twistedkv.d/encryption.key"
 
 
 class SetupTests(HostsCase):
@@ -53,6 +53,8 @@ class SetupTests(HostsCase):
         self.assertEqual((self.a.files(), self.a.run("cat /run/twistedkv.pid")), (before, process))
         self.assert_refused(self.a, f"{FIRST} --name=other", "/etc/default/twistedkv")
         self.assert_refused(self.a, f"{SETUP} --backup-dir=/mnt", "cluster.toml")
+        self.a.run(f"echo garbage > {KEY}")
+        self.assert_refused(self.a, FIRST, KEY)
         self.a.run(f"mv {KEY} /root")
         self.assert_refused(self.a, FIRST, KEY)
 
@@ -60,13 +62,18 @@ class SetupTests(HostsCase):
         """The unit's own additions follow an edited backup directory, whose name needs quotes."""
         self.a.run(FIRST)
         self.a.run("mkdir '/mnt/50% \"new\"'; echo '# mine' >> /etc/systemd/system/twistedkv.service")
-        self.a.run("""sed -i "s|^backup-dir.*|backup-dir = '/mnt/50% \\"new\\"'|" /etc/twistedkv/cluster.toml""")
-        edited = "cat /etc/twistedkv/cluster.toml /etc/systemd/system/twistedkv.service"
+        self.a.run("""sed -i "s|^backup-dir.*|backup-dir = '/mnt/50% \\"new\\"'|" /etc/twistedkv.d/cluster.toml""")
+        edited = "cat /etc/twistedkv.d/cluster.toml /etc/systemd/system/twistedkv.service"
         before = self.a.run(edited)
         self.a.run("sudo tkv setup")
         self.assertEqual(self.a.run(edited), before)
         self.assertIn(r'ReadWritePaths="-/mnt/50%% \"new\""', self.a.run("cat /etc/systemd/system/*.d/10-setup.conf"))
         self.assertEqual(self.a.run("stat -c %U /mnt/50*"), "twistedkv\n")
+
+    def test_missing_mount_does_not_get_backups(self):
+        self.a.run(FIRST)
+        self.a.run("mount -t tmpfs -o mode=755 empty /mnt/backups; sudo tkv setup")
+        self.assertEqual(self.a.run("stat -c %U /mnt/backups"), "root\n")
 
     def test_dry_run_prints_a_script_that_does_the_same(self):
         before = self.a.files()
@@ -81,20 +88,24 @@ class SetupTests(HostsCase):
     def test_join_is_repeated_after_failures(self):
         self.a.run(FIRST)
         b, token = self.host("b"), self.token("b")
-        self.assert_refused(b, f"{SETUP} --join {token}", "/etc/twistedkv")
+        self.assert_refused(b, f"{SETUP} --join {token}", "/etc/twistedkv.d")
         self.copy_shared_directory(self.a, b)
-        self.assert_refused(b, SETUP, "--join")
+        for command in (SETUP, FIRST):
+            self.assert_refused(b, command, "--join")
+        self.assert_refused(self.host("c"), FIRST, "already has backups")
 
         b.run(f"head -c 32 /dev/urandom | base64 > {KEY}")
         status, output = b.attempt(f"{SETUP} --join {token}")
         self.assertEqual(status, 1)
         self.assertIn("encrypts", output)  # the member's own reason
         self.assertNotEqual(b.attempt("systemctl is-enabled twistedkv")[0], 0)
+        self.assertIn("encrypts", b.attempt(f"{SETUP} --address={b.address}")[1])  # it does not start its own cluster
 
         self.copy_shared_directory(self.a, b)
         token = self.token("b")
         b.run(f"echo {token} > invitation; {SETUP} --join invitation")
         self.assertEqual(b.run("sudo tkv member list").count("started"), 2)
+        self.assertIn(b.address, b.run("cat /etc/default/twistedkv"))
         before = b.files()
         b.run(f"{SETUP} --join {token}")
         self.assertEqual(b.files(), before)
@@ -115,3 +126,13 @@ class SetupTests(HostsCase):
         self.assertRegex(self.a.run("cat /run/journal"), r"\A(<[2-7]>(?!\d{4}-).*\n)+\Z")
         self.a.run("kill -ABRT $(cat /run/twistedkv.pid); systemctl stop twistedkv")
         self.assertIn('File "', self.a.run("cat /run/journal"))
+
+    def test_commands_get_the_variables_of_the_bucket(self):
+        """Nothing listens at this endpoint, so each command names it in its error."""
+        variables = "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\nAWS_ENDPOINT_URL=http://127.0.0.1:9\n"
+        self.a.run("mkdir /etc/twistedkv.d; cat > /etc/twistedkv.d/s3.env", variables)
+        run = "sudo AWS_EC2_METADATA_DISABLED=true"
+        self.assert_refused(self.a, f"{run} {TKV} setup --backup-dir=s3://backups/kv", "127.0.0.1:9")
+        self.a.run(FIRST)
+        for command in ("snapshot list", "snapshot verify", "revert key --to=2 --from-backup"):
+            self.assert_refused(self.a, f"{run} tkv {command} s3://backups/kv", "127.0.0.1:9")

@@ -31,7 +31,7 @@ _CERTIFICATE_FILES: Final = (
 def common_options(config: Config) -> list[str]:
     """The options of a member that a new one needs too, or it would protect the data less. Values may be secret."""
     if Path(config.config_file) == layout.CONFIG_FILE:
-        return [f"--config-file={layout.CONFIG_FILE}"]
+        return [f"--config-file={layout.CONFIG_FILE}", *([] if config.storage.startswith("sqlite:") else ["--storage"])]
     names = [name for name in _COMMON if getattr(config, name)]
     automatic = config.own_certificates_directory.absolute()
     for name in _CERTIFICATE_FILES:

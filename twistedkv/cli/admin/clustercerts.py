@@ -111,7 +111,7 @@ async def join_instructions(channel: Channel, name: str) -> JoinInstructions:
     if not options:
         return JoinInstructions()
     if f"--config-file={layout.CONFIG_FILE}" in options:
-        return _instructions_for_setup(name)
+        return _instructions_for_setup(has_database_server="--storage" in options)
     notes = {
         "--encryption-key-file": f"a copy of the other members' file, with the key {member.key}",
         "--encryption-key-command": f"it has to print the key {member.key}",
@@ -122,15 +122,18 @@ async def join_instructions(channel: Channel, name: str) -> JoinInstructions:
     return JoinInstructions("\n".join([first, *lines]))
 
 
-def _instructions_for_setup(name: str) -> JoinInstructions:
+def _instructions_for_setup(*, has_database_server: bool) -> JoinInstructions:
     """The new machine probably has twistedkv in the same place as this member, or else where the manual puts it."""
     shared, here = layout.SHARED_DIRECTORY, Path(sysconfig.get_path("scripts"), "tkv")
     tar = f"sudo tar -C {shared.parent}"
-    note = (
-        f"First copy {shared}, which has the options and the encryption key, from a member to the machine of {name}:\n"
-        f"  {tar} -cf - {shared.name} | ssh {shlex.quote(name)} {tar} -xf -"
-    )
-    return JoinInstructions(note, ("sudo", str(here) if shared.exists() else "/opt/twistedkv/bin/tkv", "setup"))
+    lines = [
+        f"First copy {shared}, which has the options and the encryption key, from a member to the new machine:",
+        f"  {tar} -cf - {shared.name} | ssh HOST {tar} -xf -",
+    ]
+    if has_database_server:
+        lines.append("Add --storage with an empty database to the command below, or the new member uses SQLite.")
+    program = str(here) if shared.exists() else "/opt/twistedkv/bin/tkv"
+    return JoinInstructions("\n".join(lines), ("sudo", program, "setup"))
 
 
 def _show_line(invitation: pb.Invitation, line: str, where: str) -> None:

@@ -31,7 +31,7 @@ _COPIED_OPTIONS: Final = (  # from the restore to the command that starts the me
     *("encryption-key-file", "encryption-key-command"),
 )
 _COPY_WARNING: Final = (
-    "If this member is only a copy, as in a drill, start it with an empty --backup-dir= instead. Otherwise its "
+    "If this member is only a copy, as in a drill, start it with {} instead. Otherwise its "
     "data becomes the newest backup. To recover only some keys, use `tkv revert --from-backup`."
 )
 
@@ -54,7 +54,9 @@ def restore_and_report(request: RestoreRequest) -> None:
         if variables := [setting.source for setting in taken.values() if not setting.file]:
             note += f" (with {', '.join(variables)} set)"
         if result.restored or "backup-dir" in member_settings():
-            lines.append(_COPY_WARNING)
+            lines.append(
+                _COPY_WARNING.format("another --backup-dir" if "setup" in command else "an empty --backup-dir=")
+            )
         lines += [f"Start the member with{note}:", f"  {shlex.join(command)}"]
     click.echo("\n".join([*lines, *root_login_lines(result)]), err=True)
 

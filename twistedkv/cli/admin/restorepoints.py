@@ -12,6 +12,7 @@ import click
 from twistedkv.cli.arguments import exact_arguments, ignored_timeout_option
 from twistedkv.cli.command import Command
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
+from twistedkv.cli.memberoptions import use_installed_member
 from twistedkv.cli.output import show
 from twistedkv.cli.terminal import prompting
 
@@ -45,6 +46,7 @@ def list_windows(place: str) -> None:
     from twistedkv.server.backup.store import BackupError
     from twistedkv.server.backup.windows import recovery_windows
 
+    use_installed_member()
     with as_command_error(BackupError):
         windows = recovery_windows(BackupArchive(open_store(place), keyring=None))  # listing the backups needs no key
     if not windows:

@@ -43,8 +43,8 @@ if TYPE_CHECKING:  # slow to import
     "--storage",
     metavar="URL",
     envvar="TWISTEDKV_STORAGE",
-    help="An empty PostgreSQL or MySQL database for this member, instead of SQLite. If the URL has a password, set "
-    "TWISTEDKV_STORAGE instead.",
+    help="An empty PostgreSQL or MySQL database for this member, instead of SQLite. To keep its password out of "
+    "sudo's log, set TWISTEDKV_STORAGE in a shell of root instead.",
 )
 @click.option("--replica", is_flag=True, help="Join as a replica, which never votes.")
 @click.option("--dry-run", is_flag=True, help="Print the steps as a shell script, and change nothing.")
@@ -54,9 +54,9 @@ def setup(backup_dir: str | None, replica: bool, dry_run: bool, **member_options
     The member has authentication, encryption at rest, compaction and automatic backups, and no v2 API. Afterwards,
     `sudo tkv` works as the administrator on this machine. `tkv help production` is a complete guide.
 
-    The options and the encryption key that all members share are in /etc/twistedkv. Copy that directory to a machine
-    before it joins. The options of a single member are in /etc/default/twistedkv. For a bucket, the variables
-    AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL and AWS_CA_BUNDLE are saved if they are set.
+    The options and the encryption key that all members share are in /etc/twistedkv.d. Copy that directory to a machine
+    before it joins. The options of a single member are in /etc/default/twistedkv. For a bucket, write AWS's variables
+    into /etc/twistedkv.d/s3.env; with --backup-dir or --join, those in the environment are saved there.
 
     You can repeat the command, for example after a failure. It does only what is missing, and never replaces a key,
     data or a file that you have edited. The output of --dry-run contains the token and the passwords, but no key.
@@ -81,18 +81,20 @@ def setup(backup_dir: str | None, replica: bool, dry_run: bool, **member_options
         if not dry_run:
             checks.check_machine()
         member = options.resolve(backup_dir or "", flags, os.environ)
-        steps, was_running = plan.steps_for(member), plan.is_running()
+        steps = plan.steps_for(member)
         if dry_run:
             _print_script(steps)
-        elif all(step.is_done() for step in steps):
+            return
+        checks.check_member(member)
+        if all(step.is_done() for step in steps):
             click.echo(f"Member {member.config.name} is set up and running. Nothing was changed.")
-        else:
-            checks.check_member(member)
-            checks.check_as_service(member)
-            _run(steps)
-            for note in plan.notes_on(member):
-                click.echo(f"Warning: {note}", err=True)
-            click.echo("\n".join(["", *_summary(member, was_running)]))
+            return
+        was_running = plan.is_running() and steps[-1].is_done()  # otherwise this run completes the first one
+        checks.check_as_service(member)
+        _run(steps)
+        for note in plan.notes_on(member):
+            click.echo(f"Warning: {note}", err=True)
+        click.echo("\n".join(["", *_summary(member, was_running)]))
     except InstallError as error:
         raise CommandError(str(error), hint=error.hint) from error
     except (ConfigError, BackendError) as error:
@@ -114,10 +116,12 @@ def _run(steps: Sequence[Step]) -> None:
 
 
 def _summary(member: MemberSetup, was_running: bool) -> Iterator[str]:
+    from twistedkv.app.data.urls import without_password
     from twistedkv.cli.connections.target import load_profiles
 
     config = member.config
     yield f"Member {config.name} is running at {config.advertise_client_urls[0]}."
+    yield f"Its data is in {without_password(config.storage)}."
     if was_running:
         yield "If you have changed its options or upgraded twistedkv, run: sudo systemctl restart twistedkv"
         return
@@ -126,4 +130,4 @@ def _summary(member: MemberSetup, was_running: bool) -> Iterator[str]:
     if not config.join:
         yield f"Keep a copy of {layout.KEY_FILE} in a safe place. Without it, you cannot restore a backup."
     yield "To add another member, run: sudo tkv member invite NAME"
-    yield "When there are three members, run: sudo tkv doctor --production"
+    yield "To check the cluster, run: sudo tkv doctor --production"

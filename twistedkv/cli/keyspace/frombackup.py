@@ -59,8 +59,9 @@ def _with_hints(name: str) -> Iterator[None]:
     try:
         yield
     except NotSavedError as error:
-        nearest = " or ".join(map(str, error.nearest))
-        raise CommandError(str(error), hint=f"the nearest state that --to can name is {nearest}") from None
+        nearest = " or ".join(str(state) for state in error.nearest if state.revision > 1)  # the first has no keys
+        hint = f"the nearest state that --to can name is {nearest}" if nearest else "`tkv snapshot list` has the times"
+        raise CommandError(str(error), hint=hint) from None
     except BackupError as error:
         if isinstance(error.__cause__, PermissionError):
             hint = "only the member's user can read its backups; run this command as that user, or with sudo"
