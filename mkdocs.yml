@@ -57,6 +57,7 @@ nav:
       - Python API: docs/reference/python.md
       - HTTP endpoints: docs/reference/http.md
       - Service discovery in detail: docs/reference/discovery.md
+      - Consul's API: docs/reference/consul.md
       - Certificates in detail: docs/reference/certificates.md
       - Read replicas: docs/reference/replicas.md
       - Backups: docs/reference/backup.md

@@ -22,6 +22,8 @@ from tests.support.httpfakes import PEER, FakeTransport, Wire, request
 from tests.support.peernet import CLUSTER, Network
 from tests.support.rest import STREAM, Connection, RestMember
 from tests.support.services import ServingMember
+from twistedkv.agent.http.consul.definitions import ServiceDefinition
+from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.config.invitations import InvitationToken
@@ -398,6 +400,24 @@ def _read_instance(data: bytes) -> None:
             raise AssertionError(f"{instance!r} is read differently after it was written")
 
 
+# --- service definitions of Consul's API -----------------------------------------------------------------------------
+
+_DEFINITION: Final = b"""{"ID": "a", "Name": "Web", "Address": "fd00::1", "Port": 80, "Tags": ["v2"],
+"Meta": {"a": "b"}, "Weights": {"Passing": 2}, "TaggedAddresses": {"http": {"Address": "http://a", "Port": 1}},
+"Check": {"TTL": "5s"}, "Checks": [{"HTTP": "http://u:p@a/b?c", "Header": {"A": ["b"]}, "Interval": 1e9},
+{"TCP": ":1", "interval": "1s"}]}"""
+
+
+def _read_definition(data: bytes) -> None:
+    """What is accepted runs no command, and is the same after it was stored."""
+    try:
+        definition = ServiceDefinition.parse(JSONObject.parse(data), "10.0.0.1")
+    except ValueError:
+        return
+    assert all(check.probe is None or check.probe.kind != "command" for check in definition.checks)
+    assert ServiceDefinition.parse(JSONObject.parse(definition.encoded()), "10.0.0.1") == definition
+
+
 TARGETS: Final[dict[str, FuzzTarget]] = {
     "frames": FuzzTarget(_frame_seeds, _read_frames),
     "calls": FuzzTarget(_call_seeds, _call),
@@ -413,6 +433,7 @@ TARGETS: Final[dict[str, FuzzTarget]] = {
     "times": FuzzTarget(_time_seeds, _read_time),
     "tokens": FuzzTarget(_token_seeds, _read_token),
     "instances": FuzzTarget(_instance_seeds, _read_instance),
+    "definitions": FuzzTarget(lambda: [_DEFINITION], _read_definition),
 }
 
 HANG_S: Final = 1.0  # of CPU time, for one input

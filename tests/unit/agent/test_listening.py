@@ -14,6 +14,7 @@ from twisted.trial.unittest import TestCase
 from twisted.web.client import Agent, readBody
 
 from twistedkv.agent.dns.service import DNSService
+from twistedkv.agent.http.consul.resource import ConsulSettings
 from twistedkv.agent.http.service import HTTPService
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.transport.channel import Channel
@@ -34,7 +35,7 @@ class ServiceTests(TestCase):
     async def test_start_and_stop(self) -> None:
         """Both servers answer after the start, and their ports are free after the stop."""
         dns = DNSService(self.reactor, (_HOST, 0), 10, self.catalog, "service.internal")
-        http = HTTPService(self.reactor, (_HOST, 0), 10, self.catalog, "dc1")
+        http = HTTPService(self.reactor, (_HOST, 0), 10, self.catalog, ConsulSettings())
         servers = MultiService()
         dns.setServiceParent(servers)
         http.setServiceParent(servers)

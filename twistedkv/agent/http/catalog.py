@@ -16,7 +16,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import Request, Site
 
 from twistedkv.agent.http.blocking import MAX_WAIT_S, BlockingQueries
-from twistedkv.agent.http.consul.resource import DEFAULT_DATACENTER, ConsulAPI
+from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES, ConsulAPI, ConsulSettings
 from twistedkv.agent.http.replies import IDLE_S, reply
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
@@ -53,19 +53,21 @@ def described_status(status: Status) -> dict[str, Any]:
 class CatalogSite(Site):
     """Serves a catalog, without a log of requests."""
 
-    def __init__(self, catalog: Catalog, clock: IReactorTime, datacenter: str = DEFAULT_DATACENTER) -> None:
-        super().__init__(_Routes(catalog, clock), _Bodiless, timeout=IDLE_S, reactor=clock)
-        self._consul = ConsulAPI(catalog, clock, datacenter)
+    def __init__(self, catalog: Catalog, clock: IReactorTime, consul: ConsulSettings | None = None) -> None:
+        super().__init__(_Routes(catalog, clock), _GuardedRequest, timeout=IDLE_S, reactor=clock)
+        self.consul = ConsulAPI(catalog, clock, consul or ConsulSettings())
 
     def getResourceFor(self, request: Any) -> Any:
-        return self._consul if request.postpath[:1] == [b"v1"] else super().getResourceFor(request)
+        return self.consul if request.postpath[:1] == [b"v1"] else super().getResourceFor(request)
 
     def log(self, request: Any) -> None:
         pass
 
 
-class _Bodiless(Request):
-    """A request that guards against browsers, and drops its body, which Twisted would keep in a file of any size."""
+class _GuardedRequest(Request):
+    """A request that guards against browsers, and limits its body, which Twisted would keep in a file of any size."""
+
+    _room_bytes = 0
 
     def render(self, resrc: Any) -> None:
         self.setHeader(b"X-Content-Type-Options", b"nosniff")  # tags and the output of checks may look like HTML
@@ -77,9 +79,14 @@ class _Bodiless(Request):
 
     def gotLength(self, length: int | None) -> None:
         self.content = BytesIO()
+        channel: Any = self.channel  # Twisted gives the request its method and target only after the body.
+        if channel._command == b"PUT" and channel.site.consul.accepts_body(channel._path, self.requestHeaders):
+            self._room_bytes = MAX_BODY_BYTES + 1  # One more byte shows that the body is too large.
 
     def handleContentChunk(self, data: bytes) -> None:
-        pass
+        kept = data[: self._room_bytes]
+        self._room_bytes -= len(kept)
+        super().handleContentChunk(kept)
 
 
 def _may_be_rebound(request: Request) -> bool:

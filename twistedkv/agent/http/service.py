@@ -2,18 +2,59 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+from twisted.internet.protocol import Factory
+
 from twistedkv.agent.http.catalog import CatalogSite
+from twistedkv.agent.http.consul.resource import ConsulSettings
 from twistedkv.agent.listening import ListeningService
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.protocols.sockets.transport import ProtocolFactory
+from twistedkv.protocols.tls.contexts import TLSConfig
+from twistedkv.protocols.tls.layer import HandshakeLimiter, ServerContext, TLSTransport
 from twistedkv.scheduling.reactor import Reactor
 
 
 class HTTPService(ListeningService):
-    """Serves a catalog as JSON, for Prometheus' HTTP discovery, and through Consul's API."""
+    """Serves a catalog as JSON, for Prometheus' HTTP discovery, and through Consul's API.
+
+    Raises:
+        CertificateError: the files of ``tls`` are unusable.
+    """
 
     name = "HTTP"
 
     def __init__(
-        self, reactor: Reactor, address: tuple[str, int], max_connections: int, catalog: Catalog, datacenter: str
+        self,
+        reactor: Reactor,
+        address: tuple[str, int],
+        max_connections: int,
+        catalog: Catalog,
+        consul: ConsulSettings,
+        tls: TLSConfig | None = None,
     ) -> None:
-        super().__init__(reactor, address, max_connections, CatalogSite(catalog, reactor, datacenter))
+        site: Factory[Any] = CatalogSite(catalog, reactor, consul)
+        if tls is not None:
+            self.name, site = "HTTPS", _with_tls(site, tls, reactor)
+        super().__init__(reactor, address, max_connections, site)
+
+
+class _WebTransport(TLSTransport):
+    """Adds the attribute by which twisted.web stops parsing a connection that it has closed."""
+
+    disconnecting = False
+
+    def connectionMade(self) -> None:
+        self.setTcpNoDelay(True)  # Each write is sent at once, and a body must not wait for its head's ACK.
+        super().connectionMade()
+
+    def loseConnection(self) -> None:
+        self.disconnecting = True
+        super().loseConnection()
+
+
+def _with_tls(site: Any, tls: TLSConfig, reactor: Reactor) -> Factory[Any]:
+    context, handshakes = ServerContext(tls, reactor, alpn=("http/1.1",)), HandshakeLimiter()
+    context.current()  # This reports unusable files now, and not at the first connection.
+    return ProtocolFactory(lambda: _WebTransport(site.buildProtocol(None), reactor, context.wrap, handshakes))

@@ -3,26 +3,46 @@
 from __future__ import annotations
 
 import re
-from contextlib import ExitStack, suppress
+from codecs import BOM_UTF8
+from collections.abc import Mapping
+from contextlib import AsyncExitStack, ExitStack, suppress
 from ipaddress import ip_address
+from pathlib import Path
+from typing import Any, Final
 
 import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
-from twistedkv.agent.http.consul.resource import DEFAULT_DATACENTER
+from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.http.consul.resource import DEFAULT_DATACENTER, ConsulSettings, default_node
 from twistedkv.agent.http.service import HTTPService
 from twistedkv.agent.listening import ListeningService, reserve_descriptors
 from twistedkv.agent.messages import say
 from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor.readiness import notify_ready
 from twistedkv.cli.command import Command
-from twistedkv.cli.failures import CommandError, ExitStatus
+from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
+from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.services.listing import reading_instances
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.transport.channel import Channel
+from twistedkv.config.addresses import own_addresses
+from twistedkv.errors import PermissionDeniedError
+from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig
+
+_REQUIREMENTS: Final = (
+    ("--http-cert-file", "--http"),
+    ("--http-cert-file", "--http-key-file"),
+    ("--http-key-file", "--http-cert-file"),
+    ("--consul-register", "--http"),
+    ("--consul-token-file", "--consul-register"),
+    ("--node", "--consul-register"),
+    ("--advertise-address", "--consul-register"),
+)
 
 
 def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, int] | None:
@@ -42,6 +62,22 @@ def _datacenter(_: click.Context, __: click.Parameter, name: str) -> str:
     return name
 
 
+def _node(_: click.Context, __: click.Parameter, name: str | None) -> str | None:
+    if name is not None and not re.fullmatch(r"[A-Za-z0-9_.-]+", name):
+        raise click.BadParameter(f"{name!r} cannot be a node; use letters, digits, _, - and dots")
+    return name and name.lower()
+
+
+def _host(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
+    if text is None:
+        return None
+    with suppress(ValueError):
+        instance = Instance("", text)
+        if instance.port is None:
+            return instance.host
+    raise click.BadParameter(f"{text!r} is not an IP address or a host name that others can reach, such as 10.0.0.5")
+
+
 @click.command(cls=Command, example="service serve --dns 127.0.0.1:8600 --http 127.0.0.1:8500")
 @click.option("--dns", metavar="IP:PORT", callback=_listen_address, help="Address for DNS, over UDP and TCP.")
 @click.option("--http", metavar="IP:PORT", callback=_listen_address, help="Address for the JSON and Consul APIs.")
@@ -54,15 +90,45 @@ def _datacenter(_: click.Context, __: click.Parameter, name: str) -> str:
     callback=_datacenter,
     help="The datacenter that Consul's clients see.",
 )
+@click.option("--http-cert-file", metavar="FILE", type=ANY_PATH, help="Serve HTTPS with this certificate.")
+@click.option("--http-key-file", metavar="FILE", type=ANY_PATH, help="The key of --http-cert-file.")
+@click.option("--consul-register", is_flag=True, help="Let applications register services through Consul's API.")
+@click.option(
+    "--consul-token-file",
+    metavar="FILE",
+    type=ANY_PATH,
+    help="File with the token that applications need to register. Required unless --http is on loopback.",
+)
+@click.option(
+    "--node",
+    metavar="NAME",
+    callback=_node,
+    help="Name under which the registrations are stored; unique to each agent.  [default: the host name]",
+)
+@click.option(
+    "--advertise-address",
+    metavar="HOST",
+    callback=_host,
+    help="Address of services that register without one.  [default: this machine's address]",
+)
 @connected
 async def serve(
-    channel: Channel, dns: tuple[str, int] | None, http: tuple[str, int] | None, domain: str, datacenter: str
+    channel: Channel,
+    /,
+    dns: tuple[str, int] | None,
+    http: tuple[str, int] | None,
+    domain: str,
+    datacenter: str,
+    **options: Any,
 ) -> None:
     """Serve service discovery over DNS and HTTP.
 
     Responses are served from memory, and reflect the last known state while the cluster is down. Anyone who can reach
     the addresses can read all services. Until the services have been loaded, the responses are SERVFAIL and 503, so
     that clients keep their cached results. `tkv help discovery` lists the names and paths.
+
+    With --consul-register, applications register services with this command's permissions, and it runs their health
+    checks. Their definitions are stored under consul/agents/NODE/, so they survive a restart.
 
     A UDP response is as large as the client allows, but at most 1,232 bytes for a client with a public address. On
     macOS, give --dns a single address, because with 0.0.0.0 a UDP response can come from the wrong one.
@@ -82,16 +148,27 @@ async def serve(
         raise CommandError("specify --dns, --http or both, such as --dns=127.0.0.1:8600", ExitStatus.BAD_ARGUMENTS)
     if len(domain) > 150 or not re.fullmatch(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*", domain):
         raise CommandError(f"{domain!r} cannot be a domain in DNS", ExitStatus.BAD_ARGUMENTS)
-    log_to_terminal()
+    _check_http_options(http, options)
     reactor, catalog, limits = channel.reactor, Catalog(channel), reserve_descriptors()
+    registry = None
+    if options["consul_register"]:
+        own_address = options["advertise_address"] or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
+        registry = AgentRegistry(channel, catalog, options["node"] or default_node(), own_address)
     servers: list[ListeningService] = []
     if dns:
         servers.append(DNSService(reactor, dns, limits.dns, catalog, domain))
     if http:
-        servers.append(HTTPService(reactor, http, limits.http, catalog, datacenter))
+        consul = ConsulSettings(datacenter, registry, _token(options["consul_token_file"]))
+        cert_file = options["http_cert_file"]
+        tls = None if cert_file is None else TLSConfig(cert_file, options["http_key_file"])
+        with as_command_error(CertificateError, status=ExitStatus.BAD_ARGUMENTS):
+            servers.append(HTTPService(reactor, http, limits.http, catalog, consul, tls))
+    log_to_terminal()
 
     async def follow() -> None:
-        async with catalog:
+        async with catalog, AsyncExitStack() as stack:
+            if registry is not None:
+                await _begin(registry, stack)
             say("serving " + " and ".join(f"{server.name} on {_shown(*server.address)}" for server in servers))
             notify_ready()
             await Deferred()
@@ -106,6 +183,38 @@ async def serve(
             reason = getattr(error.socketError, "strerror", error.socketError)
             raise CommandError(f"cannot listen on {address}: {reason}", ExitStatus.IO) from None
         await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
+
+
+def _check_http_options(http: tuple[str, int] | None, options: Mapping[str, Any]) -> None:
+    given = {f"--{name.replace('_', '-')}" for name, value in options.items() if value not in (None, False)}
+    for option, needed in _REQUIREMENTS:
+        if option in given and needed not in given | ({"--http"} if http else set()):
+            raise CommandError(f"{option} requires {needed}", ExitStatus.BAD_ARGUMENTS)
+    if http and not ip_address(http[0]).is_loopback and "--consul-register" in given:
+        if "--consul-token-file" not in given:
+            hint = "add --consul-token-file, or listen on 127.0.0.1"
+            raise CommandError(f"anyone who reaches {_shown(*http)} could register", ExitStatus.BAD_ARGUMENTS, hint)
+        if "--http-cert-file" not in given:
+            say("clients send the token unencrypted; to prevent that, add --http-cert-file and --http-key-file")
+
+
+def _token(file: str | None) -> str:
+    if file is None:
+        return ""
+    token = Path(file).read_bytes().removeprefix(BOM_UTF8).strip()
+    if not re.fullmatch(rb"[!-~]+", token):
+        problem = "must have one line of ASCII without spaces, and be saved as UTF-8" if token else "is empty"
+        raise CommandError(f"the token file {file} {problem}", ExitStatus.BAD_ARGUMENTS)
+    return token.decode()
+
+
+async def _begin(registry: AgentRegistry, stack: AsyncExitStack) -> None:
+    try:
+        await stack.enter_async_context(registry)
+    except PermissionDeniedError as error:
+        hint = f"grant this user the permission readwrite for the prefix {registry.prefix.decode()}"
+        raise CommandError(error.text, hint=hint) from error
+    say(f"the node {registry.node} has the address {registry.address}; registered services: {len(registry.services)}")
 
 
 def _shown(host: str, port: int) -> str:

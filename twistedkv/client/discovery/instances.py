@@ -54,6 +54,7 @@ class Instance:
         since: when the instance was registered; None if its key does not record that.
         meta: string metadata, such as ``{"zone": "a"}``.
         weight: the instance's share of the requests, compared with the other instances of its service.
+        consul: what a client of Consul's API has registered besides, such as ``ID``; empty for other instances.
         host: the host in the address.
         port: the port in the address; None if it has none.
 
@@ -67,6 +68,7 @@ class Instance:
     since: datetime | None = field(compare=False)
     meta: Mapping[str, str] = field(hash=False)
     weight: int
+    consul: Mapping[str, Any] = field(hash=False, repr=False)
     host: str = field(init=False, repr=False)
     port: int | None = field(init=False, repr=False)
 
@@ -79,6 +81,7 @@ class Instance:
         *,
         meta: Mapping[str, str] | None = None,
         weight: int = 1,
+        consul: Mapping[str, Any] | None = None,
     ) -> None:
         host, port = _split(address)
         values = {
@@ -88,6 +91,7 @@ class Instance:
             "since": since,
             "meta": _checked_meta(meta or {}),
             "weight": _checked_weight(weight),
+            "consul": dict(consul or {}),
             "host": host,
             "port": port,
         }
@@ -101,6 +105,8 @@ class Instance:
         Raises:
             ValueError: the name of the service is not valid in DNS.
         """
+        if self.consul and is_service_name(self.service):  # Consul allows names such as go.micro.server.
+            return SERVICES + f"{self.service}/{self.address}".encode()
         return prefix_of(self.service) + self.address.encode()
 
     def fields(self) -> dict[str, object]:
@@ -111,6 +117,8 @@ class Instance:
             fields["Meta"] = self.meta
         if self.weight != 1:
             fields["Weight"] = self.weight
+        if self.consul:
+            fields["Consul"] = self.consul
         return fields
 
     def encoded(self) -> bytes:
@@ -139,7 +147,7 @@ class Instance:
     def from_fields(cls, service: str, fields: Mapping[str, Any]) -> Instance:
         """The instance in the result of :func:`json_fields`. Raises ValueError, or one of ``WRONG_SHAPE``.
 
-        Other programs may use the names ``Meta`` and ``Weight`` in another way. Their instances count without these.
+        Other programs may use ``Meta``, ``Weight`` and ``Consul`` in another way. Their instances count without these.
         """
         meta, weight = {}, 1
         with suppress(ValueError):
@@ -147,7 +155,8 @@ class Instance:
         with suppress(ValueError):
             weight = _checked_weight(fields.get("weight", 1))
         since = time_of(fields.get("since"))
-        return cls(service, fields["addr"], fields.get("tags") or (), since, meta=meta, weight=weight)
+        consul = fields["consul"] if isinstance(fields.get("consul"), dict) else None
+        return cls(service, fields["addr"], fields.get("tags") or (), since, meta=meta, weight=weight, consul=consul)
 
 
 def json_fields(text: str) -> dict[str, Any]:

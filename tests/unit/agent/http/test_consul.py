@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import json
-from dataclasses import dataclass
-from typing import Any
-
 from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.memoryagent import AgentCase
 from tests.support.statuses import gone, registered
-from twistedkv.agent.http.catalog import CatalogSite
 from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind
 from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, HealthReport, report_key
-from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import TxnRequest
 
 A = Instance("web", "10.0.0.1:80", ["v2", "Blue"], meta={"zone": "a"})
@@ -30,58 +24,10 @@ WEB = "health/service/web"
 LISTS = ("catalog/services", "catalog/service/web", WEB, "health/state/any", "health/state/critical")
 
 
-@dataclass
-class Response:
-    status: int
-    fields: dict[str, str]
-    body: bytes
-
-    @property
-    def json(self) -> Any:
-        assert self.status == 200, self.body
-        return json.loads(self.body)
-
-    @property
-    def index(self) -> int:
-        return int(self.fields["x-consul-index"])
-
-
-class ConsulCase(MemoryCommandCase):
+class ConsulCase(AgentCase):
     def setUp(self) -> None:
         super().setUp()
         self.change(registered(A, WELL), registered(B))
-        self.catalog = Catalog(self.channel())
-        self.run_now(self.catalog.__aenter__())
-        self.serve(self.catalog)
-
-    def tearDown(self) -> None:
-        self.run_now(self.catalog.__aexit__(None, None, None))
-        super().tearDown()
-
-    def serve(self, catalog: Catalog, datacenter: str = "dc1") -> None:
-        self.site: Any = CatalogSite(catalog, self.cluster.reactor, datacenter)
-        self.site.timeOut = None
-
-    def change(self, *transactions: TxnRequest) -> None:
-        for each in transactions:
-            self.call(TXN, each)
-        self.cluster.advance(0.1)
-
-    def send(self, target: str, method: str = "GET", field: str = "Accept: */*") -> StringTransport:
-        transport = StringTransport()
-        self.connection = self.site.buildProtocol(None)
-        self.connection.makeConnection(transport)
-        self.connection.dataReceived(f"{method} /v1/{target} HTTP/1.0\r\n{field}\r\n\r\n".encode())
-        return transport
-
-    def received(self, transport: StringTransport) -> Response:
-        head, _, body = transport.value().partition(b"\r\n\r\n")
-        self.assertTrue(head, "there is no response")
-        first, *lines = head.decode().lower().split("\r\n")
-        return Response(int(first.split()[1]), dict(line.split(": ", 1) for line in lines), body)
-
-    def get(self, target: str, **options: str) -> Response:
-        return self.received(self.send(target, **options))
 
     def hosts(self, target: str) -> list[str]:
         return [each["Service"]["Address"] for each in self.get(target).json]

@@ -1,5 +1,11 @@
-"""The reading part of Consul's HTTP API, for tools that know only Consul. Nodes, sessions and writes are left out.
+"""Consul's HTTP API for the catalog and for registration. Nodes, sessions and keys are left out.
 
-``query`` parses a request, ``records`` has Consul's JSON for one instance, ``answers`` keeps the encoded lists and
-their indexes, and ``resource`` is ``/v1/``.
+``resource`` is ``/v1/``, and ``query`` parses the parameters of a request.
+
+For the catalog, ``records`` has Consul's JSON for one instance, and ``answers`` keeps the encoded lists and their
+indexes.
+
+For registration, ``access`` checks the caller, ``agentroutes`` has the routes, and ``definitions`` parses their bodies
+with ``jsonobject``. ``registry`` stores the definitions and keeps their instances registered, and ``checks`` holds the
+state of each check. ``details`` is the part of a definition that other agents need, such as the ID.
 """

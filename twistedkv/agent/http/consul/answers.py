@@ -28,8 +28,9 @@ class ListKind(Enum):
     """The kinds of lists that Consul's API returns."""
 
     SERVICES = auto()
-    CATALOG = auto()  # this and the next one are about one service
+    CATALOG = auto()  # this and the next two are about one service
     HEALTH = auto()
+    SERVICE_CHECKS = auto()
     ALL_CHECKS = auto()
     PASSING_CHECKS = auto()
     CRITICAL_CHECKS = auto()
@@ -93,6 +94,7 @@ class _Service:
         self.statuses = statuses
         self.records = records  # by address
         tags = sorted({tag for record in records.values() for tag in record.status.instance.tags})
+        name = next((record.name for record in records.values()), name)
         self.in_services = EncodedElement(orjson.dumps(name) + b":" + orjson.dumps(tags))
         self._checks: dict[ListKind, list[EncodedElement]] = {}
 
@@ -149,7 +151,7 @@ class ListCache:
         self._names = self._catalog.names()
         for name in self._services.keys() - self._names:
             del self._services[name]
-            for kind in (ListKind.CATALOG, ListKind.HEALTH):
+            for kind in (ListKind.CATALOG, ListKind.HEALTH, ListKind.SERVICE_CHECKS):
                 self._kept.pop(ListKey(kind, name), None)
 
     def _parts(self, topic: ListKey) -> list[EncodedElement]:
@@ -160,6 +162,8 @@ class ListCache:
                 return [record.in_catalog for record in self._service(topic.service).records.values()]
             case ListKind.HEALTH:
                 return [record.in_health for record in self._service(topic.service).records.values()]
+            case ListKind.SERVICE_CHECKS:
+                return self._service(topic.service).checks(ListKind.ALL_CHECKS)
             case ListKind.ALL_CHECKS | ListKind.PASSING_CHECKS:
                 return self._node_checks() + self._checks(topic.kind)
             case ListKind.CRITICAL_CHECKS:

@@ -1,7 +1,6 @@
 """Parses the parameters of a request to Consul's API.
 
-A parameter that would change Consul's answer either works or is refused. Tokens are ignored, as they are by a Consul
-without ACLs, and so are parameters that Consul does not know.
+A parameter that would change Consul's answer either works or is refused. Those that Consul does not know are ignored.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ _UNSUPPORTED: Final = {
 
 
 class ConsulRequestError(Exception):
-    """An error for the client. Its status is never 404, which Consul's clients take for an empty result."""
+    """An error for the client. Consul's clients take 404 for an empty result, so that means only an unknown ID."""
 
     def __init__(self, message: str, status: HTTPStatus = HTTPStatus.BAD_REQUEST) -> None:
         super().__init__(message)
@@ -70,6 +69,7 @@ class ConsulQuery:
     max_age_s: float | None
     is_cached: bool
     is_pretty: bool
+    _parameters: _Parameters
 
     @classmethod
     def parse(cls, text: str, cache_control: str) -> ConsulQuery:
@@ -81,24 +81,37 @@ class ConsulQuery:
         index = _first(parameters, "index") or "0"
         if not re.fullmatch(r"[0-9]{1,20}", index):
             raise ConsulRequestError("Invalid index: use the X-Consul-Index of an earlier response")
-        passing = _first(parameters, "passing", "false")
-        if passing not in _TRUE + _FALSE:
-            raise ConsulRequestError("Invalid value for ?passing: use true or false")
         return cls(
             index=int(index),
             wait_s=min(_duration_s(parameters, "wait") or DEFAULT_WAIT_S, MAX_WAIT_S),
             tags=frozenset(tag.lower() for tag in parameters.get("tag", ())),
-            only_passing=passing in _TRUE,
+            only_passing=_flag(parameters, "passing"),
             near=_first(parameters, "near").lower(),
             datacenter=(_first(parameters, "dc") or _first(parameters, "datacenter")).lower(),
             max_age_s=_max_age_s(parameters, cache_control),
             is_cached="cached" in parameters,
             is_pretty="pretty" in parameters,
+            _parameters=parameters,
         )
+
+    def text(self, name: str) -> str:
+        """A parameter that only some routes have; empty if it is missing."""
+        return _first(self._parameters, name)
+
+    def flag(self, name: str) -> bool:
+        """A Boolean parameter that only some routes have. Raises ConsulRequestError."""
+        return _flag(self._parameters, name)
 
 
 def _first(parameters: _Parameters, name: str, default: str = "") -> str:
     return next(iter(parameters.get(name, ())), default)
+
+
+def _flag(parameters: _Parameters, name: str) -> bool:
+    value = _first(parameters, name, "false")
+    if value not in _TRUE + _FALSE:
+        raise ConsulRequestError(f"Invalid value for ?{name}: use true or false")
+    return value in _TRUE
 
 
 def _duration_s(parameters: _Parameters, name: str) -> float:

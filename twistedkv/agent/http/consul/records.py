@@ -12,14 +12,16 @@ from uuid import NAMESPACE_DNS, uuid5
 import orjson
 
 from twistedkv import __version__
+from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, SERVICE_MAINTENANCE, CheckLabel, ServiceDetails
+from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, State, Status
 
 _API_VERSION: Final = "1.7.3"  # the release of Consul that the tests compare with
 _OWN_CHECK: Final = "Registration"
-_NO_REASON: Final = "Maintenance mode is enabled for this service."
+_NO_REASON: Final = "Maintenance mode is enabled for this {}."
 _NODE_INDEXES: Final = {"CreateIndex": 1, "ModifyIndex": 1}  # a node never changes
 
-_Fields = dict[str, Any]
+Fields = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,42 @@ class EncodedElement:
 def is_shown(status: Status) -> bool:
     """Whether Consul would know the instance. One that is leaving or has left counts as deregistered."""
     return status.is_registered and status.state is not State.LEAVING
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceRecord:
+    """The fields of an instance and its checks that the catalog and the agent's own lists have in common."""
+
+    instance: Instance
+    details: ServiceDetails
+
+    def fields(self) -> Fields:
+        """The instance, without the name of its service."""
+        instance, details = self.instance, self.details
+        address = {"Address": instance.host, "Port": instance.port or 0}
+        return address | {
+            "ID": details.id,
+            "Tags": instance.tags,
+            "TaggedAddresses": {**dict.fromkeys(_address_tags(instance.host), address), **details.tagged_addresses},
+            "Meta": instance.meta,
+            "Weights": {"Passing": instance.weight, "Warning": details.warning_weight},
+            "EnableTagOverride": details.allows_tag_override,
+        }
+
+    def check(self, check_id: str, result: CheckResult) -> Fields:
+        """One of its checks."""
+        label = self.details.checks.get(check_id) or CheckLabel(result.name)
+        check = _check(self.instance.host, check_id, label.name, result.is_passing)
+        return check | {"Notes": label.notes, "Output": result.output, "Type": label.kind} | self.owner()
+
+    def maintenance_check(self, reason: str) -> Fields:
+        """The check that it has while it is disabled."""
+        check = _check(self.instance.host, f"{SERVICE_MAINTENANCE}{self.details.id}", "Service Maintenance Mode", False)
+        return check | {"Notes": reason or _NO_REASON.format("service"), "Type": "maintenance"} | self.owner()
+
+    def owner(self) -> Fields:
+        """The fields that assign a check to it."""
+        return {"ServiceID": self.details.id, "ServiceName": self.details.name, "ServiceTags": self.instance.tags}
 
 
 class InstanceRecord:
@@ -53,18 +91,23 @@ class InstanceRecord:
         self._created_index: int = before._created_index if before else index
         self._modified_index: int = before._modified_index if before and before._instance == self._instance else index
 
+    @property
+    def name(self) -> str:
+        """The name of the service, with the capitals that it was registered with."""
+        return self._record.details.name
+
     @cached_property
     def in_health(self) -> EncodedElement:
         """The instance's element of ``/v1/health/service/NAME``."""
         node = self._node() | {"Meta": {}} | _NODE_INDEXES
-        service = self._service() | {"Service": self._instance.service} | self._indexes(self._modified_index)
+        service = self._service() | {"Service": self.name} | self._indexes(self._modified_index)
         checks = [_node_check(self._instance.host), *self._checks()]
         return self._part({"Node": node, "Service": service, "Checks": checks}, self.status.state is State.PASSING)
 
     @cached_property
     def in_catalog(self) -> EncodedElement:
         """The instance's element of ``/v1/catalog/service/NAME``, which says nothing about its health."""
-        service = self._service() | {"Name": self._instance.service, "Kind": ""}
+        service = self._service() | {"Name": self.name, "Kind": ""}
         prefixed = {f"Service{name}": value for name, value in service.items()}
         return self._part(self._node() | {"NodeMeta": {}} | prefixed | self._indexes(self._modified_index), True)
 
@@ -73,19 +116,18 @@ class InstanceRecord:
         """The instance's elements of ``/v1/health/state/any``."""
         return [self._part(check, check["Status"] == "passing") for check in self._checks()]
 
-    @property
-    def _id(self) -> str:
-        """An ID that is unique in the cluster, and made of characters that HAProxy allows in a server's name."""
-        return f"{self._instance.service}:{self._instance.host}:{self._instance.port or 0}"
+    @cached_property
+    def _record(self) -> ServiceRecord:
+        return ServiceRecord(self._instance, ServiceDetails.of(self._instance))
 
-    def _part(self, fields: _Fields, is_passing: bool) -> EncodedElement:
+    def _part(self, fields: Fields, is_passing: bool) -> EncodedElement:
         tags = frozenset(tag.lower() for tag in self._instance.tags)
         return EncodedElement(orjson.dumps(fields), self._instance.host, tags, is_passing)
 
-    def _indexes(self, modified_index: int) -> _Fields:
+    def _indexes(self, modified_index: int) -> Fields:
         return {"CreateIndex": self._created_index, "ModifyIndex": modified_index}
 
-    def _node(self) -> _Fields:
+    def _node(self) -> Fields:
         host = self._instance.host
         return {
             "ID": _node_id(host),
@@ -95,33 +137,27 @@ class InstanceRecord:
             "TaggedAddresses": dict.fromkeys(["lan", "wan", *_address_tags(host)], host),
         }
 
-    def _service(self) -> _Fields:
-        instance = self._instance
-        address = {"Address": instance.host, "Port": instance.port or 0}
-        return address | {
-            "ID": self._id,
-            "Tags": instance.tags,
-            "TaggedAddresses": dict.fromkeys(_address_tags(instance.host), address),
-            "Meta": instance.meta,
-            "Weights": {"Passing": instance.weight, "Warning": 1},
-            "EnableTagOverride": False,
-            "Proxy": {"MeshGateway": {}, "Expose": {}},
-            "Connect": {},
-        }
+    def _service(self) -> Fields:
+        return self._record.fields() | {"Proxy": {"MeshGateway": {}, "Expose": {}}, "Connect": {}}
 
-    def _checks(self) -> list[_Fields]:
-        results = _results(self.status)
-        checks = []
-        if self.status.maintenance is not None:
-            check = _check(self._instance.host, f"_service_maintenance:{self._id}", "Service Maintenance Mode", False)
-            notes = self.status.maintenance.reason or _NO_REASON
-            checks.append(check | {"Notes": notes, "Type": "maintenance"})
+    def _checks(self) -> list[Fields]:
+        record, results = self._record, _results(self.status)
+        checks = [] if self.status.maintenance is None else [record.maintenance_check(self.status.maintenance.reason)]
         for number, result in enumerate(results, 1):
-            check_id = f"service:{self._id}:{number}" if len(results) > 1 else f"service:{self._id}"
-            check = _check(self._instance.host, check_id, result.name, result.is_passing)
-            checks.append(check | {"Output": result.output})
-        service = {"ServiceID": self._id, "ServiceName": self._instance.service, "ServiceTags": self._instance.tags}
-        return [check | service | self._indexes(self._checked_index) for check in checks]
+            if result.name == NODE_MAINTENANCE:
+                checks.append(node_maintenance_check(self._instance.host, result.output) | record.owner())
+            elif result.name in record.details.checks:
+                checks.append(record.check(result.name, result))
+            else:
+                suffix = f":{number}" if len(results) > 1 else ""
+                checks.append(record.check(f"service:{record.details.id}{suffix}", result))
+        return [check | self._indexes(self._checked_index) for check in checks]
+
+
+def node_maintenance_check(node: str, reason: str) -> Fields:
+    """The check of a node that is in maintenance."""
+    check = _check(node, NODE_MAINTENANCE, "Node Maintenance Mode", False)
+    return check | {"Notes": reason or _NO_REASON.format("node"), "Type": "maintenance"}
 
 
 def node_in_state(host: str) -> EncodedElement:
@@ -158,7 +194,7 @@ def _results(status: Status) -> Sequence[CheckResult]:
     return results or [CheckResult(_OWN_CHECK, True, "The instance is registered.")]
 
 
-def _check(host: str, check_id: str, name: str, is_passing: bool) -> _Fields:
+def _check(host: str, check_id: str, name: str, is_passing: bool) -> Fields:
     return {
         "Node": host,
         "CheckID": check_id,
@@ -175,7 +211,7 @@ def _check(host: str, check_id: str, name: str, is_passing: bool) -> _Fields:
     }
 
 
-def _node_check(host: str) -> _Fields:
+def _node_check(host: str) -> Fields:
     """The node's check, which always passes: the instances of a dead machine leave with their leases."""
     return _check(host, "serfHealth", "Serf Health Status", True) | _NODE_INDEXES
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import cached_property
 from http import HTTPStatus
 from random import Random
@@ -13,17 +14,22 @@ from typing import Any, Final
 import ifaddr
 import orjson
 from twisted.internet.interfaces import IReactorTime
+from twisted.web.http_headers import Headers
 from twisted.web.resource import Resource
 from twisted.web.server import Request
 
 from twistedkv.agent.http.blocking import BlockingQueries
+from twistedkv.agent.http.consul.access import refusal
+from twistedkv.agent.http.consul.agentroutes import AgentRoutes, is_agent_route
 from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind, indented
 from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
 from twistedkv.agent.http.consul.records import agent
+from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.replies import reply
 from twistedkv.client.discovery.catalog import Catalog
 
 DEFAULT_DATACENTER: Final = "dc1"
+MAX_BODY_BYTES: Final = 512 << 10
 
 _JITTER: Final = 1 / 16  # as in Consul, so that clients that began together do not come back together
 _SERVICE_LISTS: Final = {"catalog": ListKind.CATALOG, "health": ListKind.HEALTH}
@@ -38,25 +44,47 @@ _STATES: Final = {
 _AGENT, _LEADER, _PEERS = ["agent", "self"], ["status", "leader"], ["status", "peers"]
 _ONLY_THESE: Final = (
     "This is twistedkv. Of Consul's API it answers only GET of /v1/agent/self, /v1/status/leader, /v1/status/peers, "
-    "/v1/catalog/services, /v1/catalog/service/NAME, /v1/health/service/NAME and /v1/health/state/STATE. "
-    "Use tkv to register services and for keys and locks."
+    "/v1/catalog/services, /v1/catalog/service/NAME, /v1/health/service/NAME, /v1/health/checks/NAME and "
+    "/v1/health/state/STATE, and with --consul-register, the services and checks below /v1/agent/. "
+    "Use tkv for keys and locks."
 )
+_REGISTRATION_IS_OFF: Final = "This is twistedkv. To register services, start tkv service serve with --consul-register."
+
+
+@dataclass(frozen=True, slots=True)
+class ConsulSettings:
+    """What the agent offers through Consul's API, beyond the catalog.
+
+    Attributes:
+        registry: None unless applications may register services.
+        token: what they must send for that; empty if they need none.
+    """
+
+    datacenter: str = DEFAULT_DATACENTER
+    registry: AgentRegistry | None = None
+    token: str = field(default="", repr=False)
 
 
 class ConsulAPI(Resource):
-    """Answers requests whose path begins with ``/v1``, from memory."""
+    """Answers requests whose path begins with ``/v1``. Reads are answered from memory."""
 
     isLeaf = True
 
-    def __init__(self, catalog: Catalog, clock: IReactorTime, datacenter: str = DEFAULT_DATACENTER) -> None:
+    def __init__(self, catalog: Catalog, clock: IReactorTime, settings: ConsulSettings) -> None:
         super().__init__()
         self._catalog = catalog
         self._clock = clock
-        self._datacenter = datacenter.lower()
+        self._datacenter = settings.datacenter.lower()
+        self._token = settings.token
+        self._agent = None if settings.registry is None else AgentRoutes(settings.registry, self._datacenter)
         self._answers = ListCache(catalog, self._datacenter)
         self._queries = BlockingQueries[ListKey](catalog, clock, lambda topic: self._answers.get(topic).index)
         self._random = Random()
-        self._node_name = socket.gethostname().lower()
+        self._node_name = default_node() if settings.registry is None else settings.registry.node
+
+    def accepts_body(self, target: bytes, headers: Headers) -> bool:
+        """Whether the body of a PUT is worth keeping in memory. That of a request that will be rejected is not."""
+        return self._agent is not None and refusal(self._token, target, headers) is None
 
     def render(self, request: Request) -> int:
         return reply(request, self._clock, self._respond)
@@ -64,26 +92,40 @@ class ConsulAPI(Resource):
     async def _respond(self, request: Request) -> bytes:
         try:
             body = await self._body(request)
-        except ConsulRequestError as refusal:
-            request.setResponseCode(refusal.status)
+        except ConsulRequestError as error:
+            request.setResponseCode(error.status)
             request.setHeader(b"Content-Type", b"text/plain; charset=utf-8")
-            return f"{refusal}\n".encode()
+            return f"{error}\n".encode()
         request.setHeader(b"Content-Type", b"application/json")
         request.setHeader(b"X-Consul-Default-Acl-Policy", b"allow")
         return body
 
     async def _body(self, request: Request) -> bytes:
         _version, *path = (segment.decode(errors="replace") for segment in request.postpath or () if segment)
+        if is_agent_route(path):
+            return await self._agent_route(request, path[1:])
         topic = None if path in (_AGENT, _LEADER, _PEERS) else _topic(path)
         if request.method not in (b"GET", b"HEAD"):
             request.setHeader(b"Allow", b"GET, HEAD")
             raise ConsulRequestError(_ONLY_THESE, HTTPStatus.METHOD_NOT_ALLOWED)
-        _, _, parameters = request.uri.decode(errors="replace").partition("?")
-        query = ConsulQuery.parse(parameters, (request.getHeader(b"Cache-Control") or b"").decode("latin-1"))
+        query = _query(request)
         if topic is not None:
             return await self._list(request, topic, query)
         body = agent(self._node_name, self._datacenter) if path == _AGENT else self._status(request, path, query)
         return indented(body) if query.is_pretty else body
+
+    async def _agent_route(self, request: Request, path: Sequence[str]) -> bytes:
+        if self._agent is None:
+            raise ConsulRequestError(_REGISTRATION_IS_OFF, HTTPStatus.NOT_IMPLEMENTED)
+        if error := refusal(self._token, request.uri, request.requestHeaders):
+            raise error
+        content: Any = request.content
+        query, body = _query(request), content.read()
+        if len(body) > MAX_BODY_BYTES:
+            limit = f"{MAX_BODY_BYTES >> 10} KiB"
+            raise ConsulRequestError(f"The request is larger than {limit}", HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+        body = await self._agent.answer(request.method, path, query, body)
+        return indented(body) if body and query.is_pretty else body
 
     def _status(self, request: Request, path: Sequence[str], query: ConsulQuery) -> bytes:
         """This process is the only server that the client knows. As in Consul, the leader is "" during an outage."""
@@ -137,7 +179,7 @@ class ConsulAPI(Resource):
     def _selection(self, topic: ListKey, query: ConsulQuery) -> ListFilter:
         """As in Consul, each parameter applies only to some lists."""
         return ListFilter(
-            tags=query.tags if topic.service else frozenset(),
+            tags=query.tags if topic.kind in _SERVICE_LISTS.values() else frozenset(),
             only_passing=query.only_passing and topic.kind is ListKind.HEALTH,
             first_hosts=self._hosts_near(query.near),
             is_pretty=query.is_pretty,
@@ -160,6 +202,16 @@ class ConsulAPI(Resource):
         return frozenset(hosts)
 
 
+def default_node() -> str:
+    """The name of the agent's node, unless it is given one."""
+    return socket.gethostname().lower()
+
+
+def _query(request: Request) -> ConsulQuery:
+    _, _, parameters = request.uri.decode(errors="replace").partition("?")
+    return ConsulQuery.parse(parameters, (request.getHeader(b"Cache-Control") or b"").decode("latin-1"))
+
+
 def _topic(path: Sequence[str]) -> ListKey:
     """The list at a path below ``/v1/``. Raises ConsulRequestError."""
     match path:
@@ -167,7 +219,9 @@ def _topic(path: Sequence[str]) -> ListKey:
             return ListKey(ListKind.SERVICES)
         case [api, "service", name] if api in _SERVICE_LISTS:
             return ListKey(_SERVICE_LISTS[api], name.lower())
-        case [api, "service"] if api in _SERVICE_LISTS:
+        case ["health", "checks", name]:
+            return ListKey(ListKind.SERVICE_CHECKS, name.lower())
+        case ["catalog" | "health", "service"] | ["health", "checks"]:
             raise ConsulRequestError("Missing service name")
         case ["health", "state", state] if state.lower() in _STATES:
             return ListKey(_STATES[state.lower()])

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, Protocol
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
@@ -21,6 +21,16 @@ _LOGGED_LENGTH: Final = 200  # of an output
 _SOURCE_LOCATION: Final = re.compile(r" \(_ssl\.c:\d+\)")
 
 _log = Logger()
+
+
+class Monitor(Protocol):
+    """Keeps the result of one check. A registration takes one in place of a :class:`Check` if its owner runs that."""
+
+    result: CheckResult
+    has_result: bool
+
+    async def follow(self, changed: Callable[[], None]) -> None:
+        """Keep ``result`` current, and call ``changed`` after it has changed, until this is cancelled."""
 
 
 class HealthMonitor:

@@ -13,7 +13,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import is_cancellation
-from twistedkv.client.discovery.checks import Check, HealthMonitor
+from twistedkv.client.discovery.checks import Check, HealthMonitor, Monitor
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.scheduling.reactor import Reactor
 
@@ -31,8 +31,8 @@ class _Running:
         trial: while this is active, the check counts as passing although it has not passed yet.
     """
 
-    check: Check
-    health: HealthMonitor
+    check: Check | Monitor
+    health: Monitor
     following: Deferred[None] | None = None
     trial: IDelayedCall | None = None
 
@@ -78,7 +78,7 @@ class HealthAggregator:
         """Whether each check has run at least once."""
         return all(running.health.has_result for running in self._running)
 
-    def run(self, checks: Sequence[Check], is_trusted: bool) -> None:
+    def run(self, checks: Sequence[Check | Monitor], is_trusted: bool) -> None:
         """Run these checks from now on. Those that are already running go on undisturbed.
 
         Args:
@@ -108,7 +108,9 @@ class HealthAggregator:
             running.stop()
         _cancel(self._resting)
 
-    def _prepare(self, check: Check, is_trusted: bool) -> _Running:
+    def _prepare(self, check: Check | Monitor, is_trusted: bool) -> _Running:
+        if not isinstance(check, Check):
+            return _Running(check, check)
         running = _Running(check, HealthMonitor(check, self._reactor, self._what, self._in_task))
         if is_trusted:
             trial_s = check.failures * (check.interval_s / 2 + check.timeout_s) + _TRIAL_MARGIN_S

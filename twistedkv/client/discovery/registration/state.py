@@ -13,7 +13,7 @@ from enum import Enum, auto
 
 from twisted.logger import Logger
 
-from twistedkv.client.discovery.checks import Check
+from twistedkv.client.discovery.checks import Check, Monitor
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.registration.health import HealthAggregator
 from twistedkv.client.discovery.statuses import HealthReport, maintenance_key, report_key
@@ -35,11 +35,11 @@ class RegistrationSpec:
 
     key: bytes
     value: bytes
-    checks: tuple[Check, ...] = ()
+    checks: tuple[Check | Monitor, ...] = ()
     instance: Instance | None = None
 
     @classmethod
-    def of(cls, instance: Instance, checks: Sequence[Check] = ()) -> RegistrationSpec:
+    def of(cls, instance: Instance, checks: Sequence[Check | Monitor] = ()) -> RegistrationSpec:
         """The spec of an instance. Raises ValueError if DNS cannot have the name of its service."""
         instance = replace(instance, since=instance.since or datetime.now(UTC))
         return cls(instance.key, instance.encoded(), tuple(checks), instance)

@@ -1,0 +1,306 @@
+"""Registration through Consul's API. tests/system/cli/test_consul_registration.py compares it with Consul."""
+
+import json
+
+from twisted.internet.error import ConnectionDone
+from twisted.internet.testing import StringTransport
+from twisted.python.failure import Failure
+
+from tests.support.memoryagent import AgentCase
+from twistedkv.agent.http.consul import checks, registry
+from twistedkv.agent.http.consul.registry import LEASE_TTL_S, AgentRegistry
+from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
+from twistedkv.pb.keys import prefix_range
+from twistedkv.pb.methods import RANGE
+from twistedkv.pb.rpc_pb2 import RangeRequest
+
+WEB = {"ID": "a", "Name": "web", "Port": 80}
+TTL = {"TTL": "30s"}
+PASSING = TTL | {"Status": "passing"}
+STORED = "consul/agents/n1/services/"
+
+
+class RegistrationCase(AgentCase):
+    def setUp(self):
+        super().setUp()
+        self.said = []
+        for module in (checks, registry):
+            self.patch(module, "say", self.said.append)
+        self.start()
+
+    def tearDown(self):
+        self.stop()
+        super().tearDown()
+
+    def start(self, token=""):
+        self.registry = AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9")
+        self.serve(self.catalog, registry=self.registry, token=token)
+        self.run_now(self.registry.__aenter__())
+        self.cluster.advance(0.1)
+
+    def stop(self):
+        self.run_now(self.registry.__aexit__())
+
+    def begin_put(self, target, body=None, **options):
+        return self.send(f"agent/{target}", "PUT", body=b"" if body is None else json.dumps(body).encode(), **options)
+
+    def status_of(self, target, body=None, **options):
+        transport = self.begin_put(target, body, **options)
+        for _ in range(100):
+            self.cluster.pump()
+            if transport.value():
+                break
+            self.cluster.advance(0.1)
+        return self.received(transport).status
+
+    def tell(self, target, body=None):
+        self.assertEqual(self.status_of(target, body), 200)
+
+    def register(self, query="", **fields):
+        self.tell(f"service/register{query}", WEB | fields)
+
+    def ids(self, query="?passing"):
+        return [each["Service"]["ID"] for each in self.get(f"health/service/web{query}").json]
+
+    def statuses(self):
+        return {check_id: check["Status"] for check_id, check in self.get("agent/checks").json.items()}
+
+    def keys(self, prefix):
+        key, end = prefix_range(prefix)
+        return {pair.key.decode(): pair for pair in self.call(RANGE, RangeRequest(key=key, range_end=end)).kvs}
+
+
+class ServiceTests(RegistrationCase):
+    def test_instance_is_an_ordinary_one_when_the_response_arrives(self):
+        addresses = {"grpc": {"Address": "grpc://10.0.0.9:90", "Port": 90}}
+        self.register(Name="Web", Tags=["v2"], TaggedAddresses=addresses)
+        (instance,) = self.catalog.instances("web")
+        self.assertEqual((instance.address, instance.tags), ("10.0.0.9:80", ("v2",)))
+        self.serve(self.catalog)  # Another agent needs only the catalog.
+        service = self.get("health/service/web").json[0]["Service"]
+        self.assertEqual((service["ID"], service["Service"]), ("a", "Web"))
+        self.assertEqual(service["TaggedAddresses"]["grpc"], addresses["grpc"])
+        self.assertEqual(self.get("catalog/services").json, {"Web": ["v2"]})
+
+    def test_deregistration_leaves_no_key(self):
+        self.register(ID="a/b", Check=PASSING)
+        self.tell("service/maintenance/a/b?enable=true")
+        self.tell("service/deregister/a%2Fb")
+        self.assertEqual((self.ids(""), self.get("agent/services").json, self.statuses()), ([], {}, {}))
+        self.cluster.advance(1)
+        self.assertEqual(self.keys(""), {})
+
+    def test_new_id_replaces_the_service_at_its_address(self):
+        self.register(Check=PASSING)
+        self.register(ID="b", Check=TTL)
+        self.assertEqual((self.ids(), self.ids("")), ([], ["b"]))
+        self.tell("service/deregister/a")
+        self.assertEqual((self.ids(""), list(self.keys(STORED))), (["b"], [f"{STORED}b"]))
+
+    def test_service_moves_to_a_new_address(self):
+        self.register(Check=PASSING)
+        self.register(Port=81, Check=TTL)
+        self.assertEqual([each.port for each in self.catalog.instances("web")], [81])
+
+    def test_same_registration_writes_nothing(self):
+        self.register(Check=PASSING)
+        before = self.keys("")
+        self.register(Check=TTL)
+        self.tell("check/pass/service:a?note=fine")
+        self.cluster.advance(10)
+        self.assertEqual(self.keys(""), before)
+
+    def test_checks_stay_unless_they_are_replaced(self):
+        self.register(Check=PASSING)
+        self.tell("check/register", {"Name": "extra", "ServiceID": "a"} | TTL)
+        self.register(Tags=["v2"], Check=TTL)
+        self.assertEqual((self.statuses(), self.ids()), ({"service:a": "passing", "extra": "critical"}, []))
+        self.register("?replace-existing-checks=true", Check=TTL)
+        self.assertEqual((self.statuses(), self.ids()), ({"service:a": "passing"}, ["a"]))
+        self.tell("check/deregister/service:a")
+        self.assertEqual((self.statuses(), self.ids()), ({}, ["a"]))
+
+    def test_check_moves_to_the_service_that_uses_its_id(self):
+        self.register(Check=TTL | {"CheckID": "c"})
+        self.register(ID="b", Port=81, Check=TTL | {"CheckID": "c"})
+        self.assertEqual((self.get("agent/checks").json["c"]["ServiceID"], self.ids()), ("b", ["a"]))
+
+    def test_errors(self):
+        self.register(Check=TTL)
+        for target, body, status in (
+            ("service/register", None, 400),
+            ("service/register", [], 400),
+            ("service/register", WEB | {"Notes": "x" * MAX_BODY_BYTES}, 413),
+            ("service/deregister/", None, 400),
+            ("service/deregister/unknown", None, 200),
+            ("service/maintenance/unknown?enable=true", None, 404),
+            ("service/maintenance/a", None, 400),
+            ("check/pass/unknown", None, 404),
+            ("check/update/service:a", {"Status": "fine"}, 400),
+            ("check/register", {"Name": "of the node"} | TTL, 400),
+            ("check/register", {"Name": "c", "ServiceID": "unknown"} | TTL, 404),
+            ("services", None, 405),
+        ):
+            self.assertEqual(self.status_of(target, body), status, target)
+        self.assertEqual([self.get(f"agent/service/{each}").status for each in ("unknown", "deregister/a")], [404, 405])
+        self.assertEqual(list(self.get("agent/services").json), ["a"])
+
+    def test_limit_allows_changes_and_replacements(self):
+        self.patch(registry, "MAX_SERVICES", 1)
+        self.register()
+        self.assertEqual(self.status_of("service/register", WEB | {"ID": "b", "Port": 81}), 400)
+        self.register(Port=81)
+        self.register(ID="b", Port=81)
+        self.assertEqual(self.ids(), ["b"])
+
+    def test_registration_goes_on_if_its_client_disconnects(self):
+        self.begin_put("service/register", WEB)
+        self.connection.connectionLost(Failure(ConnectionDone()))
+        self.cluster.advance(1)
+        self.assertEqual((self.ids(), list(self.keys(STORED))), (["a"], [f"{STORED}a"]))
+
+
+class HealthTests(RegistrationCase):
+    def test_ttl_restarts_with_each_heartbeat(self):
+        self.register(Check=TTL)
+        self.assertEqual(self.ids(), [])
+        for _ in range(2):
+            self.tell("check/pass/service:a")
+            self.cluster.advance(29)
+            self.assertEqual(self.ids(), ["a"])
+        self.cluster.advance(2)
+        self.assertEqual((self.ids(), self.statuses()), ([], {"service:a": "critical"}))
+
+    def test_warning_gets_no_requests(self):
+        self.register(Check=PASSING)
+        self.tell("check/update/service:a", {"Status": "warning", "Output": "slow"})
+        self.assertEqual((self.ids(), self.statuses()), ([], {"service:a": "warning"}))
+        (check,) = self.get("health/checks/web").json
+        self.assertEqual((check["Status"], check["Output"], check["Type"]), ("critical", "slow", "ttl"))
+
+    def test_only_a_lasting_critical_check_deregisters_its_service(self):
+        check = {"TTL": "1h", "DeregisterCriticalServiceAfter": "1s"}  # The minimum is one minute.
+        for port, service_id in enumerate(("dead", "warning", "flapping"), 1):
+            self.register(ID=service_id, Port=port, Check=check)
+        self.register(ID="kept", Check=TTL)
+        self.tell("check/warn/service:warning")
+        self.cluster.advance(55)
+        self.assertEqual(len(self.ids("")), 4)
+        self.tell("check/pass/service:flapping")
+        self.tell("check/fail/service:flapping")
+        self.cluster.advance(20)
+        self.assertEqual(self.ids(""), ["warning", "flapping", "kept"])
+
+    def test_service_maintenance_is_that_of_tkv(self):
+        self.register()
+        self.tell("service/maintenance/a?enable=true&reason=disk")
+        self.assertEqual((self.ids(), self.catalog.statuses("web")[0].maintenance.reason), ([], "disk"))
+        self.assertEqual(self.statuses(), {"_service_maintenance:a": "critical"})
+        self.tell("service/maintenance/a?enable=false")
+        self.assertEqual((self.ids(), self.statuses()), (["a"], {}))
+
+    def test_node_maintenance_covers_later_services_and_restarts(self):
+        self.register(Check=PASSING)
+        self.tell("maintenance?enable=true&reason=reboot")
+        self.register(ID="b", Port=81)
+        self.assertEqual(self.ids(), [])
+        self.tell("maintenance?enable=false")
+        self.assertEqual(self.ids(), ["a", "b"])
+        self.tell("maintenance?enable=true&reason=reboot")
+        self.stop()
+        self.start()
+        self.assertEqual((self.ids(), self.get("agent/checks").json["_node_maintenance"]["Notes"]), ([], "reboot"))
+
+
+class RestartTests(RegistrationCase):
+    def test_quick_restart_leaves_no_gap(self):
+        self.register(Check=PASSING)
+        created = self.keys("services/")["services/web/10.0.0.9:80"].create_revision
+        self.stop()
+        self.cluster.advance(2)
+        self.start()
+        self.cluster.advance(2 * LEASE_TTL_S)
+        self.assertEqual([pair.create_revision for pair in self.keys("services/").values()], [created])
+        self.cluster.advance(30)
+        self.assertEqual(self.ids(), [])
+
+    def test_after_a_late_restart_a_check_has_to_pass_again(self):
+        self.register(Check={"TTL": "5m", "Status": "passing", "DeregisterCriticalServiceAfter": "1m"})
+        self.register(ID="b", Port=81)
+        self.stop()
+        self.cluster.advance(2 * LEASE_TTL_S)
+        self.assertEqual(self.ids(""), [])
+        self.start()
+        self.cluster.advance(90)
+        self.assertEqual(self.ids(), ["b"])
+        self.tell("check/pass/service:a")
+        self.assertEqual(self.ids(), ["a", "b"])
+
+    def test_stored_commands_and_malformed_keys_are_skipped(self):
+        self.register()
+        self.stop()
+        script = {"Name": "b", "Check": {"Args": ["touch", "x"], "Interval": "1s"}}
+        for name, value in (("b", json.dumps(script)), ("c", "{"), ("d", '{"Name": "other"}')):
+            self.put(STORED + name, value)
+        self.said.clear()
+        self.start()
+        self.assertEqual((list(self.get("agent/services").json), len(self.said)), (["a"], 3))
+
+    def test_no_service_is_unknown_before_the_definitions_are_read(self):
+        self.serve(self.catalog, registry=AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9"))
+        self.assertEqual((self.status_of("check/pass/a"), self.get("agent/services").status), (503, 503))
+
+
+class OutageTests(RegistrationCase):
+    def test_registration_waits_for_a_short_outage(self):
+        self.cluster.stop(1)
+        transport = self.begin_put("service/register", WEB)
+        self.cluster.advance(3)
+        self.cluster.down.clear()
+        self.cluster.advance(5)
+        self.assertEqual((self.received(transport).status, self.ids()), (200, ["a"]))
+
+    def test_heartbeats_work_and_changes_fail_in_a_long_outage(self):
+        self.register(Check=TTL)
+        self.cluster.stop(1)
+        waiting = [self.begin_put("service/deregister/a"), self.begin_put("service/register", WEB | {"Port": 81})]
+        self.cluster.advance(10)
+        self.assertEqual([self.received(each).status for each in waiting], [500, 500])
+        self.register(Check=TTL)
+        self.tell("check/pass/service:a")
+        self.cluster.down.clear()
+        self.cluster.advance(5)
+        self.assertEqual([each.port for each in self.catalog.instances("web")], [80])
+
+
+class AccessTests(RegistrationCase):
+    def test_off_by_default(self):
+        self.serve(self.catalog)
+        self.assertEqual((self.status_of("service/register", WEB), self.get("agent/checks").status), (501, 501))
+
+    def test_web_pages_cannot_write(self):
+        for origin in ("http://localhost:8500", "null"):
+            self.assertEqual(self.status_of("service/register", WEB, field=f"Origin: {origin}"), 403)
+        response = self.received(self.send("agent/service/register", "POST", body=json.dumps(WEB).encode()))
+        self.assertEqual((response.status, self.keys("")), (405, {}))
+
+    def test_token_guards_the_agent_routes_but_not_the_catalog(self):
+        self.serve(self.catalog, registry=self.registry, token="s+1")
+        for query, field, status in (
+            ("", "Accept: */*", 403),
+            ("?token=", "X-Consul-Token: s", 403),
+            ("?token=%ff", "Authorization: Basic s+1", 403),
+            ("?token=s%2B1", "Accept: */*", 200),
+            ("?token=", "X-Consul-Token: s+1", 200),
+            ("", "Authorization: bearer s+1", 200),
+        ):
+            self.assertEqual(self.status_of(f"service/register{query}", WEB, field=field), status, (query, field))
+        self.assertEqual((self.get("agent/services").status, self.ids()), (403, ["a"]))
+
+    def test_body_of_a_rejected_request_is_not_kept(self):
+        self.serve(self.catalog, registry=self.registry, token="s")
+        for token, kept in (("wrong", b""), ("s", b"{")):
+            connection = self.site.buildProtocol(None)
+            connection.makeConnection(StringTransport())
+            connection.dataReceived(f"PUT /v1/agent/x?token={token} HTTP/1.1\r\nContent-Length: 2\r\n\r\n{{".encode())
+            self.assertEqual(connection._channel.requests[0].content.getvalue(), kept)

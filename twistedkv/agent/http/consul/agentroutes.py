@@ -1,0 +1,168 @@
+"""The routes below ``/v1/agent/`` with which applications register services and checks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import blake2b
+from http import HTTPStatus
+from typing import Final
+
+import orjson
+
+from twistedkv.agent.http.consul.definitions import (
+    CRITICAL,
+    PASSING,
+    WARNING,
+    CheckDefinition,
+    ServiceDefinition,
+    checked_status,
+)
+from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, SERVICE_MAINTENANCE
+from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
+from twistedkv.agent.http.consul.records import Fields, ServiceRecord, node_maintenance_check
+from twistedkv.agent.http.consul.registry import AgentRegistry, LocalService
+from twistedkv.client.discovery.checks.outcomes import OutputSanitizer
+from twistedkv.client.discovery.statuses import MAX_REASON_LENGTH
+from twistedkv.client.transport.retry import is_outage
+from twistedkv.errors import Code, KVError
+
+_FOLDERS: Final = ("services", "checks", "service", "check", "maintenance")
+_HEARTBEATS: Final = {"pass": PASSING, "warn": WARNING, "fail": CRITICAL}
+_ERROR_STATUSES: Final = {
+    Code.PERMISSION_DENIED: HTTPStatus.FORBIDDEN,
+    Code.RESOURCE_EXHAUSTED: HTTPStatus.TOO_MANY_REQUESTS,
+}
+
+
+def is_agent_route(path: Sequence[str]) -> bool:
+    """Whether a path below ``/v1/`` is about the agent's services or checks."""
+    return len(path) > 1 and path[0] == "agent" and path[1] in _FOLDERS
+
+
+class AgentRoutes:
+    """Answers the requests for which :func:`is_agent_route` holds. Its methods get the path after ``agent``."""
+
+    def __init__(self, registry: AgentRegistry, datacenter: str) -> None:
+        self._registry = registry
+        self._datacenter = datacenter
+
+    async def answer(self, method: bytes, path: Sequence[str], query: ConsulQuery, body: bytes) -> bytes:
+        """Carry out a request, and return the body of the response. Raises ConsulRequestError."""
+        if not self._registry.has_begun:  # A 404 would make the client take its service for deregistered.
+            reason = "the registered services have not been read yet"
+            raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.SERVICE_UNAVAILABLE)
+        try:
+            if method in (b"GET", b"HEAD"):
+                return orjson.dumps(self._read(path, query))
+            if method != b"PUT":
+                raise _wrong_method()
+            await self._write(path, query, body)
+        except ValueError as error:
+            raise ConsulRequestError(f"Invalid request: {error}") from None
+        except KVError as error:
+            text = f"No cluster leader: {error}" if is_outage(error) else f"The cluster rejects the agent: {error}"
+            raise ConsulRequestError(text, _ERROR_STATUSES.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)) from None
+        return b""
+
+    def _read(self, path: Sequence[str], query: ConsulQuery) -> Fields:
+        registry = self._registry
+        match path:
+            case ["services"]:
+                return {service_id: self._service(service) for service_id, service in registry.services.items()}
+            case ["checks"]:
+                checks = [check for service in registry.services.values() for check in self._checks(service)]
+                if registry.node_maintenance is not None:
+                    checks.append(node_maintenance_check(registry.node, registry.node_maintenance))
+                return {check["CheckID"]: check for check in checks}
+            case ["service", first, *others] if first not in ("register", "deregister", "maintenance"):
+                if query.text("hash"):
+                    raise ValueError("twistedkv cannot wait for a change of hash; watch health/service/NAME instead")
+                fields = self._service(registry.service("/".join([first, *others])))
+                return fields | {"ContentHash": blake2b(orjson.dumps(fields), digest_size=8).hexdigest()}
+        raise _wrong_method()
+
+    async def _write(self, path: Sequence[str], query: ConsulQuery, body: bytes) -> None:
+        registry = self._registry
+        match path:
+            case ["service", "register"]:
+                definition = ServiceDefinition.parse(JSONObject.parse(body), registry.address)
+                await registry.register(definition, replaces_checks=query.flag("replace-existing-checks"))
+            case ["service", "deregister", *parts]:
+                await registry.deregister(_id(parts))
+            case ["service", "maintenance", *parts]:
+                await registry.set_maintenance(_id(parts), _reason(query))
+            case ["maintenance"]:
+                await registry.set_node_maintenance(_reason(query))
+            case ["check", "register"]:
+                await self._register_check(JSONObject.parse(body))
+            case ["check", "deregister", *parts]:
+                await self._deregister_check(_id(parts))
+            case ["check", "update", *parts]:
+                fields = JSONObject.parse(body)
+                await self._heartbeat(_id(parts), checked_status(fields.text("Status")), fields.text("Output"))
+            case ["check", verb, *parts] if verb in _HEARTBEATS:
+                await self._heartbeat(_id(parts), _HEARTBEATS[verb], query.text("note"))
+            case _:
+                raise _wrong_method()
+
+    async def _register_check(self, fields: JSONObject) -> None:
+        name, service_id = fields.text("Name"), fields.text("ServiceID")
+        if not name:
+            raise ValueError("a check needs a Name")
+        check = CheckDefinition.parse(fields, fields.text("ID") or fields.text("CheckID") or name, name)
+        if not service_id:
+            raise ValueError("twistedkv has no checks of nodes; give the check a ServiceID")
+        await self._registry.register_check(service_id, check)
+
+    async def _deregister_check(self, check_id: str) -> None:
+        """As in Consul, removing the check of a maintenance ends that."""
+        service_id = check_id.removeprefix(SERVICE_MAINTENANCE)
+        if check_id == NODE_MAINTENANCE:
+            await self._registry.set_node_maintenance(None)
+        elif service_id != check_id and service_id in self._registry.services:
+            await self._registry.set_maintenance(service_id, None)
+        else:
+            await self._registry.deregister_check(check_id)
+
+    async def _heartbeat(self, check_id: str, status: str, output: str) -> None:
+        await self._registry.heartbeat(check_id, status, OutputSanitizer().of(output))
+
+    def _service(self, service: LocalService) -> Fields:
+        definition = service.definition
+        fields = ServiceRecord(definition.instance, definition.details).fields()
+        if not definition.address:
+            fields["TaggedAddresses"] = definition.details.tagged_addresses
+        if not fields["TaggedAddresses"]:
+            del fields["TaggedAddresses"]
+        own = {"Service": definition.details.name, "Address": definition.address, "Datacenter": self._datacenter}
+        return fields | own
+
+    def _checks(self, service: LocalService) -> list[Fields]:
+        definition = service.definition
+        record = ServiceRecord(definition.instance, definition.details)
+        checks = [record.check(each.result.name, each.result) | {"Status": each.status} for each in service.checks]
+        status = self._registry.status(definition.instance)
+        if status is not None and status.maintenance is not None:
+            checks.append(record.maintenance_check(status.maintenance.reason))
+        return [check | {"CreateIndex": 0, "ModifyIndex": 0} for check in checks]
+
+
+def _id(parts: Sequence[str]) -> str:
+    if not parts:
+        raise ValueError("the path must end with the ID of the service or the check")
+    return "/".join(parts)
+
+
+def _reason(query: ConsulQuery) -> str | None:
+    """The reason for a maintenance, which may be empty; None if the maintenance is to end."""
+    if not query.text("enable"):
+        raise ValueError("add ?enable=true or ?enable=false")
+    if len(query.text("reason")) > MAX_REASON_LENGTH:
+        raise ValueError(f"a reason can have up to {MAX_REASON_LENGTH} characters")
+    return query.text("reason") if query.flag("enable") else None
+
+
+def _wrong_method() -> ConsulRequestError:
+    advice = "read services, checks and service/ID with GET, and use PUT to register, deregister or update"
+    return ConsulRequestError(f"Wrong method or path below /v1/agent/: {advice}", HTTPStatus.METHOD_NOT_ALLOWED)

@@ -1,0 +1,351 @@
+"""The services that applications have registered with this agent.
+
+Their instances are ordinary registrations, which end with the agent's lease. Applications register only once, so each
+definition is also stored in a key without a lease, and read at the next start:
+
+- ``consul/agents/NODE/services/ID`` is a :class:`ServiceDefinition`.
+- ``consul/agents/NODE/maintenance`` exists while the whole node is in maintenance, and holds the reason.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from http import HTTPStatus
+from typing import Final
+
+from twisted.internet import defer
+from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.task import deferLater
+
+from twistedkv.agent.http.consul.checks import AgentCheck
+from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, CheckDefinition, ServiceDefinition
+from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, CheckLabel
+from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.http.consul.query import ConsulRequestError
+from twistedkv.agent.http.consul.records import is_shown
+from twistedkv.agent.messages import say
+from twistedkv.client.concurrency.task import PersistentTask
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.registration import RegistrationSet, RegistrationSpec
+from twistedkv.client.discovery.statuses import Maintenance, State, Status, maintenance_key, report_key
+from twistedkv.client.kv.rangereader import RangeReader
+from twistedkv.client.kv.txn import Key
+from twistedkv.client.transport.channel import Channel
+from twistedkv.client.transport.retry import is_outage
+from twistedkv.errors import Code, KVError, RPCError
+from twistedkv.keyspace.printable import printable
+from twistedkv.pb.methods import TXN
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
+from twistedkv.scheduling.deferreds import shielded
+
+AGENTS: Final = b"consul/agents/"
+MAX_SERVICES: Final = 1000
+LEASE_TTL_S: Final = 10
+
+_WRITE_TIMEOUT_S: Final = 8.0  # longer than an election, and shorter than the timeouts of Consul's clients
+_WRITE_PAUSE_S: Final = 0.25
+_CATALOG_TIMEOUT_S: Final = 1.0
+_REAP_INTERVAL_S: Final = 10.0
+
+_Changes = Mapping[str, ServiceDefinition | None]  # by the ID of the service; None removes it
+
+
+@dataclass(frozen=True, slots=True)
+class LocalService:
+    """A registered service, and the states of its checks."""
+
+    definition: ServiceDefinition
+    checks: tuple[AgentCheck, ...]
+    spec: RegistrationSpec
+
+
+class _LastingRegistrations(RegistrationSet):
+    """Leaves its keys to expire, because the applications keep running while the agent restarts."""
+
+    async def _clean_up(self) -> None:
+        self._halt()
+        self._writer.lease.abandon()
+
+
+class AgentRegistry(PersistentTask):
+    """Keeps the services of one node registered, from the start of its block, at which the catalog must be loaded.
+
+    A change is stored before it takes effect, and raises KVError if that fails. As in Consul, the call returns when
+    this agent's catalog shows the change.
+
+    Attributes:
+        address: of the services that are registered without one.
+        services: by ID.
+        node_maintenance: the reason; None unless the node is in maintenance.
+    """
+
+    def __init__(self, channel: Channel, catalog: Catalog, node: str, address: str) -> None:
+        super().__init__(channel, f"maintain the services of the node {node}")
+        self.node = node
+        self.address = address
+        self.prefix = AGENTS + node.encode() + b"/"
+        self.services: dict[str, LocalService] = {}
+        self.node_maintenance: str | None = None
+        self._catalog = catalog
+        self._owners: dict[str, LocalService] = {}  # by the IDs of their checks
+        self._registrations = _LastingRegistrations(channel, "register the services", (), LEASE_TTL_S, drain_s=0)
+        self._lock = DeferredLock()
+
+    def service(self, service_id: str) -> LocalService:
+        """The service with an ID. Raises ConsulRequestError."""
+        if service_id not in self.services:
+            raise ConsulRequestError(f"Unknown service ID {service_id!r}", HTTPStatus.NOT_FOUND)
+        return self.services[service_id]
+
+    def status(self, instance: Instance) -> Status | None:
+        """What the catalog has at the name and address of an instance."""
+        statuses = self._catalog.statuses(instance.service)
+        position = bisect_left(statuses, instance.address, key=lambda status: status.instance.address)
+        is_found = position < len(statuses) and statuses[position].instance.address == instance.address
+        return statuses[position] if is_found else None
+
+    async def register(self, definition: ServiceDefinition, *, replaces_checks: bool) -> None:
+        """Add or change a service. It replaces another one that has its name and address."""
+
+        def changes() -> _Changes:
+            before = self.services.get(definition.id)
+            kept = before.definition.checks if before and not replaces_checks else ()
+            return self._making_room_for(definition.with_checks([*kept, *definition.checks]))
+
+        await self._change(changes)
+
+    async def deregister(self, service_id: str) -> None:
+        """Remove a service, if it exists, and end its maintenance."""
+        await self._change(lambda: {service_id: None} if service_id in self.services else {})
+
+    async def register_check(self, service_id: str, check: CheckDefinition) -> None:
+        """Add or change a check of a service."""
+
+        def changes() -> _Changes:
+            definition = self.service(service_id).definition
+            return self._making_room_for(definition.with_checks([*definition.checks, check]))
+
+        await self._change(changes)
+
+    async def deregister_check(self, check_id: str) -> None:
+        """Remove a check, if it exists."""
+        await self._change(lambda: dict(self._without_checks({check_id})))
+
+    async def heartbeat(self, check_id: str, status: str, output: str) -> None:
+        """Set the status of a TTL check. This also works while the cluster is down."""
+        service = self._owners.get(check_id)
+        if service is None:
+            raise ConsulRequestError(f"Unknown check ID {check_id!r}", HTTPStatus.NOT_FOUND)
+        check = next(check for check in service.checks if check.definition.id == check_id)
+        if not check.definition.ttl_s:
+            raise ValueError(f"the check {check_id!r} has no TTL")
+        check.heartbeat(status, output)
+        await self._until_shown(lambda: self._is_shown(service))
+
+    async def set_maintenance(self, service_id: str, reason: str | None) -> None:
+        """Begin the maintenance of a service, as ``tkv service disable`` does, or end it if there is no reason."""
+        service = self.service(service_id)
+        instance = service.definition.instance
+        key = Key(maintenance_key(instance))
+        if reason is None:
+            await self._write(TxnRequest(success=[key.delete()]))
+        else:
+            value = Maintenance(instance.service, instance.address, reason, datetime.now(UTC)).encoded()
+            await self._write(TxnRequest(compare=[key.is_missing], success=[key.put(value)]))
+        await self._until_shown(lambda: self._is_shown(service) and self._is_disabled(instance) == (reason is not None))
+
+    async def set_node_maintenance(self, reason: str | None) -> None:
+        """Let all services fail, also those that are registered later, or end that if there is no reason."""
+
+        async def change(until_s: float) -> None:
+            if (reason is None) != (self.node_maintenance is None):
+                key = Key(self.prefix + b"maintenance")
+                await self._write(TxnRequest(success=[key.delete() if reason is None else key.put(reason)]), until_s)
+                self.node_maintenance = reason
+                self.services = {
+                    name: self._local(each.definition, each.checks) for name, each in self.services.items()
+                }
+                self._publish()
+
+        await shielded(self._lock.run(change, self._deadline_s()))
+        await self._until_shown(lambda: all(map(self._is_shown, self.services.values())))
+
+    # --- the start and the end ---------------------------------------------------------------------------------------
+
+    async def _attempt(self) -> None:
+        if not self.has_begun:
+            await self._load()
+        while True:
+            self._succeeded()
+            await deferLater(self._channel.reactor, _REAP_INTERVAL_S)
+            for service_id in list(self.services):
+                if service_id in self.services and any(each.is_abandoned for each in self.services[service_id].checks):
+                    say(f"the service {service_id} has been critical for longer than DeregisterCriticalServiceAfter")
+                    await self.deregister(service_id)
+
+    async def _clean_up(self) -> None:
+        await self._registrations.__aexit__()
+
+    async def _load(self) -> None:
+        values = {
+            pair.key: pair.value async for page in RangeReader(self._channel, self.prefix).pages() for pair in page
+        }
+        await self._registrations.begin()
+        reason = values.pop(self.prefix + b"maintenance", None)
+        self.node_maintenance = None if reason is None else reason.decode(errors="replace")
+        for key, value in values.items():
+            try:
+                definition = ServiceDefinition.parse(JSONObject.parse(value), self.address)
+                if key != self._key(definition.id).name:
+                    raise ValueError("the name of the key does not end with services/ID")
+            except ValueError as error:
+                say(f"skipping {printable(key)}: {error}")
+            else:
+                self.services[definition.id] = self._local(definition, tuple(self._resumed_checks(definition)))
+        self._publish()
+
+    def _resumed_checks(self, definition: ServiceDefinition) -> Iterator[AgentCheck]:
+        """The checks after a restart. Those that the catalog still shows as passing are so, which avoids a gap."""
+        status = self.status(definition.instance)
+        results = {result.name: result for result in (status.checks if status else ()) if result.is_passing}
+        for each in definition.checks:
+            result = results.get(each.id)
+            check = self._check(definition, each, PASSING if result else CRITICAL, result.output if result else "")
+            check.critical_since_s += each.ttl_s  # The next heartbeat may take that long.
+            yield check
+
+    # --- changes of definitions --------------------------------------------------------------------------------------
+
+    def _making_room_for(self, definition: ServiceDefinition) -> _Changes:
+        """The changes that register a service. It takes its address and the IDs of its checks from other services."""
+        changes: dict[str, ServiceDefinition | None] = dict(self._without_checks(set(definition.details.checks)))
+        key = definition.instance.key
+        replaced = [service_id for service_id, service in self.services.items() if service.spec.key == key]
+        if len(self.services) >= MAX_SERVICES and not replaced and definition.id not in self.services:
+            advice = "deregister those that have ended, or use several agents"
+            raise ConsulRequestError(f"An agent can have up to {MAX_SERVICES} services: {advice}")
+        return changes | dict.fromkeys(replaced) | {definition.id: definition}
+
+    def _without_checks(self, check_ids: set[str]) -> Iterator[tuple[str, ServiceDefinition]]:
+        for check_id in check_ids & self._owners.keys():
+            definition = self._owners[check_id].definition
+            yield (
+                definition.id,
+                definition.with_checks([each for each in definition.checks if each.id not in check_ids]),
+            )
+
+    async def _change(self, changes_of: Callable[[], _Changes]) -> None:
+        # A change goes on if its client disconnects, because it may have been stored already.
+        added, removed = await shielded(self._lock.run(self._commit, changes_of, self._deadline_s()))
+        await self._until_shown(lambda: all(map(self._is_shown, added)) and not any(map(self._is_listed, removed)))
+
+    async def _commit(
+        self, changes_of: Callable[[], _Changes], until_s: float
+    ) -> tuple[list[LocalService], list[Instance]]:
+        """Store and apply changes. Returns the new services, and the instances that have left their address."""
+        before = self.services
+        changes = {
+            name: new for name, new in changes_of().items() if name not in before or before[name].definition != new
+        }
+        if not changes:  # Some clients register again every few seconds.
+            return [], []
+        request, removed = TxnRequest(), []
+        for service_id, new in changes.items():
+            request.success.append(self._key(service_id).put(new.encoded()) if new else self._key(service_id).delete())
+            if new is not None:  # This branch never runs, but makes the server check the permissions for the instance.
+                for key in (new.instance.key, report_key(new.instance), maintenance_key(new.instance)):
+                    request.failure.append(RequestOp(request_delete_range=DeleteRangeRequest(key=key, prev_kv=True)))
+            if service_id in before and (new is None or new.instance.key != before[service_id].spec.key):
+                removed.append(before[service_id].definition.instance)
+                request.success.append(Key(maintenance_key(removed[-1])).delete())
+        await self._write(request, until_s)
+
+        states = {check.definition.id: check for name in changes if name in before for check in before[name].checks}
+        added = [self._local(new, tuple(self._continued_checks(new, states))) for new in changes.values() if new]
+        self.services = {name: each for name, each in before.items() if name not in changes}
+        self.services.update((service.definition.id, service) for service in added)
+        self._publish()
+        for service_id in sorted(before.keys() ^ self.services.keys()):
+            say(f"{'deregistered' if service_id in before else 'registered'} the service {service_id}")
+        return added, removed
+
+    def _continued_checks(
+        self, definition: ServiceDefinition, states: Mapping[str, AgentCheck]
+    ) -> Iterator[AgentCheck]:
+        """The checks of a new definition. One that is registered again keeps its status."""
+        for each in definition.checks:
+            before = states.get(each.id)
+            status, output = (before.status, before.result.output) if before else (each.initial_status, "")
+            yield self._check(definition, each, status, output)
+
+    def _check(self, service: ServiceDefinition, check: CheckDefinition, status: str, output: str) -> AgentCheck:
+        return AgentCheck(check, self._channel.reactor, f"the service {service.id}", status, output)
+
+    def _local(self, definition: ServiceDefinition, checks: tuple[AgentCheck, ...]) -> LocalService:
+        monitors = list(checks)
+        if self.node_maintenance is not None:
+            maintenance = CheckDefinition(NODE_MAINTENANCE, CheckLabel(NODE_MAINTENANCE))
+            monitors.append(self._check(definition, maintenance, CRITICAL, self.node_maintenance))
+        return LocalService(definition, checks, RegistrationSpec.of(definition.instance, monitors))
+
+    def _publish(self) -> None:
+        self._owners = {check.definition.id: service for service in self.services.values() for check in service.checks}
+        self._registrations.change(list({each.spec.key: each.spec for each in self.services.values()}.values()))
+
+    def _key(self, service_id: str) -> Key:
+        return Key(self.prefix + b"services/" + service_id.encode())
+
+    def _deadline_s(self) -> float:
+        return float(self._channel.reactor.seconds() + _WRITE_TIMEOUT_S)
+
+    async def _write(self, request: TxnRequest, until_s: float | None = None) -> None:
+        """Send a transaction that may be repeated, so that an election does not fail the start of an application."""
+        reactor, until_s = self._channel.reactor, until_s or self._deadline_s()
+        last_error: KVError = RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {_WRITE_TIMEOUT_S:g} s")
+        while (left_s := until_s - reactor.seconds()) > 0:
+            try:
+                await self._channel.unary(TXN, request, min(left_s, self._channel.timeout_s))
+            except KVError as error:
+                if not is_outage(error):
+                    raise
+                last_error = error
+                await deferLater(reactor, _WRITE_PAUSE_S)
+            else:
+                return
+        raise last_error
+
+    # --- waiting for the catalog -------------------------------------------------------------------------------------
+
+    async def _until_shown(self, is_true: Callable[[], bool]) -> None:
+        """Wait for the catalog, but not for long: the change is safe, and may have been overtaken by another one."""
+
+        async def wait() -> None:
+            while self._catalog.is_current and not is_true():
+                await self._catalog.when_changed()
+
+        with suppress(defer.TimeoutError):
+            await Deferred.fromCoroutine(wait()).addTimeout(_CATALOG_TIMEOUT_S, self._channel.reactor)
+
+    def _is_shown(self, service: LocalService) -> bool:
+        status = self.status(service.definition.instance)
+        if status is None or not is_shown(status) or status.instance != service.definition.instance:
+            return False
+        expected = {check.definition.id: check.result.is_passing for check in service.checks}
+        if self.node_maintenance is not None:
+            expected[NODE_MAINTENANCE] = False
+        state = State.PASSING if all(expected.values()) else State.FAILING
+        results = {result.name: result.is_passing for result in status.checks}
+        return results == expected and status.state in (state, State.MAINTENANCE)
+
+    def _is_listed(self, instance: Instance) -> bool:
+        status = self.status(instance)
+        return status is not None and is_shown(status) and status.instance == instance
+
+    def _is_disabled(self, instance: Instance) -> bool:
+        status = self.status(instance)
+        return status is not None and status.maintenance is not None
