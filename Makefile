@@ -99,7 +99,7 @@ vendor: tools/console/node_modules ## Bundle the console's editor, CodeMirror, a
 test-components: .venv/.dev .venv/.protoc install-programs ## Run the gate's tests with etcd, PostgreSQL, MariaDB, Chromium, S3, Consul, the proxies and Helm.
 	$(TIER) $(COMPONENT_TESTS)
 
-test-all: ## Run all checks and tests except test-long, test-install and test-kubernetes, in about 35 minutes.
+test-all: ## Run all checks and tests except test-long, test-install, test-kubernetes and test-applications, in about 35 minutes.
 	@"$(PYTHON)" -m tools.ci --keep-going install-tools install-programs check check-console test coverage test-lowest \
 		test-system test-postgresql test-mysql test-console test-compat test-production compiled instructions \
 		bench-worst-cases
@@ -132,6 +132,10 @@ test-long: .venv/.dev etcd seaweedfs ## Run the long tests: chaos, crashes, soak
 test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' API server and controller manager on members, and kill them.
 	$(PY) -m tests.kubernetes.programs
 	$(TRIAL) tests.kubernetes
+
+test-applications: .venv/.dev ## Run Spring Boot and Go applications that were written for Consul. Needs Maven, Java 17 and Go.
+	$(PY) -m tests.applications.programs
+	$(TRIAL) -j 2 tests.applications
 
 test-install: .venv/.dev dist ## Install the package into new virtual environments and start it there.
 	$(TRIAL) -j 3 tests.install

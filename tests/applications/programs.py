@@ -1,0 +1,60 @@
+"""Builds the applications outside the checkout, once for each version of their sources.
+
+``python -m tests.applications.programs`` builds all of them. It needs Maven, Java 17 or later, and Go 1.21 or later.
+"""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+from tests.support.cache import build_once, cached
+from tests.support.programs import require
+
+# For each release of Spring Cloud Consul, the releases of Spring Boot and Spring Cloud.
+_SPRING: Final = {"4.3": ("3.5.16", "2025.0.0"), "5.1": ("4.2.0", "2026.0.0")}
+_MAVEN_GOALS: Final = (
+    "org.apache.maven.plugins:maven-compiler-plugin:3.14.1:compile",
+    "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies",
+)
+
+
+def spring_class_path(release: str) -> str:
+    """Return the class path of the Spring application with this release of Spring Cloud Consul."""
+    boot, cloud = _SPRING[release]
+    versions = (f"-Dboot.version={boot}", f"-Dcloud.version={cloud}")
+    target = _built("spring", "mvn", "maven", "--batch-mode", "--quiet", *versions, *_MAVEN_GOALS) / "target"
+    return f"{target}/classes:{target}/dependency/*"
+
+
+def go_program() -> Path:
+    """Return the path of the program that uses Consul's Go library."""
+    return _built("go", "go", "golang-go", "build", "-buildvcs=false", "-o", "application") / "application"
+
+
+def _built(folder: str, tool: str, package: str, *arguments: str) -> Path:
+    """Return a copy of ``folder`` in the cache, in which ``tool`` from the Debian ``package`` has run."""
+    sources = sorted(filter(Path.is_file, (Path(__file__).parent / folder).iterdir()))
+    digest = sha256(b"".join(map(Path.read_bytes, sources)) + " ".join(arguments).encode()).hexdigest()[:12]
+
+    def build(directory: Path) -> None:
+        for source in sources:
+            shutil.copy(source, directory)
+        command = [require(tool, package=package), *arguments]
+        subprocess.run(command, cwd=directory, stdin=subprocess.DEVNULL, timeout=1200, check=True)
+
+    build_once(directory := cached(f"{folder}-application-{digest}"), build)
+    return directory
+
+
+if __name__ == "__main__":
+    try:
+        for release in _SPRING:
+            spring_class_path(release)
+        go_program()
+    except (OSError, subprocess.SubprocessError) as error:
+        sys.exit(f"cannot build the applications: {error}")

@@ -1,0 +1,104 @@
+"""Spring Boot applications with Spring Cloud Consul. Its releases 4 and 5 have different HTTP clients."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from contextlib import closing
+from http.client import HTTPConnection
+
+from tests.applications.agent import HOST, TOKEN, AgentCase
+from tests.applications.programs import spring_class_path
+from tests.support.programs import require
+from tests.support.servers.cluster import until
+from tests.support.servers.processes import HANG_S, free_ports
+
+
+def call(port: int, path: str, posted: object = None) -> str:
+    """Send a GET or a POST to an application, and return the body of the response, whatever its status."""
+    with closing(HTTPConnection(HOST, port, timeout=HANG_S)) as connection:
+        method, body = ("GET", None) if posted is None else ("POST", json.dumps(posted))
+        connection.request(method, path, body, {"Content-Type": "application/json"})
+        return connection.getresponse().read().decode()
+
+
+class SpringTests(AgentCase):
+    def start_application(self, release: str, name: str, port: int, agent: int, *more: str) -> subprocess.Popen[bytes]:
+        java = [require("java", package="default-jdk-headless"), "-Xmx128m", "-XX:TieredStopAtLevel=1"]
+        settings = [
+            f"--spring.application.name={name}",
+            f"--server.address={HOST}",
+            f"--server.port={port}",
+            f"--spring.cloud.consul.port={agent}",
+            f"--spring.cloud.consul.discovery.hostname={HOST}",
+            "--management.endpoints.web.exposure.include=health,serviceregistry",
+        ]
+        return self.listen(port, [*java, "-cp", spring_class_path(release), "example.Application", *settings, *more])
+
+    def expect_listed(self, state: str, *ports: int) -> None:
+        """Wait until ``tkv service list`` has the instances on these ports in this state, and no others."""
+
+        def listed() -> set[str]:
+            return {instance["address"] for instance in self.tkv_json("service", "list", f"--state={state}")}
+
+        until(f"the instances in the state {state} are {ports}", lambda: listed() == {f"{HOST}:{n}" for n in ports})
+
+    def check_life(self, release: str) -> None:
+        """``orders`` has the default HTTP check. ``billing`` has a heartbeat, and an agent that requires a token."""
+        orders, billing, open_agent, guarded_agent = free_ports(4)
+        names = {orders: "orders", billing: "billing"}
+        pairs = ((orders, billing), (billing, orders))
+
+        def start_agents() -> list[subprocess.Popen[bytes]]:
+            return [self.start_agent(open_agent), self.start_agent(guarded_agent, "--node=guarded", self.with_token)]
+
+        def expect_discovered(port: int, by: int) -> None:
+            expected = f'["{names[port]}-{port} http://{HOST}:{port}"]'
+            until(f"{names[by]} discovers {expected}", lambda: call(by, f"/instances/{names[port]}") == expected)
+
+        def expect_status(port: int, status: str) -> None:
+            until(f"{names[port]} is {status}", lambda: call(port, "/actuator/serviceregistry") == status)
+
+        def expect_both_healthy() -> None:
+            self.expect_listed("passing", orders, billing)
+            for port, other in pairs:
+                expect_discovered(port, by=other)
+                self.assertEqual(json.loads(call(port, "/actuator/health"))["status"], "UP")
+
+        agents = start_agents()
+        heartbeat = "--spring.cloud.consul.discovery.heartbeat.enabled=true"
+        token = f"--spring.cloud.consul.discovery.acl-token={TOKEN}"
+        applications = [
+            self.start_application(release, "orders", orders, open_agent),
+            self.start_application(release, "billing", billing, guarded_agent, heartbeat, token),
+        ]
+        expect_both_healthy()
+
+        # Spring registers only once, so the agents have to remember the instances after their leases have expired.
+        for agent in agents:
+            agent.kill()
+        self.expect_listed("any")
+        start_agents()
+        expect_both_healthy()
+
+        # Release 4 sends no token with a request for maintenance.
+        for port in (orders,) if release.startswith("4.") else (orders, billing):
+            call(port, "/actuator/serviceregistry", {"status": "OUT_OF_SERVICE"})
+            self.expect_listed("maintenance", port)
+            expect_status(port, "OUT_OF_SERVICE")
+            call(port, "/actuator/serviceregistry", {"status": "UP"})
+            self.expect_listed("maintenance")
+            expect_status(port, "UP")
+        expect_both_healthy()
+
+        for application in applications:
+            application.terminate()
+        self.expect_listed("any")
+
+    def test_release_4(self) -> None:
+        """Two applications find each other, outlive their agents, go into maintenance and deregister."""
+        self.check_life("4.3")
+
+    def test_release_5(self) -> None:
+        """They do the same with the HTTP client of release 5."""
+        self.check_life("5.1")
