@@ -156,11 +156,12 @@ class RegistrationState:
 
         report = self._known.get(report_key(instance))
         is_own = report is not None and report.lease in own_leases
-        if is_taken or self.phase is RegistrationPhase.GONE:
+        # The key is deleted together with a report that says so. Otherwise, readers would keep it after an outage.
+        if is_taken or (self.phase is RegistrationPhase.GONE and found is None):
             if is_own:
                 operations.append(Key(report_key(instance)).delete())
         elif report is None or is_own or self.is_wanted:  # a report goes with the key
-            value = HealthReport(instance, self.health.results, self.phase is RegistrationPhase.LEAVING).encoded()
+            value = HealthReport(instance, self.health.results, self.phase is not RegistrationPhase.ACTIVE).encoded()
             if report is None or report.value != value or report.lease != lease_id:
                 operations.append(_put(report_key(instance), value, lease_id))
         return operations
