@@ -7,7 +7,7 @@ from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
 from tests.support.memoryagent import AgentCase
-from twistedkv.agent.http.consul import checks, registry
+from twistedkv.agent.http.consul import checks, pending, registry, resource
 from twistedkv.agent.http.consul.registry import LEASE_TTL_S, AgentRegistry
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES
 from twistedkv.pb.keys import prefix_range
@@ -24,7 +24,7 @@ class RegistrationCase(AgentCase):
     def setUp(self):
         super().setUp()
         self.said = []
-        for module in (checks, registry):
+        for module in (checks, pending, registry, resource):
             self.patch(module, "say", self.said.append)
         self.start()
 
@@ -252,25 +252,40 @@ class RestartTests(RegistrationCase):
 
 
 class OutageTests(RegistrationCase):
-    def test_registration_waits_for_a_short_outage(self):
-        self.cluster.stop(1)
-        transport = self.begin_put("service/register", WEB)
-        self.cluster.advance(3)
+    def recover(self):
         self.cluster.down.clear()
-        self.cluster.advance(5)
-        self.assertEqual((self.received(transport).status, self.ids()), (200, ["a"]))
-
-    def test_heartbeats_work_and_changes_fail_in_a_long_outage(self):
-        self.register(Check=TTL)
-        self.cluster.stop(1)
-        waiting = [self.begin_put("service/deregister/a"), self.begin_put("service/register", WEB | {"Port": 81})]
         self.cluster.advance(10)
-        self.assertEqual([self.received(each).status for each in waiting], [500, 500])
-        self.register(Check=TTL)
-        self.tell("check/pass/service:a")
-        self.cluster.down.clear()
+
+    def test_changes_during_an_outage_are_stored_afterwards_in_order(self):
+        self.register()
+        self.cluster.stop(1)
+        self.tell("service/deregister/a")
+        self.register(ID="b", Port=81, Check=TTL)
+        self.register(ID="b", Port=82, Check=TTL)
+        self.register(ID="c", Port=83)
+        self.tell("service/maintenance/c?enable=true")
         self.cluster.advance(5)
-        self.assertEqual([each.port for each in self.catalog.instances("web")], [80])
+        self.tell("check/pass/service:b")
+        self.assertEqual(list(self.get("agent/services").json), ["b", "c"])
+        self.recover()
+        self.assertEqual((self.ids(), self.ids("")), (["b"], ["b", "c"]))
+        stored = {key: json.loads(pair.value)["Port"] for key, pair in self.keys(STORED).items()}
+        self.assertEqual(stored, {f"{STORED}b": 82, f"{STORED}c": 83})
+
+    def test_registration_succeeds_if_its_write_gets_no_response(self):
+        self.cluster.silent.add(1)
+        self.register()
+        self.cluster.silent.clear()
+        self.recover()
+        self.assertEqual((self.ids(), list(self.keys(STORED))), (["a"], [f"{STORED}a"]))
+
+    def test_change_beyond_the_limit_has_no_effect(self):
+        self.patch(pending, "MAX_PENDING_WRITES", 1)
+        self.cluster.stop(1)
+        self.register()
+        self.assertEqual(self.status_of("service/deregister/a"), 500)
+        self.recover()
+        self.assertEqual((self.ids(), list(self.keys(STORED))), (["a"], [f"{STORED}a"]))
 
 
 class AccessTests(RegistrationCase):
@@ -296,6 +311,13 @@ class AccessTests(RegistrationCase):
         ):
             self.assertEqual(self.status_of(f"service/register{query}", WEB, field=field), status, (query, field))
         self.assertEqual((self.get("agent/services").status, self.ids()), (403, ["a"]))
+
+    def test_rejected_writes_are_logged_at_a_limited_rate_without_their_token(self):
+        self.serve(self.catalog, registry=self.registry, token="s")
+        for _ in range(3):
+            self.status_of("service/register?token=wrong", WEB)
+        (line,) = self.said
+        self.assertNotIn("wrong", line)
 
     def test_body_of_a_rejected_request_is_not_kept(self):
         self.serve(self.catalog, registry=self.registry, token="s")

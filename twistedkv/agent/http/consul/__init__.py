@@ -6,6 +6,7 @@ For the catalog, ``records`` has Consul's JSON for one instance, and ``answers``
 indexes.
 
 For registration, ``access`` checks the caller, ``agentroutes`` has the routes, and ``definitions`` parses their bodies
-with ``jsonobject``. ``registry`` stores the definitions and keeps their instances registered, and ``checks`` holds the
-state of each check. ``details`` is the part of a definition that other agents need, such as the ID.
+with ``jsonobject``. ``registry`` keeps the instances registered, and stores their definitions through ``pending``.
+``checks`` holds the state of each check. ``details`` is the part of a definition that other agents need, such as
+the ID.
 """

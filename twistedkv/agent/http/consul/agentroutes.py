@@ -24,7 +24,6 @@ from twistedkv.agent.http.consul.records import Fields, ServiceRecord, node_main
 from twistedkv.agent.http.consul.registry import AgentRegistry, LocalService
 from twistedkv.client.discovery.checks.outcomes import OutputSanitizer
 from twistedkv.client.discovery.statuses import MAX_REASON_LENGTH
-from twistedkv.client.transport.retry import is_outage
 from twistedkv.errors import Code, KVError
 
 _FOLDERS: Final = ("services", "checks", "service", "check", "maintenance")
@@ -61,8 +60,8 @@ class AgentRoutes:
         except ValueError as error:
             raise ConsulRequestError(f"Invalid request: {error}") from None
         except KVError as error:
-            text = f"No cluster leader: {error}" if is_outage(error) else f"The cluster rejects the agent: {error}"
-            raise ConsulRequestError(text, _ERROR_STATUSES.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)) from None
+            status = _ERROR_STATUSES.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)
+            raise ConsulRequestError(f"The cluster has rejected the agent's request: {error}", status) from None
         return b""
 
     def _read(self, path: Sequence[str], query: ConsulQuery) -> Fields:

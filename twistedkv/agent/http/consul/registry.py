@@ -10,12 +10,12 @@ definition is also stored in a key without a lease, and read at the next start:
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Final
+from typing import Any, Final, TypeVar
 
 from twisted.internet import defer
 from twisted.internet.defer import Deferred, DeferredLock
@@ -25,6 +25,7 @@ from twistedkv.agent.http.consul.checks import AgentCheck
 from twistedkv.agent.http.consul.definitions import CRITICAL, PASSING, CheckDefinition, ServiceDefinition
 from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, CheckLabel
 from twistedkv.agent.http.consul.jsonobject import JSONObject
+from twistedkv.agent.http.consul.pending import PendingWrites
 from twistedkv.agent.http.consul.query import ConsulRequestError
 from twistedkv.agent.http.consul.records import is_shown
 from twistedkv.agent.messages import say
@@ -36,10 +37,7 @@ from twistedkv.client.discovery.statuses import Maintenance, State, Status, main
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
-from twistedkv.client.transport.retry import is_outage
-from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.keyspace.printable import printable
-from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.deferreds import shielded
 
@@ -47,10 +45,10 @@ AGENTS: Final = b"consul/agents/"
 MAX_SERVICES: Final = 1000
 LEASE_TTL_S: Final = 10
 
-_WRITE_TIMEOUT_S: Final = 8.0  # longer than an election, and shorter than the timeouts of Consul's clients
-_WRITE_PAUSE_S: Final = 0.25
 _CATALOG_TIMEOUT_S: Final = 1.0
-_REAP_INTERVAL_S: Final = 10.0
+_UPKEEP_INTERVAL_S: Final = 1.0
+
+T = TypeVar("T")
 
 _Changes = Mapping[str, ServiceDefinition | None]  # by the ID of the service; None removes it
 
@@ -75,8 +73,8 @@ class _LastingRegistrations(RegistrationSet):
 class AgentRegistry(PersistentTask):
     """Keeps the services of one node registered, from the start of its block, at which the catalog must be loaded.
 
-    A change is stored before it takes effect, and raises KVError if that fails. As in Consul, the call returns when
-    this agent's catalog shows the change.
+    A change raises KVError, and has no effect, if the cluster rejects it. As in Consul, the call returns when this
+    agent's catalog shows the change, or at once during an outage.
 
     Attributes:
         address: of the services that are registered without one.
@@ -94,6 +92,7 @@ class AgentRegistry(PersistentTask):
         self._catalog = catalog
         self._owners: dict[str, LocalService] = {}  # by the IDs of their checks
         self._registrations = _LastingRegistrations(channel, "register the services", (), LEASE_TTL_S, drain_s=0)
+        self._writes = PendingWrites(channel, catalog)
         self._lock = DeferredLock()
 
     def service(self, service_id: str) -> LocalService:
@@ -137,7 +136,7 @@ class AgentRegistry(PersistentTask):
         await self._change(lambda: dict(self._without_checks({check_id})))
 
     async def heartbeat(self, check_id: str, status: str, output: str) -> None:
-        """Set the status of a TTL check. This also works while the cluster is down."""
+        """Set the status of a TTL check."""
         service = self._owners.get(check_id)
         if service is None:
             raise ConsulRequestError(f"Unknown check ID {check_id!r}", HTTPStatus.NOT_FOUND)
@@ -149,30 +148,34 @@ class AgentRegistry(PersistentTask):
 
     async def set_maintenance(self, service_id: str, reason: str | None) -> None:
         """Begin the maintenance of a service, as ``tkv service disable`` does, or end it if there is no reason."""
-        service = self.service(service_id)
-        instance = service.definition.instance
-        key = Key(maintenance_key(instance))
-        if reason is None:
-            await self._write(TxnRequest(success=[key.delete()]))
-        else:
-            value = Maintenance(instance.service, instance.address, reason, datetime.now(UTC)).encoded()
-            await self._write(TxnRequest(compare=[key.is_missing], success=[key.put(value)]))
-        await self._until_shown(lambda: self._is_shown(service) and self._is_disabled(instance) == (reason is not None))
+
+        async def change() -> LocalService:
+            service = self.service(service_id)
+            instance = service.definition.instance
+            key = Key(maintenance_key(instance))
+            if reason is None:
+                await self._writes.write(TxnRequest(success=[key.delete()]))
+            else:
+                value = Maintenance(instance.service, instance.address, reason, datetime.now(UTC)).encoded()
+                await self._writes.write(TxnRequest(compare=[key.is_missing], success=[key.put(value)]))
+            return service
+
+        service = await self._in_turn(change)
+        await self._until_shown(lambda: self._is_shown(service) and self._is_disabled(service) == (reason is not None))
 
     async def set_node_maintenance(self, reason: str | None) -> None:
         """Let all services fail, also those that are registered later, or end that if there is no reason."""
 
-        async def change(until_s: float) -> None:
-            if (reason is None) != (self.node_maintenance is None):
-                key = Key(self.prefix + b"maintenance")
-                await self._write(TxnRequest(success=[key.delete() if reason is None else key.put(reason)]), until_s)
-                self.node_maintenance = reason
-                self.services = {
-                    name: self._local(each.definition, each.checks) for name, each in self.services.items()
-                }
-                self._publish()
+        async def change() -> None:
+            if (reason is None) == (self.node_maintenance is None):
+                return
+            key = Key(self.prefix + b"maintenance")
+            await self._writes.write(TxnRequest(success=[key.delete() if reason is None else key.put(reason)]))
+            self.node_maintenance = reason
+            self.services = {name: self._local(each.definition, each.checks) for name, each in self.services.items()}
+            self._publish()
 
-        await shielded(self._lock.run(change, self._deadline_s()))
+        await self._in_turn(change)
         await self._until_shown(lambda: all(map(self._is_shown, self.services.values())))
 
     # --- the start and the end ---------------------------------------------------------------------------------------
@@ -182,7 +185,8 @@ class AgentRegistry(PersistentTask):
             await self._load()
         while True:
             self._succeeded()
-            await deferLater(self._channel.reactor, _REAP_INTERVAL_S)
+            await deferLater(self._channel.reactor, _UPKEEP_INTERVAL_S)
+            await self._writes.flush()
             for service_id in list(self.services):
                 if service_id in self.services and any(each.is_abandoned for each in self.services[service_id].checks):
                     say(f"the service {service_id} has been critical for longer than DeregisterCriticalServiceAfter")
@@ -239,19 +243,18 @@ class AgentRegistry(PersistentTask):
                 definition.with_checks([each for each in definition.checks if each.id not in check_ids]),
             )
 
+    def _in_turn(self, change: Callable[[], Coroutine[Any, Any, T]]) -> Deferred[T]:
+        """Make one change at a time. It goes on if its client disconnects, because it may have been stored already."""
+        return shielded(self._lock.run(change))
+
     async def _change(self, changes_of: Callable[[], _Changes]) -> None:
-        # A change goes on if its client disconnects, because it may have been stored already.
-        added, removed = await shielded(self._lock.run(self._commit, changes_of, self._deadline_s()))
+        added, removed = await self._in_turn(lambda: self._commit(changes_of()))
         await self._until_shown(lambda: all(map(self._is_shown, added)) and not any(map(self._is_listed, removed)))
 
-    async def _commit(
-        self, changes_of: Callable[[], _Changes], until_s: float
-    ) -> tuple[list[LocalService], list[Instance]]:
+    async def _commit(self, wanted: _Changes) -> tuple[list[LocalService], list[Instance]]:
         """Store and apply changes. Returns the new services, and the instances that have left their address."""
         before = self.services
-        changes = {
-            name: new for name, new in changes_of().items() if name not in before or before[name].definition != new
-        }
+        changes = {name: new for name, new in wanted.items() if name not in before or before[name].definition != new}
         if not changes:  # Some clients register again every few seconds.
             return [], []
         request, removed = TxnRequest(), []
@@ -263,7 +266,7 @@ class AgentRegistry(PersistentTask):
             if service_id in before and (new is None or new.instance.key != before[service_id].spec.key):
                 removed.append(before[service_id].definition.instance)
                 request.success.append(Key(maintenance_key(removed[-1])).delete())
-        await self._write(request, until_s)
+        await self._writes.write(request)
 
         states = {check.definition.id: check for name in changes if name in before for check in before[name].checks}
         added = [self._local(new, tuple(self._continued_checks(new, states))) for new in changes.values() if new]
@@ -300,25 +303,6 @@ class AgentRegistry(PersistentTask):
     def _key(self, service_id: str) -> Key:
         return Key(self.prefix + b"services/" + service_id.encode())
 
-    def _deadline_s(self) -> float:
-        return float(self._channel.reactor.seconds() + _WRITE_TIMEOUT_S)
-
-    async def _write(self, request: TxnRequest, until_s: float | None = None) -> None:
-        """Send a transaction that may be repeated, so that an election does not fail the start of an application."""
-        reactor, until_s = self._channel.reactor, until_s or self._deadline_s()
-        last_error: KVError = RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {_WRITE_TIMEOUT_S:g} s")
-        while (left_s := until_s - reactor.seconds()) > 0:
-            try:
-                await self._channel.unary(TXN, request, min(left_s, self._channel.timeout_s))
-            except KVError as error:
-                if not is_outage(error):
-                    raise
-                last_error = error
-                await deferLater(reactor, _WRITE_PAUSE_S)
-            else:
-                return
-        raise last_error
-
     # --- waiting for the catalog -------------------------------------------------------------------------------------
 
     async def _until_shown(self, is_true: Callable[[], bool]) -> None:
@@ -346,6 +330,6 @@ class AgentRegistry(PersistentTask):
         status = self.status(instance)
         return status is not None and is_shown(status) and status.instance == instance
 
-    def _is_disabled(self, instance: Instance) -> bool:
-        status = self.status(instance)
+    def _is_disabled(self, service: LocalService) -> bool:
+        status = self.status(service.definition.instance)
         return status is not None and status.maintenance is not None

@@ -26,12 +26,15 @@ from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
 from twistedkv.agent.http.consul.records import agent
 from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.replies import reply
+from twistedkv.agent.messages import say
 from twistedkv.client.discovery.catalog import Catalog
 
 DEFAULT_DATACENTER: Final = "dc1"
 MAX_BODY_BYTES: Final = 512 << 10
 
 _JITTER: Final = 1 / 16  # as in Consul, so that clients that began together do not come back together
+_REPORT_INTERVAL_S: Final = 1.0  # Callers must not be able to fill the log.
+_LOGGED_LENGTH: Final = 300
 _SERVICE_LISTS: Final = {"catalog": ListKind.CATALOG, "health": ListKind.HEALTH}
 _STATES: Final = {
     "any": ListKind.ALL_CHECKS,
@@ -79,6 +82,7 @@ class ConsulAPI(Resource):
         self._agent = None if settings.registry is None else AgentRoutes(settings.registry, self._datacenter)
         self._answers = ListCache(catalog, self._datacenter)
         self._queries = BlockingQueries[ListKey](catalog, clock, lambda topic: self._answers.get(topic).index)
+        self._next_report_s = 0.0
         self._random = Random()
         self._node_name = default_node() if settings.registry is None else settings.registry.node
 
@@ -93,12 +97,21 @@ class ConsulAPI(Resource):
         try:
             body = await self._body(request)
         except ConsulRequestError as error:
+            if request.method == b"PUT" and self._agent is not None:
+                self._report(request, error)
             request.setResponseCode(error.status)
             request.setHeader(b"Content-Type", b"text/plain; charset=utf-8")
             return f"{error}\n".encode()
         request.setHeader(b"Content-Type", b"application/json")
         request.setHeader(b"X-Consul-Default-Acl-Policy", b"allow")
         return body
+
+    def _report(self, request: Request, error: ConsulRequestError) -> None:
+        """Log a rejected write, because Spring Cloud Consul 5 does not. The query is left out, as it may be a token."""
+        if self._clock.seconds() >= self._next_report_s:
+            self._next_report_s = self._clock.seconds() + _REPORT_INTERVAL_S
+            path = request.path.decode(errors="replace")
+            say(f"rejected PUT {path[:_LOGGED_LENGTH]}: {str(error)[:_LOGGED_LENGTH]}")
 
     async def _body(self, request: Request) -> bytes:
         _version, *path = (segment.decode(errors="replace") for segment in request.postpath or () if segment)
