@@ -2,75 +2,40 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
-from http.client import HTTPConnection
-from typing import Any, Final
+from typing import Final
 from urllib.parse import urlencode
 
 import consul
 
-from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.cluster import until
 from tests.support.servers.consul import program, start_consul, start_traefik
-from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
+from tests.support.servers.processes import TwistedkvProcess, free_ports
 from tests.support.servers.prometheus import PrometheusProcess
+from tests.support.servers.serving import HOST, ServeCase, leaves, request, without_consul_itself
 from tests.support.statuses import gone, registered
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.pb.rpc_pb2 import TxnRequest
 
-HOST: Final = "127.0.0.1"
 WELL: Final = CheckResult("http", True, "200 OK")
 SICK: Final = CheckResult("disk", False, "it is full")
 
 
-@dataclass
-class Response:
-    status: int
-    fields: dict[str, str]
-    body: bytes
-
-    @property
-    def json(self) -> Any:
-        return json.loads(self.body)
-
-
-def request(port: int, target: str, method: str = "GET", body: object = None) -> Response:
-    connection = HTTPConnection(HOST, port, timeout=HANG_S)
-    try:
-        connection.request(method, target, None if body is None else json.dumps(body))
-        response = connection.getresponse()
-        return Response(response.status, {k.lower(): v for k, v in response.getheaders()}, response.read())
-    finally:
-        connection.close()
-
-
-class ServeCase(CommandCase):
+class CatalogCase(ServeCase):
     def setUp(self) -> None:
         super().setUp()
         (self.server,) = self.start(TwistedkvProcess, plaintext=True)
         self.writer = self.client(self.server)
-        (self.port,) = free_ports(1)
         self.serve()
-
-    def serve(self) -> None:
-        command = [sys.executable, "-m", "twistedkv.cli", "service", "serve", f"--http={HOST}:{self.port}"]
-        self.serving = subprocess.Popen(command, env=self.environment(), stderr=subprocess.DEVNULL)
-        self.addCleanup(self.serving.wait)
-        self.addCleanup(self.serving.kill)
-        until("serve answers", lambda: request(self.port, "/v1/catalog/services").status == 200)
 
     def change(self, *transactions: TxnRequest) -> None:
         for each in transactions:
             self.assertEqual(self.writer.call(each).code, 0)
 
 
-class ClientTests(ServeCase):
+class ClientTests(CatalogCase):
     def setUp(self) -> None:
         super().setUp()
         self.a, self.b, self.c = (
@@ -131,9 +96,7 @@ class ClientTests(ServeCase):
 
     def test_py_consul(self) -> None:
         """Its blocking queries end with each change, also with one during a restart. Refusals are exceptions."""
-        client = consul.Consul(HOST, self.port, token="ignored", scheme="http")
-        client.http.session.trust_env = False  # no proxy
-        self.addCleanup(client.http.session.close)
+        client = self.py_consul(token="ignored")
 
         def passing(index: str | None = None) -> tuple[str, set[int]]:
             index, entries = client.health.service("web", index=index, wait="1m", passing=True)
@@ -157,8 +120,7 @@ class ClientTests(ServeCase):
                 following = pool.submit(follow, index, expected)
                 self.change(transaction)
                 index = following.result()
-        self.serving.kill()
-        self.serving.wait()
+        self.kill_agent()
         self.change(gone(self.b))
         self.serve()
         restarted_index, ports = passing(index)
@@ -196,26 +158,7 @@ _OF_THE_TRANSPORT: Final = ("date", "server", "content-length", "transfer-encodi
 _MISSING: Final = object()
 
 
-def leaves(value: Any, path: str) -> Iterator[tuple[str, object]]:
-    """All values in JSON, by their paths. Checks are named by their IDs, because their order means nothing."""
-    yield path, type(value) if isinstance(value, dict | list) else value
-    if isinstance(value, dict):
-        for name, each in value.items():
-            yield from leaves(each, f"{path}.{name}")
-    elif isinstance(value, list):
-        for number, each in enumerate(value):
-            name = each["CheckID"] if isinstance(each, dict) and "CheckID" in each else f"{number}[]"
-            yield from leaves(each, f"{path}.{name}")
-
-
-def without_consul_itself(value: Any) -> Any:
-    """Consul lists its servers as a service, and the tags of a service in any order."""
-    if isinstance(value, dict):
-        return {name: sorted(tags) for name, tags in value.items() if name != "consul"}
-    return value
-
-
-class ComparisonTests(ServeCase):
+class ComparisonTests(CatalogCase):
     def setUp(self) -> None:
         super().setUp()
         self.consul_port = start_consul(self, node=HOST)
