@@ -1,0 +1,450 @@
+"""Consul's clients register with ``tkv service serve --consul-register``, which answers like a real Consul."""
+
+from __future__ import annotations
+
+import json
+import re
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPSConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+import consul
+import dns.message
+import dns.query
+import grpc
+
+from tests.support.clients.programs import Binary, run
+from tests.support.servers import production
+from tests.support.servers.cluster import until
+from tests.support.servers.consul import program, start_consul
+from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess, free_ports
+from tests.support.servers.serving import HOST, ServeCase, leaves, request, without_consul_itself
+from twistedkv.agent.http.consul.registry import _CATALOG_TIMEOUT_S
+from twistedkv.pb.health_pb2 import HealthCheckResponse
+
+# Consul's node has the same name, because the agent's catalog names each node after its host.
+REGISTERING: Final = ("--consul-register", f"--node={HOST}", f"--advertise-address={HOST}")
+
+# The deliberate differences; each entry must be needed. A pattern matches a whole line of the form
+# "TARGET PATH: CONSUL'S VALUE | THE AGENT'S VALUE", in which "-" stands for a missing field. The line ends with
+# "(unchecked)" if it is about the check service:ID of an instance that has no checks in Consul.
+_CATALOG: Final = r"(health|catalog)/\S+ \S*"
+_DIFFERENCES: Final = {
+    rf"{_CATALOG}\.(Create|Modify)Index: \d+ \| \d+": "indexes are those of another store",
+    rf"{_CATALOG}\.ID: '[-\w]{{36}}' \| '[-\w]{{36}}'": "a node's ID is derived from its host",
+    rf"{_CATALOG}\.consul-network-segment: '' \| -": "nodes have no metadata",
+    rf"{_CATALOG}\.serfHealth\.Output: .*": "no agent runs on a node",
+    r".*\.ExposedPort: - \| 0": "later releases of Consul have it",
+    rf"{_CATALOG}\.Status: 'warning' \| 'critical'": "a warning is critical in the catalog",
+    rf"{_CATALOG}Address: '' \| '{HOST}'": "the catalog has the agent's address for an empty one",
+    rf"{_CATALOG}TaggedAddresses(\.[lw]an_ipv4\S*)?: - \| .*": "that address is also among the tagged ones",
+    r"health/service/\S+ \S*\.Service\.Meta: None \| <class 'dict'>": "no metadata is {}, as in Consul's other answers",
+    rf"{_CATALOG}\.Output: .*": "a changed output reaches the catalog late",
+    r"health/checks/\S+ \._node_maintenance\S*: - \| .*": "a node's maintenance is a check of each of its services",
+    r"PUT check/(pass|warn|fail|update)/unknown\S*: 500 \| 404": "an unknown check gets 404",
+    r"health/.*: - \| .* \(unchecked\)": "an instance without checks has a synthetic one in the catalog",
+    r"agent/service/\S+ \.ContentHash: '\w+' \| '\w+'": "the hash is that of another encoding",
+    r"agent/service.*\.Datacenter: - \| 'dc1'": "later releases of Consul have it",
+}
+
+_NAMES: Final = ("web", "go.micro.Server")
+_IDS: Final = (*_NAMES, "web-1", "b:2")
+_STATUSES: Final = ("passing", "passing", "warning", "critical")
+_READS: Final = (
+    *("agent/services", "agent/checks", "catalog/services"),
+    *(f"agent/service/{service_id}" for service_id in _IDS),
+    *(f"{api}/{name}" for api in ("health/service", "health/checks", "catalog/service") for name in _NAMES),
+    *(f"health/service/{name}?passing" for name in _NAMES),
+)
+_WEB: Final = {"Name": "web", "Port": 8000}
+_INVALID: Final = (
+    *(("service/register", body) for body in (b"", b"{", [], {}, {"ID": "web"}, {"Name": 1})),
+    *(
+        ("service/register", _WEB | fields)
+        for fields in (
+            {"Port": "80"},
+            {"Tags": "a"},
+            {"Address": "0.0.0.0"},
+            {"Meta": {"a": 1}},
+            {"Meta": {"a b": "c"}},
+            {"Weights": {"Passing": -1, "Warning": 1}},
+            {"Check": {"TTL": "soon"}},
+            {"Check": {"TTL": "1h", "Status": "well"}},
+            {"Checks": {"TTL": "1h"}},
+            {"Checks": [{"TTL": "1h"}, {"Name": "of no kind"}]},
+        )
+    ),
+    ("check/register", {"TTL": "1h", "ServiceID": "web"}),
+    ("check/register", {"Name": "of no kind", "ServiceID": "web"}),
+    ("check/update/service:web", {"Status": "well"}),
+    ("check/update/service:web", b"{"),
+    *((target, None) for target in ("service/maintenance/web", "service/maintenance/web?enable=x", "maintenance")),
+)
+
+
+class RandomRequests:
+    """Requests under /v1/agent/ that avoid three deliberate differences, after which the states would not be equal.
+
+    - Each ID has its own ports, because a new ID replaces the old one at its name and address.
+    - A service in maintenance keeps its name and address, because a change of them ends the maintenance.
+    - The name and the tags change only together with all checks, because Consul leaves the old ones in other checks.
+    """
+
+    def __init__(self, seed: int) -> None:
+        self._random = Random(seed)
+
+    def next(self, services: dict[str, Any], checks: list[str]) -> tuple[str, object]:
+        """Return a target and a body, which mostly refer to one of these registered services or checks."""
+        choice = self._random.choice
+        service_id = choice([*sorted(services) * 4, choice(_IDS)])
+        check_id = choice([*[each for each in checks if not each.startswith("_")] * 4, "unknown"])
+        switch = choice(("enable=true", "enable=true&reason=new+disk", "enable=false", "enable=0", "enable=false"))
+        note = choice(("", "?note=one", "?note=caf%C3%A9+%26+more"))
+        check = self._check() | {"Name": "added", "ServiceID": service_id} | self._some(ID=f"{service_id}-x")
+        update = {"Status": choice(_STATUSES)} | self._some(Output=choice(("two", "three\nlines\n")))
+        weighted: list[tuple[int, str, object]] = [
+            (6 if len(checks) > 2 else 20, *self._registration(services, checks)),
+            (1, f"service/deregister/{service_id}", None),
+            (2, f"service/maintenance/{service_id}?{switch}", None),
+            (1, f"maintenance?{switch}", None),
+            (1, "check/register", check),
+            (1, f"check/deregister/{check_id}", None),
+            (4, f"check/{choice(('pass', 'pass', 'warn', 'fail'))}/{check_id}{note}", None),
+            (2, f"check/update/{check_id}", update),
+        ]
+        ((_, target, body),) = self._random.choices(weighted, [each[0] for each in weighted])
+        if isinstance(body, dict):
+            spell = choice((str, str, str.lower, str.upper))
+            body = {spell(name): value for name, value in body.items()}
+        return target, body
+
+    def _some(self, **fields: object) -> dict[str, object]:
+        """Leave some of the fields out, and set some to null."""
+        kept = {name: value for name, value in fields.items() if self._random.random() < 0.6}
+        return {name: value if self._random.random() < 0.85 else None for name, value in kept.items()}
+
+    def _check(self, **fields: object) -> dict[str, object]:
+        choice = self._random.choice
+        return {choice(("TTL", "ttl")): "1h"} | self._some(Status=choice(_STATUSES), Notes="see the wiki", **fields)
+
+    def _registration(self, services: dict[str, Any], check_ids: list[str]) -> tuple[str, object]:
+        choice = self._random.choice
+        service_id, query = choice(_IDS), choice(("", "?replace-existing-checks=true"))
+        checks = [self._check(Name=f"check {n}", CheckID=f"{service_id}-{choice('ab')}{n}") for n in range(3)]
+        service: dict[str, object] = {"Name": choice(_NAMES), "ID": service_id}
+        if service_id in _NAMES:
+            service = {"Name": service_id} | self._some(ID=service_id)
+        service["Port"] = 8000 + 10 * _IDS.index(service_id) + choice((0, 1))
+        service |= self._some(
+            Address=choice((HOST, HOST, "")),
+            Tags=choice(([], ["v2"], ["v2", "Blue", "traefik.enable=true"])),
+            Meta=choice(({}, {"zone": "a"}, {"Zone": "", "secure": "false"})),
+            Weights={"Passing": choice((1, 5)), "Warning": choice((0, 1, 2))},
+            EnableTagOverride=False,
+            TaggedAddresses={"grpc": {"Address": f"grpc://{HOST}:9000", "Port": 9000}},
+        )
+        service |= self._some(Check=choice(({}, checks[0], checks[0])), Checks=checks[choice((1, 2, 3)) :])
+        before, is_disabled = services.get(service_id), f"_service_maintenance:{service_id}" in check_ids
+        if before and (is_disabled or not query):
+            service |= {"Name": before["Service"], "Tags": before["Tags"]}
+        if before and is_disabled:
+            service["Port"] = before["Port"]
+        return f"service/register{query}", service
+
+
+def read_all(port: int) -> dict[str, object]:
+    """All values that can be read, by target and path. Instances are named by their IDs, because any order is valid."""
+    facts: dict[str, object] = {}
+    for target in _READS:
+        response = request(port, f"/v1/{target}")
+        facts[f"{target} status"] = response.status
+        body = response.json if response.status == 200 else None
+        if target == "catalog/services":
+            body = without_consul_itself(body)
+        elif body and target.startswith(("health/service/", "catalog/service/")):
+            facts[f"{target} length"] = len(body)
+            body = {each.get("ServiceID") or each["Service"]["ID"]: each for each in body}
+        facts |= leaves(body, f"{target} ")
+    return facts
+
+
+class ComparisonTests(ServeCase):
+    def setUp(self) -> None:
+        super().setUp()
+        (self.server,) = self.start(TwistedkvProcess, plaintext=True)
+        self.serve(*REGISTERING)
+        self.consul_port = start_consul(self, node=HOST)
+        self.needed: set[str] = set()
+        self.history: list[str] = []
+
+    def differences(self, theirs: dict[str, object], ours: dict[str, object]) -> Iterator[str]:
+        checked = {value for path, value in theirs.items() if re.fullmatch(r"agent/checks \.[^_].*ServiceID", path)}
+        for path in sorted(theirs.keys() | ours.keys()):
+            their, our = (repr(facts[path]) if path in facts else "-" for facts in (theirs, ours))
+            if their != our:
+                line = f"{path}: {their} | {our}"
+                if any(f".service:{each}." in f"{path}." for each in set(_IDS) - checked):
+                    line += " (unchecked)"
+                excuses = {pattern for pattern in _DIFFERENCES if re.fullmatch(pattern, line)}
+                self.needed |= excuses
+                if not excuses:
+                    yield line
+
+    def send(self, target: str, body: object = None) -> None:
+        """Send a request to both, and compare its status and all that can be read afterwards."""
+        put = f"PUT {target}"
+        self.history.append(f"{put} {body!r}")
+        their = request(self.consul_port, f"/v1/agent/{target}", "PUT", body)
+        sent_s = time.monotonic()
+        our = request(self.port, f"/v1/agent/{target}", "PUT", body)
+        # On a busy machine, the agent stops waiting for its catalog. Otherwise its first answers count.
+        at_once = read_all(self.port) if time.monotonic() - sent_s < _CATALOG_TIMEOUT_S else None
+
+        def differences() -> list[str]:
+            theirs, ours = read_all(self.consul_port), at_once or read_all(self.port)
+            return list(self.differences(theirs | {put: their.status}, ours | {put: our.status}))
+
+        try:  # Consul is read again, because it also synchronizes its catalog in the background.
+            until("the answers are equal", lambda: not differences(), patience_s=10 if at_once else HANG_S)
+        except AssertionError:
+            self.fail("\n".join([*self.history, f"{their.body!r} | {our.body!r}", *differences()]))
+
+    def play(self, seed: int) -> None:
+        self.history = [f"seed {seed}"]
+        requests = RandomRequests(seed)
+        for _ in range(40):
+            services, checks = (request(self.consul_port, f"/v1/agent/{each}").json for each in ("services", "checks"))
+            self.send(*requests.next(services, sorted(checks)))
+        self.send("maintenance?enable=false")
+        for service_id in _IDS:
+            self.send(f"service/deregister/{service_id}")
+
+    def test_answers(self) -> None:
+        """After each random or invalid request, the answers are equal at once, apart from the listed differences."""
+        for seed in range(4):
+            self.play(seed)
+        self.history = []
+        self.send("service/register", _WEB | {"Tags": ["kept"], "Check": {"TTL": "1h", "Status": "passing"}})
+        for target, body in _INVALID:
+            self.send(target, body)
+        self.send("service/register", _WEB | {"Check": {"HTTP": f"http://{HOST}:{self.port}/"}})  # without an interval
+        self.assertEqual(self.needed, set(_DIFFERENCES))
+
+
+_DB_FILE: Final = """
+service {
+  name = "db"
+  id = "db-1"
+  port = 5432
+  check {
+    id = "db-alive"
+    name = "alive"
+    ttl = "1h"
+  }
+}
+"""
+
+
+class CommandLineTests(ServeCase):
+    """The program ``consul``."""
+
+    tls: TLSFiles | None = None
+
+    def setUp(self) -> None:
+        super().setUp()
+        (self.server,) = self.start(TwistedkvProcess)
+        self.variables = {"CONSUL_HTTP_ADDR": f"{HOST}:{self.port}", "HOME": str(self.home)}
+
+    def agent_answers(self) -> bool:
+        if self.tls is None:
+            return super().agent_answers()
+        connection = HTTPSConnection(HOST, self.port, timeout=HANG_S, context=self.tls.client_context())
+        self.addCleanup(connection.close)
+        connection.request("GET", "/v1/catalog/services")
+        return connection.getresponse().status == 200
+
+    def consul(self, line: str, status: int = 0, **variables: str) -> str:
+        ended = run(Binary(Path(program("consul"))), line.split(), self.variables | variables, self.home)
+        output = (ended.stdout + ended.stderr).decode()
+        self.assertEqual(ended.status, status, f"{line}: {output}")
+        return output
+
+    def watch(self, options: str) -> Any:
+        return json.loads(self.consul(f"watch {options}"))
+
+    def passing(self, name: str) -> list[str]:
+        return [each["Service"]["ID"] for each in self.watch(f"-type=service -service={name} -passingonly=true")]
+
+    def use_all_commands(self) -> None:
+        self.consul(f"services register -name=web -id=web-1 -address={HOST} -port=8080 -tag=v2 -meta=zone=a")
+        (entry,) = self.watch("-type=service -service=web -tag=v2")
+        self.assertEqual([entry["Service"][each] for each in ("ID", "Port", "Meta")], ["web-1", 8080, {"zone": "a"}])
+        self.assertRegex(self.tkv("service", "list"), f"web +{HOST}:8080 .*passing")
+
+        self.path("db.hcl").write_text(_DB_FILE)
+        self.consul("services register db.hcl")
+        (check,) = self.watch("-type=checks -service=db")
+        self.assertEqual([check[each] for each in ("Name", "ServiceID", "Status")], ["alive", "db-1", "critical"])
+        self.assertEqual(self.watch("-type=checks -state=critical"), [check])
+
+        for selection in ("-service=web-1", ""):  # the service, then the node
+            self.consul(f"maint -enable -reason=new-disk {selection}")
+            self.assertIn("new-disk", self.consul("maint"))
+            self.assertEqual(self.passing("web"), [])
+            self.consul(f"maint -disable {selection}")
+            self.assertEqual((self.consul("maint"), self.passing("web")), ("", ["web-1"]))
+        self.assertIn("404", self.consul("maint -enable -service=unknown", status=1))
+
+        self.consul("services deregister -id=web-1")
+        self.consul("services deregister db.hcl")
+        self.assertEqual(self.watch("-type=service -service=web") + self.watch("-type=checks -service=db"), [])
+
+    def test_commands(self) -> None:
+        """It registers, watches, disables and deregisters services."""
+        self.serve(*REGISTERING)
+        self.use_all_commands()
+
+    def test_token_and_tls(self) -> None:
+        """The same works over TLS with the token, and nothing is registered without the token."""
+        self.tls = TLSFiles.make(self.directory / "agent-tls")
+        self.path("token").write_text("a-long-shared-secret\n")
+        files = {"consul-token": self.path("token"), "http-cert": self.tls.server_cert, "http-key": self.tls.server_key}
+        self.serve(*REGISTERING, *(f"--{name}-file={path}" for name, path in files.items()))
+        self.variables |= {"CONSUL_HTTP_SSL": "true", "CONSUL_CACERT": str(self.tls.ca)}
+        for token in ("", "wrong"):
+            self.assertIn("403", self.consul("services register -name=web -port=1", status=1, CONSUL_HTTP_TOKEN=token))
+        self.assertEqual(self.watch("-type=service -service=web"), [])
+        self.variables["CONSUL_HTTP_TOKEN"] = "a-long-shared-secret"
+        self.use_all_commands()
+
+
+class PyConsulTests(ServeCase):
+    def setUp(self) -> None:
+        super().setUp()
+        (self.dns_port,) = free_ports(1)
+        self.agent = self.py_consul().agent
+        self.is_healthy = True  # what the HTTP and gRPC servers answer
+        self.path("template").write_text('{% for each in service("web") %}{{ each.port }} {% endfor %}')
+
+    def serve(self, *options: str) -> None:
+        super().serve(*REGISTERING, f"--dns={HOST}:{self.dns_port}", *options)
+
+    def http_server(self) -> int:
+        case = self
+
+        class Health(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                self.send_response_only(200 if case.is_healthy and self.headers["X-Probe"] == "yes" else 503)
+                self.end_headers()
+
+        server = self.enterContext(ThreadingHTTPServer((HOST, 0), Health))
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        self.addCleanup(server.shutdown)
+        return server.server_port
+
+    def grpc_server(self) -> int:
+        def check(message: bytes, context: Any) -> bytes:
+            return HealthCheckResponse(status="SERVING" if self.is_healthy else "NOT_SERVING").SerializeToString()
+
+        methods = {"Check": grpc.unary_unary_rpc_method_handler(check)}
+        handler = grpc.method_handlers_generic_handler("grpc.health.v1.Health", methods)
+        server = grpc.server(ThreadPoolExecutor(1), [handler])
+        port: int = server.add_insecure_port(f"{HOST}:0")
+        server.start()
+        self.addCleanup(lambda: server.stop(None).wait(HANG_S))
+        return port
+
+    def ports_in_dns(self) -> set[int]:
+        query = dns.message.make_query("web.service.internal", "SRV")
+        answer = dns.query.tcp(query, HOST, HANG_S, self.dns_port).answer
+        return {record.port for records in answer for record in records}
+
+    def expect(self, *ports: int) -> None:
+        """Wait until DNS has these instances of web. Then ``service list`` and ``render`` must have them, too."""
+        until(f"DNS has {ports}", lambda: self.ports_in_dns() == set(ports))
+        listed = re.findall(rf"{HOST}:(\d+) .*passing", self.tkv("service", "list"))
+        for found in (listed, self.tkv("render", "template", "-").split()):
+            self.assertEqual(sorted(map(int, found)), sorted(ports))
+
+    def test_checks(self) -> None:
+        """Instances follow their checks of each kind, also after ``kill -9`` of the agent."""
+        (self.server,) = self.start(TwistedkvProcess)
+        self.serve()
+        http, health, (tcp, ttl) = self.http_server(), self.grpc_server(), free_ports(2)
+        listener = self.enterContext(socket.create_server((HOST, tcp), backlog=4096))
+        checks = {
+            http: consul.Check.http(f"http://{HOST}:{http}/up", "200ms", "1m", header={"X-Probe": ["yes"]}),
+            health: {"GRPC": f"{HOST}:{health}", "Interval": "200ms", "Timeout": "1m"},
+            tcp: consul.Check.tcp(HOST, tcp, "200ms", "1m"),
+            ttl: consul.Check.ttl("1h"),
+        }
+        for port, check in checks.items():
+            self.assertTrue(self.agent.service.register("web", f"web-{port}", port=port, check=check))
+        self.expect(http, health, tcp)
+        self.assertTrue(self.agent.check.ttl_pass(f"service:web-{ttl}"))
+        self.expect(*checks)
+
+        registered = self.agent.services()
+        self.kill_agent()
+        self.is_healthy = False
+        self.serve()
+        self.assertEqual(self.agent.services(), registered)
+        self.expect(tcp, ttl)
+
+        listener.close()
+        self.assertTrue(self.agent.check.ttl_fail(f"service:web-{ttl}"))
+        self.expect()
+        self.is_healthy = True
+        self.expect(http, health)
+
+        self.assertTrue(self.agent.service.deregister(f"web-{http}"))
+        self.kill_agent()
+        for lease in self.tkv("lease", "list").splitlines()[1:]:  # as after a long time without the agent
+            self.tkv("lease", "revoke", lease)
+        self.assertEqual(self.tkv("render", "template", "-").split(), [])
+        self.serve()
+        self.expect(health)
+        self.assertEqual(self.agent.services().keys(), registered.keys() - {f"web-{http}"})
+
+    def test_expired_ttl(self) -> None:
+        """An instance leaves when its heartbeats stop."""
+        (self.server,) = self.start(TwistedkvProcess)
+        self.serve()
+        self.agent.service.register("web", port=80, check=consul.Check.ttl("1s"))
+        until("it passes", lambda: self.agent.check.ttl_pass("service:web") and self.ports_in_dns() == {80})
+        self.expect()
+        self.assertEqual(self.agent.checks()["service:web"]["Status"], "critical")
+
+    def test_permissions(self) -> None:
+        """Three grants suffice. A service that the agent's user may not write gets 403, and leaves nothing behind."""
+        self.leave_out(production.AUTHENTICATION)
+        (self.server,) = self.start(TwistedkvProcess, options=["--bcrypt-cost=4"], plaintext=True)
+        for line in (
+            *("user add root:r", "user grant-role root root"),
+            *("role add agent", "user add agent:a", "user grant-role agent agent"),
+            *(f"role grant-permission agent readwrite {each}/ --prefix" for each in ("services", "service-status")),
+            f"role grant-permission agent readwrite consul/agents/{HOST}/ --prefix",
+            "auth enable",
+        ):
+            self.tkv(*line.split())
+        self.serve("--user=agent:a")
+        self.assertTrue(self.agent.service.register("web", port=80, check=consul.Check.ttl("1h")))
+        self.assertTrue(self.agent.check.ttl_pass("service:web"))
+        for is_disabled in (True, False):
+            self.assertTrue(self.agent.service.maintenance("web", is_disabled))
+            self.assertEqual(self.ports_in_dns(), set() if is_disabled else {80})
+
+        for prefix in ("services/", "service-status/"):
+            self.tkv("--user=root:r", "role", "grant-permission", "agent", "readwrite", f"{prefix}web/", "--prefix")
+            self.tkv("--user=root:r", "role", "grant-permission", "agent", "read", prefix, "--prefix")
+        self.assertRaises(consul.ACLPermissionDenied, self.agent.service.register, "billing", port=81)
+        self.assertEqual((list(self.agent.services()), self.ports_in_dns()), (["web"], {80}))
+        self.assertTrue(self.agent.service.deregister("web"))
+        self.assertEqual(self.tkv("--user=root:r", "get", "", "--prefix", "--keys-only").split(), [])
