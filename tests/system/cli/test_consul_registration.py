@@ -34,7 +34,8 @@ REGISTERING: Final = ("--consul-register", f"--node={HOST}", f"--advertise-addre
 
 # The deliberate differences; each entry must be needed. A pattern matches a whole line of the form
 # "TARGET PATH: CONSUL'S VALUE | THE AGENT'S VALUE", in which "-" stands for a missing field. The line ends with
-# "(unchecked)" if it is about the check service:ID of an instance that has no checks in Consul.
+# "(unchecked)" if it is about the check service:ID of an instance that has no checks in Consul, and with
+# "(same status)" if it is about the output of a check whose status the last request has not changed.
 _CATALOG: Final = r"(health|catalog)/\S+ \S*"
 _DIFFERENCES: Final = {
     rf"{_CATALOG}\.(Create|Modify)Index: \d+ \| \d+": "indexes are those of another store",
@@ -46,9 +47,11 @@ _DIFFERENCES: Final = {
     rf"{_CATALOG}Address: '' \| '{HOST}'": "the catalog has the agent's address for an empty one",
     rf"{_CATALOG}TaggedAddresses(\.[lw]an_ipv4\S*)?: - \| .*": "that address is also among the tagged ones",
     r"health/service/\S+ \S*\.Service\.Meta: None \| <class 'dict'>": "no metadata is {}, as in Consul's other answers",
-    rf"{_CATALOG}\.Output: .*": "a changed output reaches the catalog late",
+    rf"{_CATALOG}\.Output: .* \(same status\)": "a changed output reaches the catalog late, or with the next status",
     r"health/checks/\S+ \._node_maintenance\S*: - \| .*": "a node's maintenance is a check of each of its services",
-    r"PUT check/(pass|warn|fail|update)/unknown\S*: 500 \| 404": "an unknown check gets 404",
+    r"health/service/\S+ \S*\._node_maintenance\.Service\S+: (''|-) \| .*": "that check names its service",
+    r".*_maintenance\S*\.Notes: 'Maintenance mode .* \| 'Maintenance mode .*": "the default reason is shorter",
+    r"PUT check/(\w+/unknown\S*|register): 500 \| 404": "an unknown check or service gets 404",
     r"health/.*: - \| .* \(unchecked\)": "an instance without checks has a synthetic one in the catalog",
     r"agent/service/\S+ \.ContentHash: '\w+' \| '\w+'": "the hash is that of another encoding",
     r"agent/service.*\.Datacenter: - \| 'dc1'": "later releases of Consul have it",
@@ -183,6 +186,7 @@ class ComparisonTests(ServeCase):
         self.consul_port = start_consul(self, node=HOST)
         self.needed: set[str] = set()
         self.history: list[str] = []
+        self.before: dict[str, object] = {}  # what the agent has answered before the last request
 
     def differences(self, theirs: dict[str, object], ours: dict[str, object]) -> Iterator[str]:
         checked = {value for path, value in theirs.items() if re.fullmatch(r"agent/checks \.[^_].*ServiceID", path)}
@@ -190,8 +194,11 @@ class ComparisonTests(ServeCase):
             their, our = (repr(facts[path]) if path in facts else "-" for facts in (theirs, ours))
             if their != our:
                 line = f"{path}: {their} | {our}"
+                status = path.removesuffix("Output") + "Status"
                 if any(f".service:{each}." in f"{path}." for each in set(_IDS) - checked):
                     line += " (unchecked)"
+                elif status in ours and self.before.get(status, ours[status]) == ours[status]:
+                    line += " (same status)"
                 excuses = {pattern for pattern in _DIFFERENCES if re.fullmatch(pattern, line)}
                 self.needed |= excuses
                 if not excuses:
@@ -215,6 +222,7 @@ class ComparisonTests(ServeCase):
             until("the answers are equal", lambda: not differences(), patience_s=10 if at_once else HANG_S)
         except AssertionError:
             self.fail("\n".join([*self.history, f"{their.body!r} | {our.body!r}", *differences()]))
+        self.before = at_once or read_all(self.port)
 
     def play(self, seed: int) -> None:
         self.history = [f"seed {seed}"]
