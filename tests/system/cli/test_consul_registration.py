@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 import socket
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -28,6 +30,7 @@ from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess, 
 from tests.support.servers.serving import HOST, ServeCase, leaves, request, without_consul_itself
 from twistedkv.agent.http.consul.registry import _CATALOG_TIMEOUT_S
 from twistedkv.pb.health_pb2 import HealthCheckResponse
+from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest
 
 # Consul's node has the same name, because the agent's catalog names each node after its host.
 REGISTERING: Final = ("--consul-register", f"--node={HOST}", f"--advertise-address={HOST}")
@@ -374,6 +377,9 @@ class PyConsulTests(ServeCase):
         answer = dns.query.tcp(query, HOST, HANG_S, self.dns_port).answer
         return {record.port for records in answer for record in records}
 
+    def leases(self) -> list[int]:
+        return [int(each, 16) for each in self.tkv("lease", "list").splitlines()[1:]]
+
     def expect(self, *ports: int) -> None:
         """Wait until DNS has these instances of web. Then ``service list`` and ``render`` must have them, too."""
         until(f"DNS has {ports}", lambda: self.ports_in_dns() == set(ports))
@@ -400,6 +406,11 @@ class PyConsulTests(ServeCase):
         self.expect(*checks)
 
         registered = self.agent.services()
+        (lease,) = self.leases()  # It is kept alive, so that the restart counts as a quick one on any machine.
+        command = [sys.executable, "-m", "twistedkv.cli", "lease", "keep-alive", f"{lease:x}"]
+        keeping = self.enterContext(subprocess.Popen(command, env=self.environment(), stdout=subprocess.PIPE))
+        self.addCleanup(keeping.kill)
+        self.assertTrue(keeping.stdout and keeping.stdout.readline())
         self.kill_agent()
         self.is_healthy = False
         self.serve()
@@ -414,8 +425,9 @@ class PyConsulTests(ServeCase):
 
         self.assertTrue(self.agent.service.deregister(f"web-{http}"))
         self.kill_agent()
-        for lease in self.tkv("lease", "list").splitlines()[1:]:  # as after a long time without the agent
-            self.tkv("lease", "revoke", lease)
+        keeping.kill()
+        for lease in self.leases():  # as after a long time without the agent
+            self.client(self.server).call(LeaseRevokeRequest(ID=lease))
         self.assertEqual(self.tkv("render", "template", "-").split(), [])
         self.serve()
         self.expect(health)
