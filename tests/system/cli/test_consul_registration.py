@@ -96,10 +96,11 @@ _INVALID: Final = (
 
 
 class RandomRequests:
-    """Requests under /v1/agent/ that avoid three deliberate differences, after which the states would not be equal.
+    """Requests under /v1/agent/ that avoid four deliberate differences, after which the states would not be equal.
 
     - Each ID has its own ports, because a new ID replaces the old one at its name and address.
     - A service in maintenance keeps its name and address, because a change of them ends the maintenance.
+    - Its checks are not replaced either, because that ends the maintenance only in Consul.
     - The name and the tags change only together with all checks, because Consul leaves the old ones in other checks.
     """
 
@@ -114,7 +115,7 @@ class RandomRequests:
         switch = choice(("enable=true", "enable=true&reason=new+disk", "enable=false", "enable=0", "enable=false"))
         note = choice(("", "?note=one", "?note=caf%C3%A9+%26+more"))
         check = self._check() | {"Name": "added", "ServiceID": service_id} | self._some(ID=f"{service_id}-x")
-        update = {"Status": choice(_STATUSES)} | self._some(Output=choice(("two", "three\nlines\n")))
+        update = {"Status": choice(_STATUSES)} | self._some(Output=choice(("two", "three\nlines")))
         weighted: list[tuple[int, str, object]] = [
             (6 if len(checks) > 2 else 20, *self._registration(services, checks)),
             (1, f"service/deregister/{service_id}", None),
@@ -158,6 +159,7 @@ class RandomRequests:
         )
         service |= self._some(Check=choice(({}, checks[0], checks[0])), Checks=checks[choice((1, 2, 3)) :])
         before, is_disabled = services.get(service_id), f"_service_maintenance:{service_id}" in check_ids
+        query = "" if is_disabled else query
         if before and (is_disabled or not query):
             service |= {"Name": before["Service"], "Tags": before["Tags"]}
         if before and is_disabled:

@@ -248,7 +248,24 @@ class RestartTests(RegistrationCase):
 
     def test_no_service_is_unknown_before_the_definitions_are_read(self):
         self.serve(self.catalog, registry=AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9"))
-        self.assertEqual((self.status_of("check/pass/a"), self.get("agent/services").status), (503, 503))
+        self.assertEqual(self.status_of("check/pass/a"), 503)
+
+    def test_request_waits_for_an_agent_that_is_starting(self):
+        self.stop()
+        self.registry = AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9")
+        self.serve(self.catalog, registry=self.registry)
+        waiting = self.begin_put("service/register", WEB)
+        self.run_now(self.registry.__aenter__())
+        self.cluster.advance(1)
+        self.assertEqual((self.received(waiting).status, self.ids()), (200, ["a"]))
+
+    def test_keys_of_the_earlier_process_are_corrected_at_once(self):
+        self.register(Check=TTL)
+        self.stop()
+        self.start()
+        self.tell("service/deregister/a")
+        self.cluster.advance(0.5)
+        self.assertEqual(self.keys(""), {})
 
 
 class OutageTests(RegistrationCase):

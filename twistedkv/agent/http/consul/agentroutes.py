@@ -48,10 +48,8 @@ class AgentRoutes:
 
     async def answer(self, method: bytes, path: Sequence[str], query: ConsulQuery, body: bytes) -> bytes:
         """Carry out a request, and return the body of the response. Raises ConsulRequestError."""
-        if not self._registry.has_begun:  # A 404 would make the client take its service for deregistered.
-            reason = "the registered services have not been read yet"
-            raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.SERVICE_UNAVAILABLE)
         try:
+            await self._registry.until_loaded()
             if method in (b"GET", b"HEAD"):
                 return orjson.dumps(self._read(path, query))
             if method != b"PUT":
@@ -73,7 +71,7 @@ class AgentRoutes:
                 checks = [check for service in registry.services.values() for check in self._checks(service)]
                 if registry.node_maintenance is not None:
                     checks.append(node_maintenance_check(registry.node, registry.node_maintenance))
-                return {check["CheckID"]: check for check in checks}
+                return {check["CheckID"]: check | {"CreateIndex": 0, "ModifyIndex": 0} for check in checks}
             case ["service", first, *others] if first not in ("register", "deregister", "maintenance"):
                 if query.text("hash"):
                     raise ValueError("twistedkv cannot wait for a change of hash; watch health/service/NAME instead")
@@ -144,7 +142,7 @@ class AgentRoutes:
         status = self._registry.status(definition.instance)
         if status is not None and status.maintenance is not None:
             checks.append(record.maintenance_check(status.maintenance.reason))
-        return [check | {"CreateIndex": 0, "ModifyIndex": 0} for check in checks]
+        return checks
 
 
 def _id(parts: Sequence[str]) -> str:

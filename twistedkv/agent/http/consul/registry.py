@@ -37,14 +37,17 @@ from twistedkv.client.discovery.statuses import Maintenance, State, Status, main
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.txn import Key
 from twistedkv.client.transport.channel import Channel
+from twistedkv.errors import PermissionDeniedError
 from twistedkv.keyspace.printable import printable
-from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
+from twistedkv.pb.methods import RANGE
+from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.deferreds import shielded
 
 AGENTS: Final = b"consul/agents/"
 MAX_SERVICES: Final = 1000
 LEASE_TTL_S: Final = 10
 
+_LOAD_TIMEOUT_S: Final = 5.0
 _CATALOG_TIMEOUT_S: Final = 1.0
 _UPKEEP_INTERVAL_S: Final = 1.0
 
@@ -64,6 +67,12 @@ class LocalService:
 
 class _LastingRegistrations(RegistrationSet):
     """Leaves its keys to expire, because the applications keep running while the agent restarts."""
+
+    async def inherit_lease_of(self, instance: Instance) -> None:
+        """Take over the keys that an earlier process has left, which all have the lease of this instance's report."""
+        with suppress(PermissionDeniedError):
+            for pair in (await self._channel.unary(RANGE, RangeRequest(key=report_key(instance)))).kvs:
+                self._writer.inherit(pair.lease)
 
     async def _clean_up(self) -> None:
         self._halt()
@@ -94,6 +103,15 @@ class AgentRegistry(PersistentTask):
         self._registrations = _LastingRegistrations(channel, "register the services", (), LEASE_TTL_S, drain_s=0)
         self._writes = PendingWrites(channel, catalog)
         self._lock = DeferredLock()
+
+    async def until_loaded(self) -> None:
+        """Wait for the stored definitions, because applications may start with the agent. Raises ConsulRequestError."""
+        try:
+            loading = Deferred.fromCoroutine(self._until(lambda: self.has_begun))
+            await loading.addTimeout(_LOAD_TIMEOUT_S, self._channel.reactor)
+        except defer.TimeoutError:
+            reason = "the registered services have not been read yet"
+            raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.SERVICE_UNAVAILABLE) from None
 
     def service(self, service_id: str) -> LocalService:
         """The service with an ID. Raises ConsulRequestError."""
@@ -211,6 +229,9 @@ class AgentRegistry(PersistentTask):
                 say(f"skipping {printable(key)}: {error}")
             else:
                 self.services[definition.id] = self._local(definition, tuple(self._resumed_checks(definition)))
+        instances = (service.definition.instance for service in self.services.values())
+        if remaining := next(filter(self._is_listed, instances), None):
+            await self._registrations.inherit_lease_of(remaining)
         self._publish()
 
     def _resumed_checks(self, definition: ServiceDefinition) -> Iterator[AgentCheck]:

@@ -72,6 +72,10 @@ class RegistrationWriter:
         is_given_up = lease_id != self.lease.id and lease_id in self._own_leases
         return state.is_wanted and lease_id is not None and self.lease.is_alive and not is_given_up
 
+    def inherit(self, lease_id: int) -> None:
+        """Treat the keys of an earlier process's lease as our own, so that they are corrected before it expires."""
+        self._own_leases.add(lease_id)
+
     def specs_by_service(self) -> dict[str, list[RegistrationSpec]]:
         """The specs of all registrations, by service."""
         return by_service(state.spec for state in self.states.values())
