@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import re
 from codecs import BOM_UTF8
-from collections.abc import Mapping
 from contextlib import AsyncExitStack, ExitStack, suppress
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 from twisted.internet.defer import Deferred
@@ -43,6 +42,15 @@ _REQUIREMENTS: Final = (
     ("--node", "--consul-register"),
     ("--advertise-address", "--consul-register"),
 )
+
+
+class _HTTPOptions(NamedTuple):
+    http_cert_file: str | None
+    http_key_file: str | None
+    consul_register: bool
+    consul_token_file: str | None
+    node: str | None
+    advertise_address: str | None
 
 
 def _listen_address(_: click.Context, __: click.Parameter, text: str | None) -> tuple[str, int] | None:
@@ -148,19 +156,20 @@ async def serve(
         raise CommandError("specify --dns, --http or both, such as --dns=127.0.0.1:8600", ExitStatus.BAD_ARGUMENTS)
     if len(domain) > 150 or not re.fullmatch(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*", domain):
         raise CommandError(f"{domain!r} cannot be a domain in DNS", ExitStatus.BAD_ARGUMENTS)
-    _check_http_options(http, options)
+    chosen = _HTTPOptions(**options)
+    _check_http_options(http, chosen)
     reactor, catalog, limits = channel.reactor, Catalog(channel), reserve_descriptors()
     registry = None
-    if options["consul_register"]:
-        own_address = options["advertise_address"] or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
-        registry = AgentRegistry(channel, catalog, options["node"] or default_node(), own_address)
+    if chosen.consul_register:
+        own_address = chosen.advertise_address or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
+        registry = AgentRegistry(channel, catalog, chosen.node or default_node(), own_address)
     servers: list[ListeningService] = []
     if dns:
         servers.append(DNSService(reactor, dns, limits.dns, catalog, domain))
     if http:
-        consul = ConsulSettings(datacenter, registry, _token(options["consul_token_file"]))
-        cert_file = options["http_cert_file"]
-        tls = None if cert_file is None else TLSConfig(cert_file, options["http_key_file"])
+        consul = ConsulSettings(datacenter, registry, _token(chosen.consul_token_file))
+        cert_file, key_file = chosen.http_cert_file, chosen.http_key_file
+        tls = None if cert_file is None or key_file is None else TLSConfig(cert_file, key_file)
         with as_command_error(CertificateError, status=ExitStatus.BAD_ARGUMENTS):
             servers.append(HTTPService(reactor, http, limits.http, catalog, consul, tls))
     log_to_terminal()
@@ -185,8 +194,8 @@ async def serve(
         await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
 
 
-def _check_http_options(http: tuple[str, int] | None, options: Mapping[str, Any]) -> None:
-    given = {f"--{name.replace('_', '-')}" for name, value in options.items() if value not in (None, False)}
+def _check_http_options(http: tuple[str, int] | None, chosen: _HTTPOptions) -> None:
+    given = {f"--{name.replace('_', '-')}" for name, value in chosen._asdict().items() if value not in (None, False)}
     for option, needed in _REQUIREMENTS:
         if option in given and needed not in given | ({"--http"} if http else set()):
             raise CommandError(f"{option} requires {needed}", ExitStatus.BAD_ARGUMENTS)

@@ -191,6 +191,23 @@ class HealthTests(RegistrationCase):
         self.cluster.advance(20)
         self.assertEqual(self.ids(""), ["warning", "flapping", "kept"])
 
+    def test_same_registration_restarts_the_ttl_and_the_time_until_deregistration(self):
+        for _ in range(4):
+            self.register(Check=PASSING)
+            self.register(ID="b", Port=81, Check=TTL | {"DeregisterCriticalServiceAfter": "1m"})
+            self.cluster.advance(25)
+            self.assertEqual((self.ids(), self.ids("")), (["a"], ["a", "b"]))
+
+    def test_second_agent_with_the_same_node_keeps_the_definition_of_a_live_service(self):
+        self.register(Check=PASSING | {"DeregisterCriticalServiceAfter": "1m"})
+        second = AgentRegistry(self.channel(), self.catalog, "n1", "10.0.0.9")
+        self.run_now(second.__aenter__())
+        for _ in range(5):
+            self.cluster.advance(25)
+            self.tell("check/pass/service:a")
+        self.run_now(second.__aexit__())
+        self.assertEqual((self.ids(), list(self.keys(STORED))), (["a"], [f"{STORED}a"]))
+
     def test_service_maintenance_is_that_of_tkv(self):
         self.register()
         self.tell("service/maintenance/a?enable=true&reason=disk")

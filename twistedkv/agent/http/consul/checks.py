@@ -48,6 +48,11 @@ class AgentCheck:
         self._restart_ttl()
         self._set(status, output)
 
+    def renew(self) -> None:
+        """Restart the TTL and the time until deregistration, because the check was registered again."""
+        self._restart_ttl()
+        self.critical_since_s = self._reactor.seconds()
+
     async def follow(self, changed: Callable[[], None]) -> None:
         """Keep ``result`` current until this is cancelled."""
         self._changed = changed

@@ -10,7 +10,7 @@ definition is also stored in a key without a lease, and read at the next start:
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -63,6 +63,10 @@ class LocalService:
     definition: ServiceDefinition
     checks: tuple[AgentCheck, ...]
     spec: RegistrationSpec
+
+    def check(self, check_id: str) -> AgentCheck:
+        """The check with an ID, which must exist."""
+        return next(check for check in self.checks if check.definition.id == check_id)
 
 
 class _LastingRegistrations(RegistrationSet):
@@ -134,6 +138,7 @@ class AgentRegistry(PersistentTask):
             kept = before.definition.checks if before and not replaces_checks else ()
             return self._making_room_for(definition.with_checks([*kept, *definition.checks]))
 
+        self._renew(definition.checks)
         await self._change(changes)
 
     async def deregister(self, service_id: str) -> None:
@@ -147,6 +152,7 @@ class AgentRegistry(PersistentTask):
             definition = self.service(service_id).definition
             return self._making_room_for(definition.with_checks([*definition.checks, check]))
 
+        self._renew([check])
         await self._change(changes)
 
     async def deregister_check(self, check_id: str) -> None:
@@ -158,7 +164,7 @@ class AgentRegistry(PersistentTask):
         service = self._owners.get(check_id)
         if service is None:
             raise ConsulRequestError(f"Unknown check ID {check_id!r}", HTTPStatus.NOT_FOUND)
-        check = next(check for check in service.checks if check.definition.id == check_id)
+        check = service.check(check_id)
         if not check.definition.ttl_s:
             raise ValueError(f"the check {check_id!r} has no TTL")
         check.heartbeat(status, output)
@@ -206,9 +212,16 @@ class AgentRegistry(PersistentTask):
             await deferLater(self._channel.reactor, _UPKEEP_INTERVAL_S)
             await self._writes.flush()
             for service_id in list(self.services):
-                if service_id in self.services and any(each.is_abandoned for each in self.services[service_id].checks):
+                if service_id in self.services and self._is_abandoned(self.services[service_id]):
                     say(f"the service {service_id} has been critical for longer than DeregisterCriticalServiceAfter")
                     await self.deregister(service_id)
+
+    def _is_abandoned(self, service: LocalService) -> bool:
+        """A service that the catalog shows as passing is not: a second agent may have the same node name."""
+        if not any(check.is_abandoned for check in service.checks):
+            return False
+        status = self.status(service.definition.instance)
+        return status is None or status.state is not State.PASSING
 
     async def _clean_up(self) -> None:
         await self._registrations.__aexit__()
@@ -256,6 +269,11 @@ class AgentRegistry(PersistentTask):
             raise ConsulRequestError(f"An agent can have up to {MAX_SERVICES} services: {advice}")
         return changes | dict.fromkeys(replaced) | {definition.id: definition}
 
+    def _renew(self, checks: Sequence[CheckDefinition]) -> None:
+        for check in checks:
+            if check.id in self._owners:
+                self._owners[check.id].check(check.id).renew()
+
     def _without_checks(self, check_ids: set[str]) -> Iterator[tuple[str, ServiceDefinition]]:
         for check_id in check_ids & self._owners.keys():
             definition = self._owners[check_id].definition
@@ -294,8 +312,11 @@ class AgentRegistry(PersistentTask):
         self.services = {name: each for name, each in before.items() if name not in changes}
         self.services.update((service.definition.id, service) for service in added)
         self._publish()
-        for service_id in sorted(before.keys() ^ self.services.keys()):
-            say(f"{'deregistered' if service_id in before else 'registered'} the service {service_id}")
+        for service_id in self.services.keys() - before.keys():
+            say(f"registered the service {service_id}")
+        for service_id in before.keys() - self.services.keys():
+            reason = ", because a new one has its name and address" if added else ""
+            say(f"deregistered the service {service_id}{reason}")
         return added, removed
 
     def _continued_checks(

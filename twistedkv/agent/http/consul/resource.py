@@ -48,8 +48,8 @@ _AGENT, _LEADER, _PEERS = ["agent", "self"], ["status", "leader"], ["status", "p
 _ONLY_THESE: Final = (
     "This is twistedkv. Of Consul's API it answers only GET of /v1/agent/self, /v1/status/leader, /v1/status/peers, "
     "/v1/catalog/services, /v1/catalog/service/NAME, /v1/health/service/NAME, /v1/health/checks/NAME and "
-    "/v1/health/state/STATE, and with --consul-register, the services and checks below /v1/agent/. "
-    "Use tkv for keys and locks."
+    "/v1/health/state/STATE, and with --consul-register, the routes for registration. "
+    "`tkv help consul` lists them. Use tkv for keys and locks."
 )
 _REGISTRATION_IS_OFF: Final = "This is twistedkv. To register services, start tkv service serve with --consul-register."
 
