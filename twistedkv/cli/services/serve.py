@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from codecs import BOM_UTF8
 from contextlib import AsyncExitStack, ExitStack, suppress
@@ -13,7 +14,8 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
-from twistedkv.agent.http.consul.registry import AgentRegistry
+from twistedkv.agent.http.consul.exposedkeys import ExposedKeys, ExposedMirror
+from twistedkv.agent.http.consul.registry import AGENTS, AgentRegistry
 from twistedkv.agent.http.consul.resource import DEFAULT_DATACENTER, ConsulSettings, default_node
 from twistedkv.agent.http.service import HTTPService
 from twistedkv.agent.listening import ListeningService, reserve_descriptors
@@ -33,12 +35,14 @@ from twistedkv.config.addresses import own_addresses
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig
 
+# Each option requires one of those that follow it.
 _REQUIREMENTS: Final = (
     ("--http-cert-file", "--http"),
     ("--http-cert-file", "--http-key-file"),
     ("--http-key-file", "--http-cert-file"),
     ("--consul-register", "--http"),
-    ("--consul-token-file", "--consul-register"),
+    ("--consul-kv", "--http"),
+    ("--consul-token-file", "--consul-register", "--consul-kv"),
     ("--node", "--consul-register"),
     ("--advertise-address", "--consul-register"),
 )
@@ -48,6 +52,7 @@ class _HTTPOptions(NamedTuple):
     http_cert_file: str | None
     http_key_file: str | None
     consul_register: bool
+    consul_kv: tuple[bytes, ...]
     consul_token_file: str | None
     node: str | None
     advertise_address: str | None
@@ -86,6 +91,16 @@ def _host(_: click.Context, __: click.Parameter, text: str | None) -> str | None
     raise click.BadParameter(f"{text!r} is not an IP address or a host name that others can reach, such as 10.0.0.5")
 
 
+def _prefixes(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[bytes, ...]:
+    prefixes = tuple(map(os.fsencode, texts))
+    for text, prefix in zip(texts, prefixes, strict=True):
+        if not prefix or prefix.startswith(b"/"):
+            raise click.BadParameter(f"{text!r} is empty or begins with a slash; use a prefix such as config/")
+        if AGENTS.startswith(prefix) or prefix.startswith(AGENTS):
+            raise click.BadParameter(f"{text!r} would expose {AGENTS.decode()}, where agents store their checks")
+    return prefixes
+
+
 @click.command(cls=Command, example="service serve --dns 127.0.0.1:8600 --http 127.0.0.1:8500")
 @click.option("--dns", metavar="IP:PORT", callback=_listen_address, help="Address for DNS, over UDP and TCP.")
 @click.option("--http", metavar="IP:PORT", callback=_listen_address, help="Address for the JSON and Consul APIs.")
@@ -102,10 +117,17 @@ def _host(_: click.Context, __: click.Parameter, text: str | None) -> str | None
 @click.option("--http-key-file", metavar="FILE", type=ANY_PATH, help="The key of --http-cert-file.")
 @click.option("--consul-register", is_flag=True, help="Let applications register services through Consul's API.")
 @click.option(
+    "--consul-kv",
+    metavar="PREFIX",
+    multiple=True,
+    callback=_prefixes,
+    help="Let applications read and write the keys with this prefix through Consul's API. Can be repeated.",
+)
+@click.option(
     "--consul-token-file",
     metavar="FILE",
     type=ANY_PATH,
-    help="File with the token that applications need to register. Required unless --http is on loopback.",
+    help="File with the token for --consul-register and --consul-kv. Required unless --http is on loopback.",
 )
 @click.option(
     "--node",
@@ -136,7 +158,8 @@ async def serve(
     that clients keep their cached results. `tkv help discovery` lists the names and paths.
 
     With --consul-register, applications register services with this command's permissions, and it runs their health
-    checks. Their definitions are stored under consul/agents/NODE/, so they survive a restart.
+    checks. Their definitions are stored under consul/agents/NODE/, so they survive a restart. With --consul-kv, they
+    read and write keys with this command's permissions, and it keeps those keys in memory.
 
     A UDP response is as large as the client allows, but at most 1,232 bytes for a client with a public address. On
     macOS, give --dns a single address, because with 0.0.0.0 a UDP response can come from the wrong one.
@@ -163,11 +186,12 @@ async def serve(
     if chosen.consul_register:
         own_address = chosen.advertise_address or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
         registry = AgentRegistry(channel, catalog, chosen.node or default_node(), own_address)
+    keys = ExposedKeys(channel, chosen.consul_kv) if chosen.consul_kv else None
     servers: list[ListeningService] = []
     if dns:
         servers.append(DNSService(reactor, dns, limits.dns, catalog, domain))
     if http:
-        consul = ConsulSettings(datacenter, registry, _token(chosen.consul_token_file))
+        consul = ConsulSettings(datacenter, registry, _token(chosen.consul_token_file), keys)
         cert_file, key_file = chosen.http_cert_file, chosen.http_key_file
         tls = None if cert_file is None or key_file is None else TLSConfig(cert_file, key_file)
         with as_command_error(CertificateError, status=ExitStatus.BAD_ARGUMENTS):
@@ -177,7 +201,11 @@ async def serve(
     async def follow() -> None:
         async with catalog, AsyncExitStack() as stack:
             if registry is not None:
-                await _begin(registry, stack)
+                await _begin(registry, "readwrite", stack)
+                count = len(registry.services)
+                say(f"the node {registry.node} has the address {registry.address}; registered services: {count}")
+            for mirror in keys.mirrors if keys else ():
+                await _begin(mirror, "read or readwrite", stack)
             say("serving " + " and ".join(f"{server.name} on {_shown(*server.address)}" for server in servers))
             notify_ready()
             await Deferred()
@@ -195,14 +223,16 @@ async def serve(
 
 
 def _check_http_options(http: tuple[str, int] | None, chosen: _HTTPOptions) -> None:
-    given = {f"--{name.replace('_', '-')}" for name, value in chosen._asdict().items() if value not in (None, False)}
-    for option, needed in _REQUIREMENTS:
-        if option in given and needed not in given | ({"--http"} if http else set()):
-            raise CommandError(f"{option} requires {needed}", ExitStatus.BAD_ARGUMENTS)
-    if http and not ip_address(http[0]).is_loopback and "--consul-register" in given:
+    values = chosen._asdict() | {"http": http}
+    given = {f"--{name.replace('_', '-')}" for name, value in values.items() if value not in (None, False, ())}
+    for option, *needed in _REQUIREMENTS:
+        if option in given and given.isdisjoint(needed):
+            raise CommandError(f"{option} requires {' or '.join(needed)}", ExitStatus.BAD_ARGUMENTS)
+    if http and not ip_address(http[0]).is_loopback and (chosen.consul_register or chosen.consul_kv):
         if "--consul-token-file" not in given:
+            risk = "read and write keys" if chosen.consul_kv else "register"
             hint = "add --consul-token-file, or listen on 127.0.0.1"
-            raise CommandError(f"anyone who reaches {_shown(*http)} could register", ExitStatus.BAD_ARGUMENTS, hint)
+            raise CommandError(f"anyone who reaches {_shown(*http)} could {risk}", ExitStatus.BAD_ARGUMENTS, hint)
         if "--http-cert-file" not in given:
             say("clients send the token unencrypted; to prevent that, add --http-cert-file and --http-key-file")
 
@@ -217,13 +247,12 @@ def _token(file: str | None) -> str:
     return token.decode()
 
 
-async def _begin(registry: AgentRegistry, stack: AsyncExitStack) -> None:
+async def _begin(task: AgentRegistry | ExposedMirror, permission: str, stack: AsyncExitStack) -> None:
     try:
-        await stack.enter_async_context(registry)
+        await stack.enter_async_context(task)
     except PermissionDeniedError as error:
-        hint = f"grant this user the permission readwrite for the prefix {registry.prefix.decode()}"
+        hint = f"grant this user the permission {permission} for the prefix {os.fsdecode(task.prefix)}"
         raise CommandError(error.text, hint=hint) from error
-    say(f"the node {registry.node} has the address {registry.address}; registered services: {len(registry.services)}")
 
 
 def _shown(host: str, port: int) -> str:

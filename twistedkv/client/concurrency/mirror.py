@@ -5,10 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from contextlib import suppress
 from dataclasses import replace
 from inspect import iscoroutine
-from itertools import groupby
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -16,21 +14,20 @@ from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
 from twistedkv.client.awaitable import call_async, is_cancellation
-from twistedkv.client.concurrency.task import PersistentTask
+from twistedkv.client.concurrency.basemirror import BaseMirror
 from twistedkv.client.kv.changes import Change, change_of
 from twistedkv.client.kv.rangereader import RangeReader
-from twistedkv.client.kv.watcher import Watcher, cancel_error
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.retry import LASTING
-from twistedkv.errors import CompactedError, KVError
-from twistedkv.pb.keys import as_bytes, prefix_range
-from twistedkv.pb.rpc_pb2 import WatchCreateRequest
+from twistedkv.errors import KVError
+from twistedkv.pb.keys import as_bytes
+from twistedkv.pb.kv_pb2 import Event
 
 _log = Logger()
 
 
 # The keys are bytes, but a string can look one up. Only Any lets type checkers accept both.
-class Mirror(PersistentTask, Mapping[Any, bytes]):
+class Mirror(BaseMirror, Mapping[Any, bytes]):
     """A read-only mapping of the keys with a prefix, which stays up to date until its ``async with`` block ends.
 
     The mapping is complete when the block begins. You can look up a key as bytes or as a string. During an outage, the
@@ -51,14 +48,11 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
     """
 
     def __init__(self, channel: Channel, prefix: bytes, on_change: Callable[[Change], object] | None) -> None:
-        super().__init__(channel, f"mirror {prefix.decode(errors='replace')!r}")
-        self._prefix = prefix
+        super().__init__(channel, prefix)
         self._on_change = on_change
         self._values: dict[bytes, bytes] = {}
         self._unreported: deque[Change] = deque()
         self._reporting: Deferred[None] | None = None
-        self._watcher: Watcher | None = None
-        self.revision = 0
 
     def __getitem__(self, key: str | bytes) -> bytes:
         return self._current()[as_bytes(key)]
@@ -86,15 +80,6 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
         """A snapshot of the values."""
         return self._current().copy().values()
 
-    @property
-    def is_current(self) -> bool:
-        """Whether the mirror is in sync with the cluster. If not, it holds the last known values.
-
-        This becomes false immediately if the connection breaks, a few seconds after the server loses its leader, and 16
-        seconds after the network or the server stops responding.
-        """
-        return self._watcher is not None and self._watcher.is_connected
-
     def inherit(self, parent: Mirror) -> None:
         """Use the values of the parent process's mirror if the first attempt to read the keys fails."""
         if parent._begun:
@@ -119,18 +104,7 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
         if self._begun and not self._was_beyond_quota:
             self._succeeded()
         self._report(changes)
-        start, end = prefix_range(self._prefix)
-        request = WatchCreateRequest(key=start, range_end=end, start_revision=self.revision + 1)
-        with suppress(CompactedError), Watcher(self._channel, request) as watcher:  # then read all keys again
-            self._watcher = watcher
-            async for response in watcher:
-                if response.canceled:
-                    raise cancel_error(response)
-                # Only now, so that the block begins with a mirror that is current.
-                if not self._begun or self._was_beyond_quota:
-                    self._succeeded()
-                for _, changes_of_revision in groupby(map(change_of, response.events), lambda change: change.revision):
-                    self._apply(list(changes_of_revision))
+        await self._follow()
 
     async def _clean_up(self) -> None:
         self._unreported.clear()
@@ -138,9 +112,9 @@ class Mirror(PersistentTask, Mapping[Any, bytes]):
             self._reporting.cancel()
             await self._reporting
 
-    def _apply(self, changes: list[Change]) -> None:
+    def _apply(self, events: list[Event]) -> None:
         """Make the changes of one revision in one step, because another thread may be reading."""
-        changes = [replace(change, previous=self._values.get(change.key)) for change in changes]
+        changes = [replace(change, previous=self._values.get(change.key)) for change in map(change_of, events)]
         deleted = [change.key for change in changes if change.value is None]
         values = self._values.copy() if deleted and len(changes) > 1 else self._values
         values.update({change.key: change.value for change in changes if change.value is not None})

@@ -98,7 +98,7 @@ class ListTests(ConsulCase):
 
     def test_refused_parameters(self) -> None:
         """A parameter that cannot be honoured is named."""
-        for text in ("node-meta=a:b", "ns=a", "partition=a", "peer=a", "sameness-group=a", "connect=true", "index=-1",
+        for text in ("node-meta=a:b", "ns=a", "partition=a", "peer=a", "sameness-group=a", "connect=true", "index=-2",
                      "wait=5", "passing=yes", "max_stale=x", "stale&consistent", "filter=a"):  # fmt: skip
             response = self.get(f"{WEB}?{text}")
             self.assertEqual(response.status, 400, text)

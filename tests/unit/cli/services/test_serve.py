@@ -24,8 +24,18 @@ class OptionTests(MemoryCommandCase):
             self.assert_refused(f"--http={address}", "--consul-register")
             self.assert_refused(f"--http={address}", "--consul-register", f"--consul-token-file={self.file(b' ')}")
 
+    def test_keys_beyond_loopback_need_a_token(self):
+        self.assert_refused("--http=0.0.0.0:0", "--consul-kv=config/")
+
+    def test_prefixes_that_cannot_be_exposed(self):
+        for prefix in ("", "/config/", "c", "consul/agents/", "consul/agents/n1/"):
+            self.assertRaises(
+                click.BadParameter, self.tkv, "service", "serve", "--consul-kv=a/", f"--consul-kv={prefix}"
+            )
+
     def test_options_that_would_have_no_effect_are_errors(self):
         self.assert_refused("--dns=:0", "--consul-register")
+        self.assert_refused("--dns=:0", "--consul-kv=config/")
         for option in ("--consul-token-file", "--node", "--advertise-address", "--http-cert-file", "--http-key-file"):
             self.assert_refused("--http=:0", f"{option}=a")
 

@@ -24,14 +24,9 @@ from twistedkv.agent.http.consul.records import Fields, ServiceRecord, node_main
 from twistedkv.agent.http.consul.registry import AgentRegistry, LocalService
 from twistedkv.client.discovery.checks.outcomes import OutputSanitizer
 from twistedkv.client.discovery.statuses import MAX_REASON_LENGTH
-from twistedkv.errors import Code, KVError
 
 _FOLDERS: Final = ("services", "checks", "service", "check", "maintenance")
 _HEARTBEATS: Final = {"pass": PASSING, "warn": WARNING, "fail": CRITICAL}
-_ERROR_STATUSES: Final = {
-    Code.PERMISSION_DENIED: HTTPStatus.FORBIDDEN,
-    Code.RESOURCE_EXHAUSTED: HTTPStatus.TOO_MANY_REQUESTS,
-}
 
 
 def is_agent_route(path: Sequence[str]) -> bool:
@@ -47,7 +42,7 @@ class AgentRoutes:
         self._datacenter = datacenter
 
     async def answer(self, method: bytes, path: Sequence[str], query: ConsulQuery, body: bytes) -> bytes:
-        """Carry out a request, and return the body of the response. Raises ConsulRequestError."""
+        """Carry out a request, and return the body of the response. Raises ConsulRequestError or KVError."""
         try:
             await self._registry.until_loaded()
             if method in (b"GET", b"HEAD"):
@@ -57,9 +52,6 @@ class AgentRoutes:
             await self._write(path, query, body)
         except ValueError as error:
             raise ConsulRequestError(f"Invalid request: {error}") from None
-        except KVError as error:
-            status = _ERROR_STATUSES.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)
-            raise ConsulRequestError(f"The cluster has rejected the agent's request: {error}", status) from None
         return b""
 
     def _read(self, path: Sequence[str], query: ConsulQuery) -> Fields:

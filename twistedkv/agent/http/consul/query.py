@@ -16,9 +16,11 @@ from twistedkv.agent.http.blocking import MAX_WAIT_S
 from twistedkv.gocompat.durations import parse_duration_s
 
 DEFAULT_WAIT_S: Final = 300.0  # as in Consul
+NO_SESSIONS: Final = "there are no sessions, so use `tkv lock`, `tkv elect`, or the leases and locks of an etcd client"
 
 _TRUE: Final = ("", "1", "t", "T", "true", "TRUE", "True")  # a bare flag, and those of Go's strconv.ParseBool
 _FALSE: Final = ("0", "f", "F", "false", "FALSE", "False")
+_MAX_NUMBER: Final = (1 << 63) - 1  # No revision is higher.
 
 _Parameters = Mapping[str, Sequence[str]]
 
@@ -38,6 +40,9 @@ _UNSUPPORTED: Final = {
     "sameness-group": _Unsupported("there are no partitions or peered clusters"),
     "connect": _Unsupported("there is no service mesh", _FALSE),
     "ingress": _Unsupported("there is no service mesh", _FALSE),
+    "acquire": _Unsupported(NO_SESSIONS, ()),
+    "release": _Unsupported(NO_SESSIONS, ()),
+    "flags": _Unsupported("keys have no flags, so store the number in the value; for a lock, use `tkv lock`", ("0",)),
 }
 
 
@@ -78,11 +83,8 @@ class ConsulQuery:
         for name, unsupported in _UNSUPPORTED.items():
             if any(value not in unsupported.harmless for value in parameters.get(name, ())):
                 raise ConsulRequestError(f"twistedkv does not support the parameter {name}: {unsupported.advice}")
-        index = _first(parameters, "index") or "0"
-        if not re.fullmatch(r"[0-9]{1,20}", index):
-            raise ConsulRequestError("Invalid index: use the X-Consul-Index of an earlier response")
         return cls(
-            index=int(index),
+            index=0 if _first(parameters, "index") in ("", "-1") else _number(parameters, "index"),  # Spring sends -1.
             wait_s=min(_duration_s(parameters, "wait") or DEFAULT_WAIT_S, MAX_WAIT_S),
             tags=frozenset(tag.lower() for tag in parameters.get("tag", ())),
             only_passing=_flag(parameters, "passing"),
@@ -93,6 +95,14 @@ class ConsulQuery:
             is_pretty="pretty" in parameters,
             _parameters=parameters,
         )
+
+    def has(self, name: str) -> bool:
+        """Whether a parameter is present, with any value."""
+        return name in self._parameters
+
+    def number(self, name: str) -> int:
+        """An index that only some routes have. Raises ConsulRequestError."""
+        return _number(self._parameters, name)
 
     def text(self, name: str) -> str:
         """A parameter that only some routes have; empty if it is missing."""
@@ -112,6 +122,13 @@ def _flag(parameters: _Parameters, name: str) -> bool:
     if value not in _TRUE + _FALSE:
         raise ConsulRequestError(f"Invalid value for ?{name}: use true or false")
     return value in _TRUE
+
+
+def _number(parameters: _Parameters, name: str) -> int:
+    text = _first(parameters, name)
+    if not re.fullmatch(r"[0-9]{1,20}", text):
+        raise ConsulRequestError(f"Invalid {name}: use an index from an earlier response")
+    return min(int(text), _MAX_NUMBER)
 
 
 def _duration_s(parameters: _Parameters, name: str) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
@@ -10,6 +11,7 @@ from functools import cached_property
 from http import HTTPStatus
 from random import Random
 from typing import Any, Final
+from urllib.parse import quote
 
 import ifaddr
 import orjson
@@ -22,12 +24,16 @@ from twistedkv.agent.http.blocking import BlockingQueries
 from twistedkv.agent.http.consul.access import refusal
 from twistedkv.agent.http.consul.agentroutes import AgentRoutes, is_agent_route
 from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind, indented
-from twistedkv.agent.http.consul.query import ConsulQuery, ConsulRequestError
+from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
+from twistedkv.agent.http.consul.keyroutes import KeyRoutes
+from twistedkv.agent.http.consul.query import NO_SESSIONS, ConsulQuery, ConsulRequestError
 from twistedkv.agent.http.consul.records import agent
 from twistedkv.agent.http.consul.registry import AgentRegistry
 from twistedkv.agent.http.replies import reply
 from twistedkv.agent.messages import say
 from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.transport.retry import is_outage
+from twistedkv.errors import Code, KVError
 
 DEFAULT_DATACENTER: Final = "dc1"
 MAX_BODY_BYTES: Final = 512 << 10
@@ -35,6 +41,11 @@ MAX_BODY_BYTES: Final = 512 << 10
 _JITTER: Final = 1 / 16  # as in Consul, so that clients that began together do not come back together
 _REPORT_INTERVAL_S: Final = 1.0  # Callers must not be able to fill the log.
 _LOGGED_LENGTH: Final = 300
+_READS, _WRITES = (b"GET", b"HEAD"), (b"PUT", b"DELETE")
+_ERROR_STATUSES: Final = {
+    Code.PERMISSION_DENIED: HTTPStatus.FORBIDDEN,
+    Code.RESOURCE_EXHAUSTED: HTTPStatus.TOO_MANY_REQUESTS,
+}
 _SERVICE_LISTS: Final = {"catalog": ListKind.CATALOG, "health": ListKind.HEALTH}
 _STATES: Final = {
     "any": ListKind.ALL_CHECKS,
@@ -48,10 +59,12 @@ _AGENT, _LEADER, _PEERS = ["agent", "self"], ["status", "leader"], ["status", "p
 _ONLY_THESE: Final = (
     "This is twistedkv. Of Consul's API it answers only GET of /v1/agent/self, /v1/status/leader, /v1/status/peers, "
     "/v1/catalog/services, /v1/catalog/service/NAME, /v1/health/service/NAME, /v1/health/checks/NAME and "
-    "/v1/health/state/STATE, and with --consul-register, the routes for registration. "
-    "`tkv help consul` lists them. Use tkv for keys and locks."
+    "/v1/health/state/STATE; with --consul-register, the routes for registration; and with --consul-kv, /v1/kv/. "
+    "`tkv help consul` lists them."
 )
 _REGISTRATION_IS_OFF: Final = "This is twistedkv. To register services, start tkv service serve with --consul-register."
+_KEYS_ARE_OFF: Final = "This is twistedkv. To read and write keys, start tkv service serve with --consul-kv PREFIX."
+_NO_TXN: Final = "there is no /v1/txn, so use ?cas for one key, and `tkv txn` or an etcd client for several"
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,16 +73,18 @@ class ConsulSettings:
 
     Attributes:
         registry: None unless applications may register services.
-        token: what they must send for that; empty if they need none.
+        token: what they must send for that and for keys; empty if they need none.
+        keys: None unless applications may read and write keys.
     """
 
     datacenter: str = DEFAULT_DATACENTER
     registry: AgentRegistry | None = None
     token: str = field(default="", repr=False)
+    keys: ExposedKeys | None = None
 
 
 class ConsulAPI(Resource):
-    """Answers requests whose path begins with ``/v1``. Reads are answered from memory."""
+    """Answers requests whose path begins with ``/v1``."""
 
     isLeaf = True
 
@@ -80,6 +95,7 @@ class ConsulAPI(Resource):
         self._datacenter = settings.datacenter.lower()
         self._token = settings.token
         self._agent = None if settings.registry is None else AgentRoutes(settings.registry, self._datacenter)
+        self._keys = None if settings.keys is None else KeyRoutes(settings.keys)
         self._answers = ListCache(catalog, self._datacenter)
         self._queries = BlockingQueries[ListKey](catalog, clock, lambda topic: self._answers.get(topic).index)
         self._next_report_s = 0.0
@@ -88,37 +104,46 @@ class ConsulAPI(Resource):
 
     def accepts_body(self, target: bytes, headers: Headers) -> bool:
         """Whether the body of a PUT is worth keeping in memory. That of a request that will be rejected is not."""
-        return self._agent is not None and refusal(self._token, target, headers) is None
+        return (self._agent or self._keys) is not None and refusal(self._token, target, headers) is None
 
     def render(self, request: Request) -> int:
         return reply(request, self._clock, self._respond)
 
     async def _respond(self, request: Request) -> bytes:
-        try:
-            body = await self._body(request)
-        except ConsulRequestError as error:
-            if request.method == b"PUT" and self._agent is not None:
-                self._report(request, error)
-            request.setResponseCode(error.status)
-            request.setHeader(b"Content-Type", b"text/plain; charset=utf-8")
-            return f"{error}\n".encode()
         request.setHeader(b"Content-Type", b"application/json")
         request.setHeader(b"X-Consul-Default-Acl-Policy", b"allow")
-        return body
+        try:
+            return await self._body(request)
+        except ConsulRequestError as error:
+            return self._error(request, error)
+        except KVError as error:
+            status = _ERROR_STATUSES.get(error.code, HTTPStatus.INTERNAL_SERVER_ERROR)
+            problem = "No cluster leader" if is_outage(error) else "The cluster has rejected the agent's request"
+            return self._error(request, ConsulRequestError(f"{problem}: {error}", status))
+
+    def _error(self, request: Request, error: ConsulRequestError) -> bytes:
+        if request.method in _WRITES or error.status == HTTPStatus.FORBIDDEN:
+            self._report(request, error)
+        request.setResponseCode(error.status)
+        request.setHeader(b"Content-Type", b"text/plain; charset=utf-8")
+        return f"{error}\n".encode()
 
     def _report(self, request: Request, error: ConsulRequestError) -> None:
-        """Log a rejected write, because Spring Cloud Consul 5 does not. The query is left out, as it may be a token."""
+        """Log a rejection, because Spring Cloud Consul 5 does not. The query is left out, as it may be a token."""
         if self._clock.seconds() >= self._next_report_s:
             self._next_report_s = self._clock.seconds() + _REPORT_INTERVAL_S
             path = request.path.decode(errors="replace")
-            say(f"rejected PUT {path[:_LOGGED_LENGTH]}: {str(error)[:_LOGGED_LENGTH]}")
+            say(f"rejected {request.method.decode()} {path[:_LOGGED_LENGTH]}: {str(error)[:_LOGGED_LENGTH]}")
 
     async def _body(self, request: Request) -> bytes:
-        _version, *path = (segment.decode(errors="replace") for segment in request.postpath or () if segment)
+        segments: list[bytes] = (request.postpath or [])[1:]
+        if segments[:1] == [b"kv"]:
+            return await self._key_route(request, b"/".join(segments[1:]))
+        path = [segment.decode(errors="replace") for segment in segments if segment]
         if is_agent_route(path):
             return await self._agent_route(request, path[1:])
         topic = None if path in (_AGENT, _LEADER, _PEERS) else _topic(path)
-        if request.method not in (b"GET", b"HEAD"):
+        if request.method not in _READS:
             request.setHeader(b"Allow", b"GET, HEAD")
             raise ConsulRequestError(_ONLY_THESE, HTTPStatus.METHOD_NOT_ALLOWED)
         query = _query(request)
@@ -130,6 +155,40 @@ class ConsulAPI(Resource):
     async def _agent_route(self, request: Request, path: Sequence[str]) -> bytes:
         if self._agent is None:
             raise ConsulRequestError(_REGISTRATION_IS_OFF, HTTPStatus.NOT_IMPLEMENTED)
+        query, body = self._authorized(request)
+        body = await self._agent.answer(request.method, path, query, body)
+        return indented(body) if body and query.is_pretty else body
+
+    async def _key_route(self, request: Request, key: bytes) -> bytes:
+        if self._keys is None:
+            raise ConsulRequestError(_KEYS_ARE_OFF, HTTPStatus.NOT_IMPLEMENTED)
+        query, value = self._authorized(request)
+        self._check_datacenter(query)
+        if b"//" in b"/" + key:  # Consul redirects, too, so that curl does not delete all of a/ for "a/$EMPTY/".
+            path, parameters = re.sub(rb"/+", b"/", b"/v1/kv/" + key), request.uri.partition(b"?")[1:]
+            request.setResponseCode(HTTPStatus.MOVED_PERMANENTLY)
+            request.setHeader(b"Location", b"".join([quote(path).encode(), *parameters]))
+            return b""
+        if request.method == b"PUT":
+            return orjson.dumps(await self._keys.put(key, query, value))
+        if request.method == b"DELETE":
+            return orjson.dumps(await self._keys.delete(key, query))
+        if request.method not in _READS:
+            request.setHeader(b"Allow", b"GET, HEAD, PUT, DELETE")
+            raise ConsulRequestError("Use GET, PUT or DELETE for keys", HTTPStatus.METHOD_NOT_ALLOWED)
+        answer = await self._keys.get(key, query, self._wait_s(query))
+        self._describe(request, query, answer.index)
+        if answer.body is None:
+            request.setResponseCode(HTTPStatus.NOT_FOUND)
+            return b""
+        if answer.is_raw:  # A value may look like a web page.
+            request.setHeader(b"Content-Type", b"text/plain")
+            request.setHeader(b"Content-Security-Policy", b"sandbox")
+            return answer.body
+        return indented(answer.body) if query.is_pretty else answer.body
+
+    def _authorized(self, request: Request) -> tuple[ConsulQuery, bytes]:
+        """The parameters and the body of a request that needs the token. Raises ConsulRequestError."""
         if error := refusal(self._token, request.uri, request.requestHeaders):
             raise error
         content: Any = request.content
@@ -137,8 +196,7 @@ class ConsulAPI(Resource):
         if len(body) > MAX_BODY_BYTES:
             limit = f"{MAX_BODY_BYTES >> 10} KiB"
             raise ConsulRequestError(f"The request is larger than {limit}", HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
-        body = await self._agent.answer(request.method, path, query, body)
-        return indented(body) if body and query.is_pretty else body
+        return query, body
 
     def _status(self, request: Request, path: Sequence[str], query: ConsulQuery) -> bytes:
         """This process is the only server that the client knows. As in Consul, the leader is "" during an outage."""
@@ -163,21 +221,28 @@ class ConsulAPI(Resource):
         self._checked_age_s(query)
         # Unlike Consul, this does not wait for a higher index than the list has: that is from another process.
         if query.index == self._answers.get(topic).index:
-            await self._queries.until_changed(topic, query.wait_s * (1 + _JITTER * self._random.random()))
-        age_s = self._checked_age_s(query)
+            await self._queries.until_changed(topic, self._wait_s(query))
         answer = self._answers.get(topic)
+        self._describe(request, query, answer.index)
+        request.setHeader(b"X-Consul-Effective-Consistency", b"stale")  # No list is confirmed by the leader.
+        return answer.body(self._selection(topic, query))
+
+    def _wait_s(self, query: ConsulQuery) -> float:
+        return query.wait_s * (1 + _JITTER * self._random.random())
+
+    def _describe(self, request: Request, query: ConsulQuery, index: int) -> None:
+        """Set the header fields of a blocking route. Raises ConsulRequestError if the answer is too old."""
+        age_s = self._checked_age_s(query)
         fields = {
-            "X-Consul-Index": str(answer.index),
+            "X-Consul-Index": str(index),
             "X-Consul-KnownLeader": "true" if self._catalog.is_current else "false",
             "X-Consul-LastContact": str(round(age_s * 1000)),
-            "X-Consul-Effective-Consistency": "stale",  # no answer is confirmed by the leader
             "X-Consul-Query-Backend": "blocking-query",
         }
         if query.is_cached:
             fields |= {"X-Cache": "HIT", "Age": str(int(age_s))}
         for name, value in fields.items():
             request.setHeader(name, value)
-        return answer.body(self._selection(topic, query))
 
     def _checked_age_s(self, query: ConsulQuery) -> float:
         """How long the catalog has not followed the cluster. Raises ConsulRequestError if that is too long."""
@@ -240,4 +305,8 @@ def _topic(path: Sequence[str]) -> ListKey:
             return ListKey(_STATES[state.lower()])
         case ["health", "state", *_]:
             raise ConsulRequestError("Missing or unknown check state: use any, passing, warning or critical")
+        case ["session", *_]:
+            raise ConsulRequestError(f"This is twistedkv: {NO_SESSIONS}", HTTPStatus.NOT_IMPLEMENTED)
+        case ["txn"]:
+            raise ConsulRequestError(f"This is twistedkv: {_NO_TXN}", HTTPStatus.NOT_IMPLEMENTED)
     raise ConsulRequestError(_ONLY_THESE, HTTPStatus.NOT_IMPLEMENTED)
