@@ -49,6 +49,7 @@ nav:
       - Helm chart: docs/helm.md
       - Kubernetes datastore: docs/kubernetes.md
       - Migrating from etcd: docs/from-etcd.md
+      - Migrating from Consul: docs/from-consul.md
       - Upgrading: docs/upgrading.md
       - Troubleshooting: docs/troubleshooting.md
   - Reference:

@@ -44,7 +44,7 @@ _OTHER_MEMBER: Final = re.compile(r"`(name=\w+ address=[\d.]+)`")
 _STOP: Final = re.compile(r"with\s+Ctrl-C|Ctrl-C\s+stops")
 _COMMAND: Final = re.compile(r"(\S*/)?(tkv|twistedkv\w*|twistd|pip|make) ")
 _SERVES: Final = re.compile(
-    r"ready to serve client requests|ready to receive web requests|serving DNS on|^(Press )?Ctrl-C", re.MULTILINE
+    r"ready to serve client requests|ready to receive web requests|serving (DNS|HTTP) on|^(Press )?Ctrl-C", re.MULTILINE
 )
 _CHECKOUT: Final = ("Makefile", "constraints", "contrib", "docs", "examples", "pyproject.toml", "tap")  # for commands
 _STATE: Final = ".exported"

@@ -1,0 +1,21 @@
+"""docs/from-consul.md moves keys from a real Consul."""
+
+from tests import ROOT
+from tests.support.documentation import Block, DocumentationCase
+from tests.support.servers.consul import program, start_consul
+from tests.support.servers.processes import free_ports
+from tests.support.servers.serving import request
+
+VALUES = {"config/": b"", "config/web/binary": b"\xff\x00", "config/web/port": b"8080", "config/web/text": b"a\nb"}
+
+
+class PageTests(DocumentationCase):
+    def test_imported_keys_are_served(self):
+        consul_port, (port,) = start_consul(self, "n1"), free_ports(1)
+        for key, value in VALUES.items():
+            request(consul_port, f"/v1/kv/{key}", "PUT", value)
+        page = (ROOT / "docs" / "from-consul.md").read_text().replace(":8500", f":{port}")
+        export = f"{program('consul')} kv export -http-addr=127.0.0.1:{consul_port}"
+        self.run_block(Block("", "sh", "twistedkv --data-dir=data\n"))
+        self.run_page(page.replace("consul kv export", export))
+        self.assertEqual({key: request(port, f"/v1/kv/{key}?raw").body for key in VALUES}, VALUES)
