@@ -21,8 +21,10 @@ from tests import ROOT
 _PAGE: Final = (ROOT / "docs" / "limits.md").read_text()
 _TABLE: Final = re.compile(r"^\|[^|]*\| Limit \|.*\n((?:\|.*\n)+)", re.MULTILINE)
 _LIMIT_CELL: Final = re.compile(r"^\|[^|]*\|([^|]*)\|", re.MULTILINE)
-_FIGURE: Final = re.compile(r"(?P<number>\d+(?:,\d{3})*)(?: (?P<unit>[KMG]iB|hours))?(?:<!-- (?P<name>[\w.]+) -->)?")
-_UNITS: Final = {None: 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "hours": 3600}
+_FIGURE: Final = re.compile(
+    r"(?P<number>\d+(?:,\d{3})*)(?: (?P<unit>[KMG]iB|hours|minutes))?(?:<!-- (?P<name>[\w.]+) -->)?"
+)
+_UNITS: Final = {None: 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "hours": 3600, "minutes": 60}
 
 
 def _figures() -> list[re.Match[str]]:

@@ -312,6 +312,6 @@ class BlockingTests(KeysCase):
         self.block("c/b/?recurse")
         self.connection.connectionLost(Failure(ConnectionDone()))
         self.ask("c/c/?recurse")
-        self.assertEqual([each.key for each in self.keys._topics], [b"c/a/", b"c/c/"])
+        self.assertEqual([each.key for each in self.keys._indexes], [b"c/a/", b"c/c/"])
         self.put("c/a/1", "1")
         self.assertEqual(self.answered(waiting), [True])

@@ -128,8 +128,8 @@ class ExposedMirror(BaseMirror):
 
 
 @dataclass(slots=True)
-class _Topic:
-    index: int
+class _TrackedIndex:
+    value: int
     clients: DeferredGroup[None] = field(default_factory=DeferredGroup)
 
 
@@ -144,7 +144,7 @@ class ExposedKeys:
         self.channel = channel
         nested = {each for each in prefixes for other in prefixes if each != other and each.startswith(other)}
         self.mirrors = [ExposedMirror(channel, prefix, self._changed) for prefix in sorted({*prefixes} - nested)]
-        self._topics: OrderedDict[KeyOrPrefix, _Topic] = OrderedDict()  # The least recently used one is first.
+        self._indexes: OrderedDict[KeyOrPrefix, _TrackedIndex] = OrderedDict()  # The least recently used one is first.
         self._prefix_lengths: set[int] = set()
 
     def parts(self, selection: KeyOrPrefix) -> list[tuple[ExposedMirror, KeyOrPrefix]]:
@@ -167,39 +167,39 @@ class ExposedKeys:
     def index(self, selection: KeyOrPrefix) -> int:
         """A number that changes when a selected key does."""
         if selection.is_prefix:
-            return self._topic(selection).index
+            return self._tracked(selection).value
         for _, entry in self.entries(selection):
             return entry.mod_revision
-        topic = self._topics.get(selection)  # Reads of many missing keys must not displace the prefixes.
-        return self._first_index(selection) if topic is None else topic.index
+        tracked = self._indexes.get(selection)  # Reads of many missing keys must not displace the prefixes.
+        return self._first_index(selection) if tracked is None else tracked.value
 
     async def until_changed(self, selection: KeyOrPrefix, wait_s: float) -> None:
         """Wait until a selected key changes, or the time is over. May be cancelled."""
         with suppress(defer.TimeoutError):
-            await self._topic(selection).clients.add().addTimeout(wait_s, self.channel.reactor)
+            await self._tracked(selection).clients.add().addTimeout(wait_s, self.channel.reactor)
 
     def _first_index(self, selection: KeyOrPrefix) -> int:
         deletions = [mirror.last_deletion for mirror, _ in self.parts(selection)]
         return max(deletions + [entry.mod_revision for _, entry in self.entries(selection)])
 
-    def _topic(self, selection: KeyOrPrefix) -> _Topic:
-        if selection not in self._topics:
-            self._topics[selection] = _Topic(self._first_index(selection))
+    def _tracked(self, selection: KeyOrPrefix) -> _TrackedIndex:
+        if selection not in self._indexes:
+            self._indexes[selection] = _TrackedIndex(self._first_index(selection))
             if selection.is_prefix:
                 self._prefix_lengths.add(len(selection.key))
-        self._topics.move_to_end(selection)
-        if len(self._topics) > MAX_INDEXES:
-            del self._topics[next(each for each, topic in self._topics.items() if not topic.clients)]
-        return self._topics[selection]
+        self._indexes.move_to_end(selection)
+        if len(self._indexes) > MAX_INDEXES:
+            del self._indexes[next(each for each, tracked in self._indexes.items() if not tracked.clients)]
+        return self._indexes[selection]
 
     def _changed(self, keys: Iterable[bytes], revision: int) -> None:
         selections: set[KeyOrPrefix] = set()
         for key in keys:
             prefixes = (KeyOrPrefix(key[:length], True) for length in self._prefix_lengths)
-            selections.update(filter(self._topics.__contains__, (KeyOrPrefix(key, False), *prefixes)))
-        topics = [self._topics[selection] for selection in selections]
-        for topic in topics:
+            selections.update(filter(self._indexes.__contains__, (KeyOrPrefix(key, False), *prefixes)))
+        changed = [self._indexes[selection] for selection in selections]
+        for tracked in changed:
             # The revision may be lower after a restore, or if the prefix spans mirrors that get changes out of order.
-            topic.index = max(revision, topic.index + 1)
-        for topic in topics:
-            topic.clients.fire(None)
+            tracked.value = max(revision, tracked.value + 1)
+        for tracked in changed:
+            tracked.clients.fire(None)
