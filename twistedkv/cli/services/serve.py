@@ -29,7 +29,8 @@ from twistedkv.cli.services.listing import reading_instances
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.session import connected
 from twistedkv.client.discovery.catalog import Catalog
-from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.instances import SERVICES, Instance
+from twistedkv.client.discovery.statuses import STATUSES
 from twistedkv.client.transport.channel import Channel
 from twistedkv.config.addresses import own_addresses
 from twistedkv.errors import PermissionDeniedError
@@ -96,9 +97,15 @@ def _prefixes(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> 
     for text, prefix in zip(texts, prefixes, strict=True):
         if not prefix or prefix.startswith(b"/"):
             raise click.BadParameter(f"{text!r} is empty or begins with a slash; use a prefix such as config/")
-        if AGENTS.startswith(prefix) or prefix.startswith(AGENTS):
+        if _overlap(prefix, AGENTS):
             raise click.BadParameter(f"{text!r} would expose {AGENTS.decode()}, where agents store their checks")
+        if _overlap(prefix, SERVICES) or _overlap(prefix, STATUSES):
+            say(f"--consul-kv {text} overlaps the keys of the catalog, so applications can add and delete instances")
     return prefixes
+
+
+def _overlap(prefix: bytes, other: bytes) -> bool:
+    return prefix.startswith(other) or other.startswith(prefix)
 
 
 @click.command(cls=Command, example="service serve --dns 127.0.0.1:8600 --http 127.0.0.1:8500")

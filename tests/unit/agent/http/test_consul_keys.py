@@ -104,6 +104,12 @@ class ReadTests(KeysCase):
         self.assertEqual(self.ask("c/a?keys").json, ["c/a", "c/a/1", "c/a/2", "c/ab"])
         self.assertEqual(self.ask("c/?keys&separator=/").json, ["c/a", "c/a/", "c/ab", "c/b"])
 
+    def test_earlier_states_of_a_list_are_not_kept(self):
+        for value in (b"1", b"2", b"3"):
+            self.put("c/a", value)
+            self.assertEqual(self.values("c/?recurse"), {"c/a": value})
+        self.assertEqual(self.site.consul._keys._cached.cache_info().currsize, 1)
+
     def test_key_that_is_not_utf_8(self):
         self.write("c/%ff")
         self.assertEqual((self.ask("c/%ff?raw").body, self.ask("c/?keys").json), (b"v", ["c/\ufffd"]))

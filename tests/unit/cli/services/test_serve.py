@@ -33,6 +33,13 @@ class OptionTests(MemoryCommandCase):
                 click.BadParameter, self.tkv, "service", "serve", "--consul-kv=a/", f"--consul-kv={prefix}"
             )
 
+    def test_prefixes_that_overlap_the_catalog_get_a_warning(self):
+        said = []
+        self.patch(serve, "say", said.append)
+        for prefix, count in (("service/", 0), ("service", 1), ("services/web/", 2), ("service-status/", 3)):
+            self.assert_refused("--dns=:0", f"--consul-kv={prefix}")
+            self.assertEqual(len(said), count, prefix)
+
     def test_options_that_would_have_no_effect_are_errors(self):
         self.assert_refused("--dns=:0", "--consul-register")
         self.assert_refused("--dns=:0", "--consul-kv=config/")

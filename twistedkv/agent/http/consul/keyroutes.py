@@ -33,12 +33,18 @@ class KeyAnswer:
     is_raw: bool = False
 
 
+@dataclass(slots=True)
+class _EncodedKeys:
+    index: int = 0
+    body: bytes | None = None
+
+
 class KeyRoutes:
     """Its methods get the path after ``/v1/kv/``, and raise ConsulRequestError or the cluster's KVError."""
 
     def __init__(self, keys: ExposedKeys) -> None:
         self._keys = keys
-        self._list_at = lru_cache(_CACHED_LISTS)(self._list)
+        self._cached = lru_cache(_CACHED_LISTS)(lambda _selection, _separator: _EncodedKeys())
 
     async def get(self, key: bytes, query: ConsulQuery, wait_s: float) -> KeyAnswer:
         """Read a key, the keys with a prefix, or their names. A blocking query waits up to ``wait_s`` for a change."""
@@ -53,7 +59,7 @@ class KeyRoutes:
         echoed = query.index if is_known and index == before else index
         if selection.is_prefix:
             separator = (query.text("separator") or query.text("seperator")).encode()  # Consul accepts both.
-            return KeyAnswer(echoed, self._list_at(selection, separator if query.has("keys") else None, index))
+            return KeyAnswer(echoed, self._list(selection, separator if query.has("keys") else None, index))
         for _, entry in self._keys.entries(selection):
             if query.has("raw"):
                 return KeyAnswer(index, entry.value, is_raw=True)
@@ -96,7 +102,13 @@ class KeyRoutes:
                 revision = await mirror.catch_up(part)
         return revision
 
-    def _list(self, selection: KeyOrPrefix, separator: bytes | None, _index: int) -> bytes | None:
+    def _list(self, selection: KeyOrPrefix, separator: bytes | None, index: int) -> bytes | None:
+        cached = self._cached(selection, separator)
+        if cached.index != index:
+            cached.index, cached.body = index, self._encode(selection, separator)
+        return cached.body
+
+    def _encode(self, selection: KeyOrPrefix, separator: bytes | None) -> bytes | None:
         """Encode the keys with a prefix, or only their names if there is a ``separator``, which may be empty."""
         entries = self._keys.entries(selection)
         if separator is None:
