@@ -55,10 +55,9 @@ def _start(case: ServerCase, name: str, arguments: Sequence[str], url: str, expe
     until(f"{name} is ready", is_ready)
 
 
-def start_consul(case: ServerCase, node: str) -> int:
-    """Start a Consul of one node, and return the port of its HTTP API."""
-    http, serf, server = free_ports(3)
-    settings = {
+def consul_settings(node: str, http: int, serf: int, server: int) -> dict[str, object]:
+    """The configuration of a Consul that listens only on these ports of loopback."""
+    return {
         "node_name": node,
         "bind_addr": "127.0.0.1",
         "client_addr": "127.0.0.1",
@@ -67,7 +66,12 @@ def start_consul(case: ServerCase, node: str) -> int:
         "check_update_interval": "0s",  # or the output of a check reaches the catalog minutes later
         "performance": {"raft_multiplier": 10},
     }
-    (case.directory / "consul.json").write_text(json.dumps(settings))
+
+
+def start_consul(case: ServerCase, node: str) -> int:
+    """Start a Consul of one node, and return the port of its HTTP API."""
+    http, serf, server = free_ports(3)
+    (case.directory / "consul.json").write_text(json.dumps(consul_settings(node, http, serf, server)))
     arguments = ["agent", "-dev", "-config-file=consul.json"]
     _start(case, "consul", arguments, f"http://127.0.0.1:{http}/v1/catalog/services", b"consul")
     return http

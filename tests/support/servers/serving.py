@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
-from http.client import HTTPConnection
+from http.client import HTTPConnection, HTTPSConnection
+from pathlib import Path
 from typing import Any, Final
 
 import consul
 
+from tests.support.clients.programs import Binary, run
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.servers.cluster import until
-from tests.support.servers.processes import HANG_S, free_ports
+from tests.support.servers.consul import program
+from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess, free_ports
 
 HOST: Final = "127.0.0.1"
+TOKEN: Final = "a-long-shared-secret"
 
 
 @dataclass
@@ -30,11 +35,14 @@ class Response:
         return json.loads(self.body)
 
 
-def request(port: int, target: str, method: str = "GET", body: object = None) -> Response:
+def request(
+    port: int, target: str, method: str = "GET", body: object = None, fields: dict[str, str] | None = None
+) -> Response:
     """Send a request. A body is sent as JSON, unless it is ``bytes``."""
     connection = HTTPConnection(HOST, port, timeout=HANG_S)
     try:
-        connection.request(method, target, body if body is None or isinstance(body, bytes) else json.dumps(body))
+        encoded = body if body is None or isinstance(body, bytes) else json.dumps(body)
+        connection.request(method, target, encoded, fields or {})
         response = connection.getresponse()
         return Response(response.status, {k.lower(): v for k, v in response.getheaders()}, response.read())
     finally:
@@ -76,6 +84,39 @@ class ServeCase(CommandCase):
         client.http.session.trust_env = False  # no proxy
         self.addCleanup(client.http.session.close)
         return client
+
+
+class ConsulCommandCase(ServeCase):
+    """Tests of the program ``consul`` with an agent."""
+
+    tls: TLSFiles | None = None
+
+    def setUp(self) -> None:
+        super().setUp()
+        (self.server,) = self.start(TwistedkvProcess)
+        self.variables = {"CONSUL_HTTP_ADDR": f"{HOST}:{self.port}", "HOME": str(self.home)}
+
+    def agent_answers(self) -> bool:
+        if self.tls is None:
+            return super().agent_answers()
+        connection = HTTPSConnection(HOST, self.port, timeout=HANG_S, context=self.tls.client_context())
+        self.addCleanup(connection.close)
+        connection.request("GET", "/v1/catalog/services")
+        return connection.getresponse().status == 200
+
+    def serve_securely(self, *options: str) -> None:
+        """Start the agent with TLS and :data:`TOKEN`. The program gets the CA, but not the token."""
+        self.tls = TLSFiles.make(self.directory / "agent-tls")
+        self.path("token").write_text(f"{TOKEN}\n")
+        files = {"consul-token": self.path("token"), "http-cert": self.tls.server_cert, "http-key": self.tls.server_key}
+        self.serve(*options, *(f"--{name}-file={path}" for name, path in files.items()))
+        self.variables |= {"CONSUL_HTTP_SSL": "true", "CONSUL_CACERT": str(self.tls.ca)}
+
+    def consul(self, line: str, status: int = 0, **variables: str) -> str:
+        ended = run(Binary(Path(program("consul"))), shlex.split(line), self.variables | variables, self.home)
+        output = (ended.stdout + ended.stderr).decode()
+        self.assertEqual(ended.status, status, f"{line}: {output}")
+        return output
 
 
 def leaves(value: Any, path: str) -> Iterator[tuple[str, object]]:

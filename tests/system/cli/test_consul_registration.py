@@ -11,9 +11,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from http.client import HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 from random import Random
 from typing import Any, Final
 
@@ -22,12 +20,19 @@ import dns.message
 import dns.query
 import grpc
 
-from tests.support.clients.programs import Binary, run
 from tests.support.servers import production
 from tests.support.servers.cluster import until
-from tests.support.servers.consul import program, start_consul
-from tests.support.servers.processes import HANG_S, TLSFiles, TwistedkvProcess, free_ports
-from tests.support.servers.serving import HOST, ServeCase, leaves, request, without_consul_itself
+from tests.support.servers.consul import start_consul
+from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports
+from tests.support.servers.serving import (
+    HOST,
+    TOKEN,
+    ConsulCommandCase,
+    ServeCase,
+    leaves,
+    request,
+    without_consul_itself,
+)
 from twistedkv.agent.http.consul.registry import _CATALOG_TIMEOUT_S
 from twistedkv.pb.health_pb2 import HealthCheckResponse
 from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest
@@ -265,30 +270,7 @@ service {
 """
 
 
-class CommandLineTests(ServeCase):
-    """The program ``consul``."""
-
-    tls: TLSFiles | None = None
-
-    def setUp(self) -> None:
-        super().setUp()
-        (self.server,) = self.start(TwistedkvProcess)
-        self.variables = {"CONSUL_HTTP_ADDR": f"{HOST}:{self.port}", "HOME": str(self.home)}
-
-    def agent_answers(self) -> bool:
-        if self.tls is None:
-            return super().agent_answers()
-        connection = HTTPSConnection(HOST, self.port, timeout=HANG_S, context=self.tls.client_context())
-        self.addCleanup(connection.close)
-        connection.request("GET", "/v1/catalog/services")
-        return connection.getresponse().status == 200
-
-    def consul(self, line: str, status: int = 0, **variables: str) -> str:
-        ended = run(Binary(Path(program("consul"))), line.split(), self.variables | variables, self.home)
-        output = (ended.stdout + ended.stderr).decode()
-        self.assertEqual(ended.status, status, f"{line}: {output}")
-        return output
-
+class CommandLineTests(ConsulCommandCase):
     def watch(self, options: str) -> Any:
         return json.loads(self.consul(f"watch {options}"))
 
@@ -326,15 +308,11 @@ class CommandLineTests(ServeCase):
 
     def test_token_and_tls(self) -> None:
         """The same works over TLS with the token, and nothing is registered without the token."""
-        self.tls = TLSFiles.make(self.directory / "agent-tls")
-        self.path("token").write_text("a-long-shared-secret\n")
-        files = {"consul-token": self.path("token"), "http-cert": self.tls.server_cert, "http-key": self.tls.server_key}
-        self.serve(*REGISTERING, *(f"--{name}-file={path}" for name, path in files.items()))
-        self.variables |= {"CONSUL_HTTP_SSL": "true", "CONSUL_CACERT": str(self.tls.ca)}
+        self.serve_securely(*REGISTERING)
         for token in ("", "wrong"):
             self.assertIn("403", self.consul("services register -name=web -port=1", status=1, CONSUL_HTTP_TOKEN=token))
         self.assertEqual(self.watch("-type=service -service=web"), [])
-        self.variables["CONSUL_HTTP_TOKEN"] = "a-long-shared-secret"
+        self.variables["CONSUL_HTTP_TOKEN"] = TOKEN
         self.use_all_commands()
 
 
