@@ -231,6 +231,9 @@ bench-plans: .venv/.dev etcd ## Delete 100,000 keys and bring them back, as the 
 bench-services: .venv/.dev ## Measure DNS, registrations and templates with 10,000 instances of 500 services.
 	$(PY) -m bench.services
 
+bench-blocking: .venv/.dev consul ## Compare the CPU time of 1,000 blocking queries for keys with Consul's.
+	$(PY) -m bench.blocking
+
 generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/configuration.md, docs/reference, the man page and openapi.json.
 	$(PROTOC_PY) tools/protobuf.py
 	$(PY) -m tools.configuration > docs/configuration.md.new
