@@ -32,7 +32,7 @@ _DIFFERENCES: Final = {
     r"GET \S+index=-1 400 status: 400 \| 200": "Spring sends the index -1, which is answered at once",
     r"DELETE \S*recurse\S* 200 the index of .*: '(fell|stayed)' \| 'rose'": "each deletion raises the index",
     r"GET \S+raw\S* 200 content-type: .* \| 'text/plain'": "the type of a raw value is not guessed",
-    r"\w+ \S+ (301|404) content-type: .* \| 'application/json'": "an empty body has the usual type",
+    r"GET \S+ 301 content-type: 'text/html.* \| None": "a redirect has no body",
     r"\w+ \S+(cas|flags)=(|x|-1|1\.5) 500 status: 500 \| 400": "an invalid number is the client's error",
     rf"\w+ \S+cas={2**64} 500 status: 500 \| 200": "a number beyond 64 bits is an index that does not match",
     r"PUT app/(%zz|%00|\./b|b/\.\./c) \d+ status: (301|400) \| 200": "NUL, a stray % and dots are parts of a key",

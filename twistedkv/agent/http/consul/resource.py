@@ -166,9 +166,8 @@ class ConsulAPI(Resource):
         self._check_datacenter(query)
         if b"//" in b"/" + key:  # Consul redirects, too, so that curl does not delete all of a/ for "a/$EMPTY/".
             path, parameters = re.sub(rb"/+", b"/", b"/v1/kv/" + key), request.uri.partition(b"?")[1:]
-            request.setResponseCode(HTTPStatus.MOVED_PERMANENTLY)
             request.setHeader(b"Location", b"".join([quote(path).encode(), *parameters]))
-            return b""
+            return _without_body(request, HTTPStatus.MOVED_PERMANENTLY)
         if request.method == b"PUT":
             return orjson.dumps(await self._keys.put(key, query, value))
         if request.method == b"DELETE":
@@ -179,8 +178,7 @@ class ConsulAPI(Resource):
         answer = await self._keys.get(key, query, self._wait_s(query))
         self._describe(request, query, answer.index)
         if answer.body is None:
-            request.setResponseCode(HTTPStatus.NOT_FOUND)
-            return b""
+            return _without_body(request, HTTPStatus.NOT_FOUND)
         if answer.is_raw:  # A value may look like a web page.
             request.setHeader(b"Content-Type", b"text/plain")
             request.setHeader(b"Content-Security-Policy", b"sandbox")
@@ -283,6 +281,12 @@ class ConsulAPI(Resource):
 def default_node() -> str:
     """The name of the agent's node, unless it is given one."""
     return socket.gethostname().lower()
+
+
+def _without_body(request: Request, status: HTTPStatus) -> bytes:
+    request.setResponseCode(status)
+    request.responseHeaders.removeHeader(b"Content-Type")
+    return b""
 
 
 def _query(request: Request) -> ConsulQuery:
