@@ -135,7 +135,7 @@ test-kubernetes: .venv/.dev etcd helm ## Run Kubernetes' API server and controll
 	$(PY) -m tests.kubernetes.programs
 	$(TRIAL) tests.kubernetes
 
-test-applications: .venv/.dev ## Run Spring Boot and Go applications that were written for Consul. Needs Maven, Java 17 and Go.
+test-applications: .venv/.dev ## Run Spring Boot, Go and consul-template against Consul's API. Needs Maven, Java 17 and Go.
 	$(PY) -m tests.applications.programs
 	$(TRIAL) -j 2 tests.applications
 

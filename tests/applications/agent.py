@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 from socket import create_connection
 from typing import Final
 
@@ -14,6 +15,7 @@ from tests.support.servers.processes import TwistedkvProcess
 
 HOST: Final = "127.0.0.1"
 TOKEN: Final = "the-token-of-these-tests"
+SERVICE_COMMAND: Final = (sys.executable, "-m", "twistedkv.cli", "service")
 
 
 class AgentCase(CommandCase):
@@ -25,15 +27,20 @@ class AgentCase(CommandCase):
         self.path("token").write_text(TOKEN + "\n")
         self.with_token = f"--consul-token-file={self.path('token')}"
 
-    def listen(self, port: int, command: Sequence[str]) -> subprocess.Popen[bytes]:
-        """Start a program, and wait until it accepts connections on ``port``."""
-        log = self.directory / f"{port}.log"
+    def launch(self, log: Path, command: Sequence[str], **variables: str) -> subprocess.Popen[bytes]:
+        """Start a program that runs until the end of the test."""
+        environment = self.environment() | variables
         with log.open("ab") as output:
             process = subprocess.Popen(
-                command, cwd=self.home, env=self.environment(), stdin=subprocess.DEVNULL, stdout=output, stderr=output
+                command, cwd=self.home, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
             )
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
+        return process
+
+    def listen(self, port: int, command: Sequence[str]) -> subprocess.Popen[bytes]:
+        """Start a program, and wait until it accepts connections on ``port``."""
+        process = self.launch(log := self.directory / f"{port}.log", command)
 
         def is_listening() -> bool:
             self.assertIsNone(process.poll(), log.read_text()[-5000:])
@@ -45,5 +52,11 @@ class AgentCase(CommandCase):
 
     def start_agent(self, port: int, *options: str) -> subprocess.Popen[bytes]:
         """Start an agent that accepts registrations."""
-        serve = [sys.executable, "-m", "twistedkv.cli", "service", "serve"]
-        return self.listen(port, [*serve, f"--http={HOST}:{port}", "--consul-register", *options])
+        return self.listen(port, [*SERVICE_COMMAND, "serve", f"--http={HOST}:{port}", "--consul-register", *options])
+
+    def start_secure_agent(self, port: int, *options: str) -> dict[str, str]:
+        """Start an agent with TLS and a token, and return the variables with which a Go program trusts it."""
+        tls = self.server.tls
+        files = (f"--http-cert-file={tls.server_cert}", f"--http-key-file={tls.server_key}")
+        self.start_agent(port, self.with_token, *files, *options)
+        return {"CONSUL_HTTP_SSL": "true", "CONSUL_CACERT": str(tls.ca)}

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import sys
@@ -17,6 +18,7 @@ from tests.support.programs import require
 
 # For each release of Spring Cloud Consul, the releases of Spring Boot and Spring Cloud.
 _SPRING: Final = {"4.3": ("3.5.16", "2025.0.0"), "5.1": ("4.2.0", "2026.0.0")}
+_TEMPLATE_RELEASE: Final = "v0.39.1"
 _MAVEN_GOALS: Final = (
     "org.apache.maven.plugins:maven-compiler-plugin:3.14.1:compile",
     "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies",
@@ -34,6 +36,21 @@ def spring_class_path(release: str) -> str:
 def go_program() -> Path:
     """Return the path of the program that uses Consul's Go library."""
     return _built("go", "go", "golang-go", "build", "-buildvcs=false", "-o", "application") / "application"
+
+
+def consul_template() -> Path:
+    """Return the path of consul-template, which is built from its Go module."""
+
+    def build(directory: Path) -> None:
+        command = [
+            require("go", package="golang-go"),
+            "install",
+            f"github.com/hashicorp/consul-template@{_TEMPLATE_RELEASE}",
+        ]
+        subprocess.run(command, cwd=directory, env=os.environ | {"GOBIN": str(directory)}, timeout=1200, check=True)
+
+    build_once(directory := cached(f"consul-template-{_TEMPLATE_RELEASE}"), build)
+    return directory / "consul-template"
 
 
 def _built(folder: str, tool: str, package: str, *arguments: str) -> Path:
@@ -56,5 +73,6 @@ if __name__ == "__main__":
         for release in _SPRING:
             spring_class_path(release)
         go_program()
+        consul_template()
     except (OSError, subprocess.SubprocessError) as error:
         sys.exit(f"cannot build the applications: {error}")

@@ -15,14 +15,14 @@ class GoTests(AgentCase):
         super().setUp()
         (self.port,) = free_ports(1)
 
-    def run_program(self, **variables: str) -> subprocess.CompletedProcess[str]:
-        """Run the program. Its TCP check connects to the agent's port."""
-        command = [go_program(), str(self.port)]
+    def run_program(self, argument: object, **variables: str) -> subprocess.CompletedProcess[str]:
+        """Run the program against the agent."""
+        command = [go_program(), str(argument)]
         variables["CONSUL_HTTP_ADDR"] = f"{HOST}:{self.port}"
         return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=HANG_S, check=False)
 
     def check_life(self, **variables: str) -> None:
-        done = self.run_program(**variables)
+        done = self.run_program(self.port, **variables)  # its TCP check connects to the agent's port
         self.assertEqual(done.returncode, 0, done.stderr)
         steps = {views.pop("step"): views for views in map(json.loads, done.stdout.splitlines())}
 
@@ -57,16 +57,35 @@ class GoTests(AgentCase):
                 self.assertEqual({check["CheckID"]: check["Status"] for check in checks}, expected, step)
             self.assertEqual(len(steps[step]["passing"]), int(expected == healthy), step)
 
+    def check_keys(self, **variables: str) -> None:
+        stored = {"config/shop/colour": "red", "config/shopping": "other"}
+        self.put_all(stored)
+        done = self.run_program("keys", **variables)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        unsupported = ("lock", "lock with a session", "create a session", "renew a session", "transaction")
+        expected = {
+            "missing": None,
+            "create": [True, False],
+            "update": [True, False],
+            "list": stored | {"config/shop/a b/ü?": "", "config/shop/size": "L"},
+            "keys": ["config/shop/a b/", "config/shop/colour", "config/shop/size"],
+            "delete": [False, True],
+            "awaited": "blue",
+            "refused": dict.fromkeys(unsupported, True),
+            "left": {"config/shopping": "other"},
+        }
+        self.assertEqual(json.loads(done.stdout), expected)
+
     def test_defaults(self) -> None:
-        """The agent and the catalog return what the program has registered, and follow each of its changes."""
-        self.start_agent(self.port)
+        """The agent returns the service and the keys that the program has written, and follows each of its changes."""
+        self.start_agent(self.port, "--consul-kv=config/")
         self.check_life()
+        self.check_keys()
 
     def test_tls_and_token(self) -> None:
         """The same works over TLS with the token, and the program is refused without the token."""
-        tls = self.server.tls
-        files = (f"--http-cert-file={tls.server_cert}", f"--http-key-file={tls.server_key}")
-        self.start_agent(self.port, self.with_token, *files)
-        secure = {"CONSUL_HTTP_SSL": "true", "CONSUL_CACERT": str(tls.ca)}
-        self.assertIn("response code: 403", self.run_program(**secure).stderr)
+        secure = self.start_secure_agent(self.port, "--consul-kv=config/")
+        for argument in (self.port, "keys"):
+            self.assertIn("response code: 403", self.run_program(argument, **secure).stderr)
         self.check_life(**secure, CONSUL_HTTP_TOKEN=TOKEN)
+        self.check_keys(**secure, CONSUL_HTTP_TOKEN=TOKEN)

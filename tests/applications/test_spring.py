@@ -14,10 +14,10 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports
 
 
-def call(port: int, path: str, posted: object = None) -> str:
-    """Send a GET or a POST to an application, and return the body of the response, whatever its status."""
+def call(port: int, path: str, sent: object = None, method: str = "POST") -> str:
+    """Send a GET, or ``sent`` as JSON, and return the body of the response, whatever its status."""
     with closing(HTTPConnection(HOST, port, timeout=HANG_S)) as connection:
-        method, body = ("GET", None) if posted is None else ("POST", json.dumps(posted))
+        method, body = ("GET", None) if sent is None else (method, json.dumps(sent))
         connection.request(method, path, body, {"Content-Type": "application/json"})
         return connection.getresponse().read().decode()
 
@@ -29,6 +29,7 @@ class SpringTests(AgentCase):
             f"--spring.application.name={name}",
             f"--server.address={HOST}",
             f"--server.port={port}",
+            f"--spring.cloud.consul.host={HOST}",
             f"--spring.cloud.consul.port={agent}",
             f"--spring.cloud.consul.discovery.hostname={HOST}",
             "--management.endpoints.web.exposure.include=health,serviceregistry",
@@ -68,9 +69,10 @@ class SpringTests(AgentCase):
         agents = start_agents()
         heartbeat = "--spring.cloud.consul.discovery.heartbeat.enabled=true"
         token = f"--spring.cloud.consul.discovery.acl-token={TOKEN}"
+        no_config = "--spring.cloud.consul.config.enabled=false"
         applications = [
-            self.start_application(release, "orders", orders, open_agent),
-            self.start_application(release, "billing", billing, guarded_agent, heartbeat, token),
+            self.start_application(release, "orders", orders, open_agent, no_config),
+            self.start_application(release, "billing", billing, guarded_agent, no_config, heartbeat, token),
         ]
         expect_both_healthy()
 
@@ -95,6 +97,44 @@ class SpringTests(AgentCase):
             application.terminate()
         self.expect_listed("any")
 
+    def check_settings(self, release: str) -> None:
+        """The setting ``shop.colour`` is shared by all applications. ``orders`` has its own ``shop.size``."""
+        port, agent_port = free_ports(2)
+        shared, own = "config/application/", "config/orders/"
+        options = ("--consul-kv=config/", self.with_token)
+
+        def expect(settings: str) -> list[str]:
+            """Wait for these settings, and return the folders that have caused a refresh."""
+            until(f"the settings are {settings}", lambda: call(port, "/settings") == settings)
+            return json.loads(call(port, "/refreshes"))
+
+        self.put_all({f"{shared}shop/colour": "red", f"{shared}shop/size": "1", f"{own}shop/size": "2", f"{own}a": ""})
+        agent = self.start_agent(agent_port, *options)
+        settings = [
+            "--spring.config.import=consul:",
+            f"--spring.cloud.consul.config.acl-token={TOKEN}",
+            f"--spring.cloud.consul.discovery.acl-token={TOKEN}",
+            "--spring.cloud.consul.config.watch.wait-time=1",  # Spring polls four folders in turn, each for 55 s
+        ]
+        self.start_application(release, "orders", port, agent_port, *settings)
+        self.assertEqual(expect("red 2"), [])
+
+        # Spring polls the shared folder between the two refreshes, so it would have noticed a change of its index.
+        self.put_all({"elsewhere": "x", "config/billing/shop/size": "9", "config/applications": "x"})
+        self.assertEqual(call(agent_port, f"/v1/kv/{shared}shop/size?token={TOKEN}", 1, "PUT").strip(), "true")
+        self.tkv("put", f"{own}shop/size", "3")
+        expect("red 3")
+        self.tkv("del", f"{own}shop/size")
+        self.assertEqual(expect("red 1"), [own, own])
+
+        agent.kill()
+        agent.wait()
+        self.tkv("put", f"{shared}shop/colour", "blue")
+        self.start_agent(agent_port, *options)
+        expect("blue 1")
+        self.tkv("del", f"{shared}shop/colour")
+        expect("none 1")
+
     def test_release_4(self) -> None:
         """Two applications find each other, outlive their agents, go into maintenance and deregister."""
         self.check_life("4.3")
@@ -102,3 +142,11 @@ class SpringTests(AgentCase):
     def test_release_5(self) -> None:
         """They do the same with the HTTP client of release 5."""
         self.check_life("5.1")
+
+    def test_settings_in_release_4(self) -> None:
+        """An application refreshes its settings only when they change, and also after its agent was killed."""
+        self.check_settings("4.3")
+
+    def test_settings_in_release_5(self) -> None:
+        """It does the same with the HTTP client of release 5."""
+        self.check_settings("5.1")

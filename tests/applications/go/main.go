@@ -1,6 +1,6 @@
 // This program takes a service through its life with Consul's Go library, and prints what the library reads after each
 // step, as one line of JSON. The library takes the agent's address, its CA and the token from CONSUL_* variables.
-// The argument is a port on loopback that accepts connections.
+// The argument is a port on loopback that accepts connections, or "keys" to run useKeys instead.
 package main
 
 import (
@@ -50,9 +50,13 @@ func report(client *api.Client, step, status string) {
 }
 
 func main() {
+	client := must(api.NewClient(api.DefaultConfig()))
+	if os.Args[1] == "keys" {
+		useKeys(client)
+		return
+	}
 	port := must(strconv.Atoi(os.Args[1]))
 	address := "127.0.0.1:" + os.Args[1]
-	client := must(api.NewClient(api.DefaultConfig()))
 	agent := client.Agent()
 
 	check(agent.ServiceRegister(&api.AgentServiceRegistration{
