@@ -258,7 +258,19 @@ class BlockingTests(KeysCase):
             self.delete(key)
             self.put("c/other", key)
             indexes.append(self.ask("c/a/?recurse").index)
-        self.assertTrue(indexes[0] < indexes[1] == indexes[2] < indexes[3], indexes)
+        self.assertTrue(
+            indexes[0] < indexes[1] == indexes[2] < indexes[3] < self.stored("c/other").mod_revision, indexes
+        )
+
+    def test_index_of_an_unused_prefix_rises_with_writes_elsewhere_but_wakes_nobody(self):
+        """Otherwise, each empty folder would delay Spring's refresh by 55 seconds."""
+        index = self.ask("c/a/?recurse").index
+        waiting = self.block("c/a/?recurse")
+        revision = self.put("c/b", "1")
+        self.assertEqual(self.answered(waiting), [False])
+        self.assertEqual(self.get(f"kv/c/a/?recurse&index={index}").index, revision)
+        self.cluster.advance(65)
+        self.assertEqual(self.received(waiting).index, index)
 
     def test_missing_key_waits_for_its_creation_and_deletion(self):
         waiting = self.block("c/a?raw")

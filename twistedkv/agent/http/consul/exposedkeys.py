@@ -3,6 +3,9 @@
 The index of an existing key is its revision. That of a prefix or a missing key must also rise with a deletion, but not
 with a write elsewhere, because Spring refreshes its settings whenever the index changes. A deleted key leaves nothing
 behind, so these indexes are remembered for the queries that clients have made.
+
+As in Consul, the index of a prefix that has had no keys does rise with writes elsewhere. Spring polls its folders one
+after another, and most are empty. It keeps its first index for them, so they then no longer delay the others.
 """
 
 from __future__ import annotations
@@ -130,6 +133,7 @@ class ExposedMirror(BaseMirror):
 @dataclass(slots=True)
 class _TrackedIndex:
     value: int
+    has_had_keys: bool
     clients: DeferredGroup[None] = field(default_factory=DeferredGroup)
 
 
@@ -167,16 +171,21 @@ class ExposedKeys:
     def index(self, selection: KeyOrPrefix) -> int:
         """A number that changes when a selected key does."""
         if selection.is_prefix:
-            return self._tracked(selection).value
+            prefix = self._tracked(selection)
+            if not prefix.has_had_keys:
+                prefix.value = max(prefix.value, *(mirror.revision for mirror, _ in self.parts(selection)))
+            return prefix.value
         for _, entry in self.entries(selection):
             return entry.mod_revision
         tracked = self._indexes.get(selection)  # Reads of many missing keys must not displace the prefixes.
         return self._first_index(selection) if tracked is None else tracked.value
 
-    async def until_changed(self, selection: KeyOrPrefix, wait_s: float) -> None:
-        """Wait until a selected key changes, or the time is over. May be cancelled."""
+    async def until_changed(self, selection: KeyOrPrefix, wait_s: float) -> bool:
+        """Wait until a selected key changes, and return False if the time is over before. May be cancelled."""
         with suppress(defer.TimeoutError):
             await self._tracked(selection).clients.add().addTimeout(wait_s, self.channel.reactor)
+            return True
+        return False
 
     def _first_index(self, selection: KeyOrPrefix) -> int:
         deletions = [mirror.last_deletion for mirror, _ in self.parts(selection)]
@@ -184,7 +193,7 @@ class ExposedKeys:
 
     def _tracked(self, selection: KeyOrPrefix) -> _TrackedIndex:
         if selection not in self._indexes:
-            self._indexes[selection] = _TrackedIndex(self._first_index(selection))
+            self._indexes[selection] = _TrackedIndex(self._first_index(selection), bool(self.entries(selection)))
             if selection.is_prefix:
                 self._prefix_lengths.add(len(selection.key))
         self._indexes.move_to_end(selection)
@@ -200,6 +209,6 @@ class ExposedKeys:
         changed = [self._indexes[selection] for selection in selections]
         for tracked in changed:
             # The revision may be lower after a restore, or if the prefix spans mirrors that get changes out of order.
-            tracked.value = max(revision, tracked.value + 1)
+            tracked.value, tracked.has_had_keys = max(revision, tracked.value + 1), True
         for tracked in changed:
             tracked.clients.fire(None)

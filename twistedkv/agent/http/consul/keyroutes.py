@@ -53,10 +53,9 @@ class KeyRoutes:
         before = self._keys.index(selection)
         # A higher index than this agent's is from another agent. One that the cluster has not reached is from Consul.
         is_known = before <= query.index <= max(before, revision)
-        if is_known:
-            await self._keys.until_changed(selection, wait_s)
+        has_timed_out = is_known and not await self._keys.until_changed(selection, wait_s)
         index = self._keys.index(selection)
-        echoed = query.index if is_known and index == before else index
+        echoed = query.index if has_timed_out else index
         if selection.is_prefix:
             separator = (query.text("separator") or query.text("seperator")).encode()  # Consul accepts both.
             return KeyAnswer(echoed, self._list(selection, separator if query.has("keys") else None, index))
