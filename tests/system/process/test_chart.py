@@ -6,7 +6,6 @@ import base64
 import os
 import re
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 from tempfile import mkdtemp
@@ -111,8 +110,8 @@ class RenderingTests(SynchronousTestCase):
 
 def _clock_variables(**settings: str) -> dict[str, str]:
     """The variables for a process with another clock. faketime itself would not pass signals on to it."""
-    command = [require("faketime", package="faketime"), "-m", "-f", "+0", "printenv", "LD_PRELOAD"]
-    library = subprocess.check_output(command, text=True).strip()
+    require("faketime", package="faketime")
+    library = str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")))
     return {"LD_PRELOAD": library, "FAKETIME_DONT_FAKE_MONOTONIC": "1", **settings}
 
 
