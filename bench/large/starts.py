@@ -11,6 +11,7 @@ from bench.large.dataset import DataSet, Row
 from bench.large.deployment import MYSQL, POSTGRESQL, SQLITE
 from tests.support.load.manykeys import PUTS_PER_TXN, check_keys, key_of, load_keys, value_of
 from twistedkv.app.data.urls import open_backend
+from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, pack
 from twistedkv.storage.mvcc.store import META_REVISION
 
@@ -28,6 +29,15 @@ class Million(DataSet):
         load_keys(self.leader, self.scaled(1_000_000))
         return self.scaled(1_000_000)
 
+    def compaction(self) -> None:
+        """Measure a compaction after one key in a thousand has changed since the previous one."""
+        keys = self.keys
+        revision = self.call(pb.RangeRequest(key=key_of(0))).header.revision
+        self.call(pb.CompactionRequest(revision=revision, physical=True))
+        changed = Random(0).sample(range(keys), self.scaled(1_000))
+        self.load(pb.PutRequest(key=key_of(number), value=value_of(number)) for number in changed)
+        self.measure_compaction(key_of(0))
+
     def killed(self) -> None:
         """The member is killed right after the last write, so its database is behind, and it replays its log."""
         self._measure_start(self.keys, kill=True)
@@ -43,6 +53,7 @@ class Million(DataSet):
 
     rows = (
         Row("million-killed", "1,000,000 keys, after SIGKILL", killed, usual_servers=(), max_s=15),
+        Row("million-compaction", "1,000,000 keys, 1,000 changes: compaction", compaction, usual_servers=()),
         Row("million-stopped", "1,000,000 keys, after SIGTERM", stopped, usual_servers=(), max_s=15),
     )
 

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.mysql import OnMySQL
 from tests.support.storage.copying import CopyCases
 from tests.support.storage.previous import PreviousRowsCase
-from twistedkv.storage.backend import Batch, pack
+from twistedkv.storage.backend import Batch, RevisionTime, pack
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, BackendContract, put
 
 
@@ -35,6 +35,17 @@ class ContractTests(OnMySQL, BackendContract, SynchronousTestCase):
             before = self.work()
             call()
             self.assertLess(self.work() - before, 2_000)
+
+    def test_compaction_costs_what_has_changed(self) -> None:
+        """A compaction reads neither the rows nor the times of the keys that are unchanged since the previous one."""
+        times = [RevisionTime(main, main) for main in range(1, 9_001)]
+        self.backend.replace([Batch([put(main, b"%04d" % main) for main in range(1, 9_001)], times=times)])
+        self.compact_all(9_000, 5_000)
+        self.write(*(put(9_000 + number, b"%04d" % (number * 400)) for number in range(1, 21)))
+        self.reopen()
+        before = self.work()
+        self.assertEqual(self.compact_all(9_020, 5_000), 20)
+        self.assertLess(self.work() - before, 2_000)
 
     def test_page_reads_little_more_than_its_keys(self) -> None:
         """A directory asks for two keys of each folder, so a small page must cost no more than a few entries."""

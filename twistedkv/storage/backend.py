@@ -179,7 +179,9 @@ class Backend(Protocol):
         """Delete one batch of the rows that a compaction at main revision ``compacted`` drops: among the rows up to
         that revision, tombstones and rows with a newer row of their key.
 
-        Examines at most ``limit`` rows with revision > ``after``, in order.
+        Examines at most ``limit`` rows with revision > ``after``, in order. ``after`` is 0 in the first step, and then
+        the result of the previous one. A backend may instead store its position with the deletions, and begin the next
+        compaction there. It must then also delete the earlier rows of each key that it examines.
 
         Returns:
             How many rows were deleted, and the last revision examined, or 0 when the compaction is complete.

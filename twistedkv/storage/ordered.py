@@ -3,6 +3,7 @@
 The first byte of a pair's key tells the kind:
 
 - ``b``, the name of a bucket and the hash of a key: a record.
+- ``c``: the last revision that a compaction has examined. Up to it, each key has at most one row, which is a put.
 - ``k``, the name of a key and a revision: the index by key. The newest revision comes first, and the value is empty.
 - ``t`` and a main revision: the second of a time. The newest time comes first.
 - ``u`` and a second: the main revision of the same time.
@@ -33,6 +34,7 @@ from twistedkv.storage.backend import (
 )
 
 _NAME_BYTES: Final = 400  # of a key's name; a longer one ends with a hash instead
+_POSITION: Final = b"c"
 _LAST: Final = 2**63 - 1
 _NUMBER: Final = Struct(">Q")
 _ROW: Final = Struct(">qqq?I")  # create_revision, version, lease, tombstone, length of the key; key and value follow
@@ -123,17 +125,25 @@ class OrderedBackend(ABC):
             return list(islice((row for row in rows if row.revision > bound or not _is_old(txn, row, last)), limit))
 
     def compact(self, compacted: int, after: int, limit: int) -> tuple[int, int]:
-        examined, old = 0, []
+        """Continue where the last step has stopped, even if that belonged to an earlier compaction."""
+        examined = 0
+        old: dict[int, bytes] = {}  # the keys of the rows to delete, by revision
         with self.transaction(writes=True) as txn:
-            for row in islice(_between(txn, after + 1, last_of(compacted)), limit):
+            (position,) = _NUMBER.unpack(txn.get(_POSITION) or _NUMBER.pack(0))
+            for row in islice(_between(txn, position + 1, last_of(compacted)), limit):
                 examined = row.revision
+                if earlier := _newest(txn, _name_of_key(row.key), position):
+                    old[earlier] = row.key
                 if _is_old(txn, row, last_of(compacted)):
-                    old.append((_name_of_row(row.revision), _name_in_index(row)))
-            for row_name, index_name in old:
-                txn.delete(row_name)
-                txn.delete(index_name)
+                    old[row.revision] = row.key
+            for revision, key in old.items():
+                txn.delete(_name_of_row(revision))
+                txn.delete(_name_in_index(key, revision))
+            for main in {main_of(revision) for revision in old if revision <= position}:
+                _drop_times(txn, main, main)
             if examined:
-                _drop_times(txn, main_of(after), main_of(examined))
+                _drop_times(txn, main_of(position), main_of(examined))
+                txn.put(_POSITION, _NUMBER.pack(examined))
         return len(old), examined
 
     def last_time(self) -> RevisionTime | None:
@@ -161,7 +171,7 @@ def _put(txn: OrderedTransaction, batch: Batch) -> None:
     for row in batch.rows:
         if not txn.append(_name_of_row(row.revision), _encode(row)):
             raise BackendError(f"revision {row.revision} is not higher than all others in the database")
-        txn.put(_name_in_index(row), b"")
+        txn.put(_name_in_index(row.key, row.revision), b"")
     for (bucket, key), value in batch.records.items():
         name = _name_of_records(bucket) + sha256(key).digest()
         if value is None:
@@ -237,8 +247,8 @@ def _name_of_key(key: bytes) -> bytes:
     return name if len(name) <= _NAME_BYTES else name[:_NAME_BYTES] + sha256(key).digest()
 
 
-def _name_in_index(row: RevisionRow) -> bytes:
-    return _name_of_key(row.key) + _NUMBER.pack(_LAST - row.revision)
+def _name_in_index(key: bytes, revision: int) -> bytes:
+    return _name_of_key(key) + _NUMBER.pack(_LAST - revision)
 
 
 def _name_of_time(main: int) -> bytes:

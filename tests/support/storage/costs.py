@@ -9,7 +9,7 @@ from typing import Any
 from sqlalchemy import Connection, event
 
 from tests.support.storage.databases import WithBackend
-from twistedkv.storage.backend import Batch, Bucket, last_of, pack
+from twistedkv.storage.backend import Batch, Bucket, RevisionTime, last_of, pack
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.paging import compact_step
@@ -123,6 +123,27 @@ class CostCases(WithBackend):
         self.write_history(201, 1_800)
         self.assertLess(self.work_of(lambda: self.backend.compact(2_000, pack(50), 50)), 1.5 * before)
         self.assertEqual(self.select("SELECT count(*) FROM key_revisions"), [(1_900,)])
+
+    def test_compaction_costs_what_has_changed(self) -> None:
+        """A compaction of 20 changes costs the same with 40 times as many other keys, also after a restart."""
+        work = []
+        for keys in (100, 4_000):
+            times = [RevisionTime(main, main) for main in range(1, keys + 1)]
+            self.backend.replace([Batch([put(main, b"%04d" % main) for main in range(1, keys + 1)], times=times)])
+            self.backend.compact(keys, 0, keys)
+            self.backend.write(Batch([put(keys + number, b"%04d" % (number * 5)) for number in range(1, 21)]))
+            self.backend.close()
+            self.backend.open()
+            work.append(self.work_of(lambda: self.assertEqual(self.backend.compact(5_000, 0, 5_000)[0], 20)))
+        self.assertLess(work[1], 1.5 * work[0])
+
+    def test_compaction_steps_count_the_bytes_of_replaced_rows(self) -> None:
+        """Small tombstones get a step each if the rows that an earlier compaction has left for them are large."""
+        self.backend.write(Batch([put(main, b"%d" % main, bytes(800)) for main in (1, 2, 3)]))
+        self.backend.compact(3, 0, 10)
+        self.patch(compaction, "STEP_BYTES", 1_000)
+        self.backend.write(Batch([tombstone(3 + main, b"%d" % main) for main in (1, 2, 3)]))
+        self.assertEqual(self.backend.compact(6, 0, 10), (2, pack(4)))
 
     def test_compaction_steps_are_limited_by_bytes_and_keys(self) -> None:
         """A step examines fewer rows if they are large, and more if they have few keys."""

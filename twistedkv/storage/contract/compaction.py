@@ -2,9 +2,21 @@
 
 from __future__ import annotations
 
+from random import Random
+
 from twisted.trial.unittest import SkipTest
 
-from twistedkv.storage.backend import FROM_KEY, RevisionRow, last_of, main_of, pack
+from twistedkv.storage.backend import (
+    FROM_KEY,
+    MAX_MAIN,
+    Batch,
+    RevisionRow,
+    RevisionTime,
+    TimedBackend,
+    last_of,
+    main_of,
+    pack,
+)
 from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put, survivors, tombstone
 
 _SURVIVING = (
@@ -114,6 +126,38 @@ class CompactionContract(BackendCase):
         promise = "compact() has to ignore rows above the main revision compacted, also those written between its steps"
         self.assert_result(self.backend.scan(0, EVERYTHING, 100), survivors(rows, 8) + later, promise)
 
+    def test_many_compactions_equal_a_full_pass(self) -> None:
+        """Each compaction leaves what one pass over the whole history would, also after interruptions and restores."""
+        dice = Random(1)
+        keys = [b"key%d" % number for number in range(12)] + [bytes(1_500) + b"%d" % number for number in range(3)]
+        history = Batch()
+        compacted = 0
+        for first in range(1, 400, 10):
+            batch = _random_changes(dice, keys, range(first, first + 10))
+            self.backend.write(batch)
+            history = Batch(history.rows + batch.rows, times=history.times + batch.times)
+            compacted = dice.randint(compacted, first + 8)  # as in a member, the last revision is never compacted
+            event = dice.choice(["interruption", "interruption", "restore", "none", "none", "none"])
+            if event == "restore":  # of a backup that has the whole history
+                self.backend.replace([history])
+            if event == "interruption":
+                self.backend.compact(compacted, 0, dice.randint(1, 8))
+                if self.durable:
+                    self.reopen()
+            else:
+                self.compact_all(compacted, dice.choice([2, 7, 1_000]) + (10 if event == "restore" else 0))
+                self._assert_compacted(history, compacted)
+
+    def _assert_compacted(self, history: Batch, compacted: int) -> None:
+        rows, arguments = survivors(history.rows, compacted), f"compacted={compacted}"
+        self.assert_result(self.backend.scan(0, EVERYTHING, 10_000), rows, _COMPACTED, arguments)
+        live = sorted((row for row in rows if main_of(row.revision) <= compacted), key=lambda row: row.key)
+        self.assert_result(self.backend.range_at(b"", FROM_KEY, last_of(compacted)), live, _COMPACTED, arguments)
+        if isinstance(self.backend, TimedBackend):
+            used = {max(time for time in history.times if time.revision <= main_of(row.revision)) for row in rows}
+            promise = "compact() has to delete exactly the times whose revisions have no rows left"
+            self.assert_result(self.backend.scan_times(0, MAX_MAIN, 10_000), sorted(used), promise, arguments)
+
     def test_size_follows_the_data(self) -> None:
         """The size grows with the data. Compaction frees space, and defragmentation releases it."""
         value = bytes(1_000)
@@ -142,3 +186,14 @@ class CompactionContract(BackendCase):
         self.assert_promise(10_000 < small.in_use <= small.total, _IN_USE, reason)
         left = [main_of(row.revision) for row in self.backend.scan(0, EVERYTHING, 100)]
         self.assert_result(left, [*range(3_991, 4_001)], "defragment() must not delete data")
+
+
+def _random_changes(dice: Random, keys: list[bytes], revisions: range) -> Batch:
+    """Transactions of puts and deletions, with their times. The first keys change more often than the last ones."""
+    batch = Batch()
+    for main in revisions:
+        for sub, key in enumerate(dice.choices(keys[: dice.randint(1, len(keys))], k=dice.randint(1, 3))):
+            batch.rows.append(tombstone(main, key, sub=sub) if dice.random() < 0.3 else put(main, key, sub=sub))
+        if main % 2:
+            batch.times.append(RevisionTime(main, 1_000 + main))
+    return batch

@@ -48,7 +48,7 @@ from twistedkv.storage.mvcc.fetching import compacted_in
 from twistedkv.storage.paging import PAGE_BYTES, ColumnPage, KeyColumns, Page, SizedBackend
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.checks.consistency import check_counts
-from twistedkv.storage.sql.checks.records import read_records
+from twistedkv.storage.sql.checks.records import POSITION, read_position, read_records
 from twistedkv.storage.sql.checks.rows import (
     HistoryGapCheck,
     add_checksums,
@@ -110,7 +110,6 @@ class SQLBackend:
         self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
         self._connection: Connection | None = None
-        self._is_new = True  # no compaction step has run on this connection yet; see compact()
         self._commits: CommitTracker | None = None  # if a server has the database
         self._newest = 0  # the last revision written
         self._indexed = 0  # key_revisions is complete up to this revision
@@ -280,12 +279,14 @@ class SQLBackend:
         bound = last_of(compacted)
         with self._connected() as connection:
             self._catch_up(connection, bound)
-            if self._is_new:  # the server may have lost the deletions up to ``after``, so begin again
-                after, self._is_new = 0, False
             with self._transaction(connection):
-                deleted, stop = self._queries.compaction.step(connection, bound, after, limit)
+                # Not the argument ``after``: the position is stored with the deletions, so it is lost if they are.
+                position = read_position(self._dialect, connection)
+                deleted, stop, earlier = self._queries.compaction.step(connection, bound, position, limit)
                 if stop:
-                    self._queries.times.drop_unused(connection, main_of(after), main_of(stop))
+                    self._queries.times.drop_unused(connection, main_of(position), main_of(stop))
+                    self._queries.times.drop_unused_at(connection, sorted(set(map(main_of, earlier))))
+                    self._writer.write(connection, Batch(records={(Bucket.META, POSITION): b"%d" % stop}))
                 return deleted, stop
 
     def previous_rows(self, revisions: Sequence[int]) -> dict[int, PreviousRow]:
@@ -473,7 +474,6 @@ class SQLBackend:
             disconnect(connection)
             raise
         self._connection = connection
-        self._is_new = True
         return connection
 
     def _disconnect(self) -> None:

@@ -11,7 +11,7 @@ from sqlalchemy import ColumnElement, Connection, LargeBinary, Table, column, fu
 from twistedkv.storage.backend import BackendError, Bucket, RevisionRow, RevisionTime
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.paging import PAGE_BYTES, Page
-from twistedkv.storage.sql.checks.records import SUMS, read_records
+from twistedkv.storage.sql.checks.records import POSITION, SUMS, read_records
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, constant
 from twistedkv.storage.sql.longkeys import restore
@@ -109,8 +109,8 @@ class SQLReader:
         rows = self._dialect.rows(self._connection, select(stored), {})
         found = dict(starmap(restore, rows))
         if bucket is Bucket.META:
-            found.pop(MARK, None)
-            found.pop(SUMS, None)
+            for hidden in (MARK, SUMS, POSITION):
+                found.pop(hidden, None)
         return found
 
     def scan(self, first: int, last: int, limit: int) -> list[RevisionRow]:

@@ -20,10 +20,14 @@ from twistedkv.storage.sql.longkeys import restore
 from twistedkv.storage.sql.schema import buckets
 
 SUMS: Final = b"checksums"  # the key in Bucket.META; the value is like "leases=12 meta=34", without this record
+# Also hidden in Bucket.META: the last packed revision that a compaction has examined, in decimal. Up to it, there is no
+# tombstone and at most one row of each key. Releases before 1.1 ignore it, and only delete more, so it stays true.
+POSITION: Final = b"compaction_position"
 
 _KEYS_PER_SELECT: Final = 500
 _meta = buckets[Bucket.META]
 _SUMS_ROW: Final = select(*_meta.c["key", "value", "checksum"]).where(_meta.c.key == SUMS)
+_POSITION_ROW: Final = select(*_meta.c["key", "value", "checksum"]).where(_meta.c.key == POSITION)
 
 
 def read_records(dialect: Dialect, connection: Connection, bucket: Bucket) -> dict[bytes, bytes]:
@@ -41,7 +45,14 @@ def read_records(dialect: Dialect, connection: Connection, bucket: Bucket) -> di
         sums = read_sums(dialect, connection)
     if sum(row[2] or 0 for row in rows) != sums[bucket.value]:
         raise MixedStateError(f"{buckets[bucket].name} does not have the records that it had")
-    return dict(starmap(restore, (row[:2] for row in rows)))
+    return dict(starmap(restore, (row[:2] for row in rows if (bucket, row[0]) != (Bucket.META, POSITION))))
+
+
+def read_position(dialect: Dialect, connection: Connection) -> int:
+    """The value of :data:`POSITION`; 0 if there was no compaction since the database was filled."""
+    rows = dialect.rows(connection, _POSITION_ROW, {})
+    _verify(Bucket.META, rows)
+    return max((int(value) for _, value, _ in rows), default=0)
 
 
 def read_sums(dialect: Dialect, connection: Connection) -> Counter[str]:

@@ -1,8 +1,27 @@
-"""The queries that delete the rows which a compaction drops, with their entries in ``key_revisions``."""
+"""The queries that delete the rows which a compaction drops, with their entries in ``key_revisions``.
+
+A row that a compaction has kept can be dropped only after its key has changed again. So each step goes on where the
+previous one has stopped, even if that belonged to an earlier compaction, and looks up the earlier rows of its keys.
+"""
 
 from __future__ import annotations
 
-from sqlalchemy import BigInteger, Connection, Text, and_, bindparam, case, delete, func, or_, select
+from typing import NamedTuple
+
+from sqlalchemy import (
+    BigInteger,
+    ColumnElement,
+    Connection,
+    Text,
+    and_,
+    bindparam,
+    case,
+    delete,
+    func,
+    or_,
+    select,
+    true,
+)
 
 from twistedkv.storage.backend import DamagedError
 from twistedkv.storage.sql.dialect import SeekingDialect, constant
@@ -13,38 +32,95 @@ STEP_KEYS = 5_000  # each takes about 10 µs, and may change a page of the index
 _NO_REASON, _CONFIRMED, _REFUTED = range(3)
 MISMATCH = "the database is damaged: key_revisions does not match the rows of a compaction"
 
+_after, _stop, _compacted, _limit = (
+    bindparam(name, type_=BigInteger) for name in ("after", "stop", "compacted", "limit")
+)
+_revision, _entry = revisions.c.revision, key_revisions.c
+
+
+class CompactionStep(NamedTuple):
+    """The result of one step of a compaction."""
+
+    deleted: int  # the number of rows
+    stop: int  # the last revision examined; 0 if the compaction is complete
+    earlier: list[int]  # the revisions of the same keys that earlier steps had left, and this one has examined again
+
 
 class CompactionQueries:
     """The queries, built once. Of the rows that a step examines, only the last of each key can survive. So a step looks
     up each key once, however many rows it has, and may examine more rows if the previous step found few keys.
-
-    An entry is a reason to drop a row only if its own row confirms it, because nothing could verify a deleted row.
     """
 
     def __init__(self, dialect: SeekingDialect) -> None:
-        after, stop, compacted, limit = (
-            bindparam(name, type_=BigInteger) for name in ("after", "stop", "compacted", "limit")
-        )
-        revision, entry = revisions.c.revision, key_revisions.c
-        sizes = select(revision, (func.length(revisions.c.key) + func.length(revisions.c.value)).label("size"))
-        step = sizes.where(revision > after, revision <= compacted).order_by(revision).limit(limit).subquery()
+        sizes = select(_revision, (func.length(revisions.c.key) + func.length(revisions.c.value)).label("size"))
+        step = sizes.where(_revision > _after, _revision <= _compacted).order_by(_revision).limit(_limit).subquery()
         self._step = select(func.count(), func.max(step.c.revision), func.sum(step.c.size))
 
-        examined = and_(revision > after, revision <= stop)
-        ends = select(revisions.c.key, func.min(revision).label("oldest"), func.max(revision).label("revision"))
+        keys = select(revisions.c.key).where(_in_step(_revision)).group_by(revisions.c.key).subquery()
+        is_earlier = and_(dialect.equal(_entry.key, keys.c.key), _entry.revision <= _after)
+        joined = dialect.join_by_index(keys, key_revisions, is_earlier)
+        found = joined.right.c
+        totals = func.count(found.revision), dialect.joined(found.revision, ","), func.sum(found.value_bytes)
+        self._earlier = select(*totals).select_from(joined)
+
+        earlier = bindparam("earlier", type_=Text)
+        # IS TRUE makes the list a filter. Otherwise the database may look up each key with each of its revisions.
+        is_listed = and_(_entry.revision <= _after, _entry.revision.in_(dialect.numbers(earlier)).is_(true()))
+        self._earlier_rows = _Deletion(dialect, dialect.among(_revision, earlier), is_listed)
+        self._new_rows = _Deletion(dialect, _in_step(_revision), _in_step(_entry.revision))
+        self._rows_per_key = 1.0  # in the previous step
+
+    def step(self, connection: Connection, compacted: int, after: int, limit: int) -> CompactionStep:
+        """Examine the next rows after the revision ``after``, and the earlier rows of their keys.
+
+        ``compacted`` is packed. ``key_revisions`` must be complete up to it, and a transaction must be open.
+        """
+        bounds: dict[str, object] = {"after": after, "compacted": compacted}
+        limit = min(limit, int(STEP_KEYS * self._rows_per_key))
+        while True:
+            rows, stop, size_bytes = connection.execute(self._step, {**bounds, "limit": limit}).one()
+            if not rows:
+                return CompactionStep(0, 0, [])
+            bounds["stop"] = stop
+            earlier_rows, earlier, earlier_bytes = connection.execute(self._earlier, bounds).one()
+            size_bytes += earlier_bytes or 0
+            if rows == 1 or size_bytes <= STEP_BYTES:
+                break
+            limit = max(1, rows * STEP_BYTES // size_bytes)
+        deleted = 0
+        if earlier:  # first, because the newer rows that confirm their deletion may be deleted next
+            deleted, _ = self._earlier_rows.run(connection, {**bounds, "earlier": earlier}, earlier_rows)
+        more, keys = self._new_rows.run(connection, bounds, rows)
+        self._rows_per_key = rows / keys
+        return CompactionStep(deleted + more, stop, [*map(int, earlier.split(","))] if earlier else [])
+
+
+class _Deletion:
+    """Deletes, among the examined rows, those that the compaction drops.
+
+    An entry is a reason to drop a row only if its own row confirms it, because nothing could verify a deleted row.
+
+    Args:
+        examined, examined_entries: the conditions for these rows in ``revisions`` and in ``key_revisions``.
+    """
+
+    def __init__(
+        self, dialect: SeekingDialect, examined: ColumnElement[bool], examined_entries: ColumnElement[bool]
+    ) -> None:
+        ends = select(revisions.c.key, func.min(_revision).label("oldest"), func.max(_revision).label("revision"))
         latest = ends.where(examined).group_by(revisions.c.key).subquery()
         row = revisions.alias("confirming").c
         confirmation = select(constant(_CONFIRMED)).where(
-            row.revision == entry.revision,
+            row.revision == _entry.revision,
             row.key == latest.c.key,
             or_(row.revision > latest.c.revision, row.tombstone),
         )
         verdict = func.coalesce(confirmation.correlate(key_revisions, latest).scalar_subquery(), constant(_REFUTED))
         reason_to_drop = select(verdict).where(
-            dialect.equal(entry.key, latest.c.key),
-            entry.revision >= latest.c.revision,
-            entry.revision <= compacted,
-            or_(entry.revision > latest.c.revision, entry.value_bytes == constant(DELETED)),
+            dialect.equal(_entry.key, latest.c.key),
+            _entry.revision >= latest.c.revision,
+            _entry.revision <= _compacted,
+            or_(_entry.revision > latest.c.revision, _entry.value_bytes == constant(DELETED)),
         )
         # Unlike NOT EXISTS, this cannot become a join that reads all entries.
         reason = reason_to_drop.limit(constant(1)).offset(constant(0)).scalar_subquery()
@@ -53,42 +129,27 @@ class CompactionQueries:
         self._kept = select(func.count(), dialect.joined(outcome, ","), dialect.joined(latest.c.oldest, ","))
 
         kept = dialect.numbers(bindparam("kept", type_=Text))
-        dropped = and_(examined, revision.not_in(kept))
         # If any row of a key is dropped, its oldest one is. So the other rows need not be read for their keys.
-        one_of_each_key = and_(dialect.among(revision, bindparam("oldest", type_=Text)), revision.not_in(kept))
+        one_of_each_key = and_(dialect.among(_revision, bindparam("oldest", type_=Text)), _revision.not_in(kept))
         heads = select(dialect.parts(revisions.c.key)[0]).where(one_of_each_key)
         self._unindex = delete(key_revisions).where(
-            dialect.one_of(dialect.parts(entry.key)[0], heads),
-            entry.revision > after,
-            entry.revision <= stop,
-            entry.revision.not_in(kept),
+            dialect.one_of(dialect.parts(_entry.key)[0], heads), examined_entries, _entry.revision.not_in(kept)
         )
-        self._drop = delete(revisions).where(dropped)
-        self._rows_per_key = 1.0  # in the previous step
+        self._drop = delete(revisions).where(examined, _revision.not_in(kept))
 
-    def step(self, connection: Connection, compacted: int, after: int, limit: int) -> tuple[int, int]:
-        """See :meth:`~twistedkv.storage.backend.Backend.compact`, but ``compacted`` is packed.
-
-        ``key_revisions`` must be complete up to it, and a transaction must be open.
-        """
-        bounds: dict[str, object] = {"after": after, "compacted": compacted}
-        limit = min(limit, int(STEP_KEYS * self._rows_per_key))
-        while True:
-            rows, stop, size_bytes = connection.execute(self._step, {**bounds, "limit": limit}).one()
-            if not rows:
-                return 0, 0
-            if rows == 1 or size_bytes <= STEP_BYTES:
-                break
-            limit = max(1, rows * STEP_BYTES // size_bytes)
-        bounds["stop"] = stop
+    def run(self, connection: Connection, bounds: dict[str, object], rows: int) -> tuple[int, int]:
+        """Examine this many rows. Returns how many of them were deleted, and how many keys they had."""
         keys, kept, oldest = connection.execute(self._kept, bounds).one()
         if kept and "-" in kept:
             raise DamagedError(MISMATCH)
-        self._rows_per_key = rows / keys
-        survivors = kept.count(",") + 1 if kept else 0
-        if survivors < rows:
-            bounds |= {"kept": kept or "", "oldest": oldest}
-            if connection.execute(self._unindex, bounds).rowcount != rows - survivors:
+        dropped = rows - (kept.count(",") + 1 if kept else 0)
+        if dropped:
+            bounds = {**bounds, "kept": kept or "", "oldest": oldest}
+            if connection.execute(self._unindex, bounds).rowcount != dropped:
                 raise DamagedError(MISMATCH)
             connection.execute(self._drop, bounds)
-        return rows - survivors, stop
+        return dropped, keys
+
+
+def _in_step(revision: ColumnElement[int]) -> ColumnElement[bool]:
+    return and_(revision > _after, revision <= _stop)

@@ -37,6 +37,7 @@ from twistedkv.storage.paging import KeyColumns, Page, take_page
 from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.dialect import NO_LIMIT, Dialect, Query, constant
 from twistedkv.storage.sql.queries import compaction
+from twistedkv.storage.sql.queries.compaction import CompactionStep
 from twistedkv.storage.sql.queries.pages import PART_ENTRIES, SAMPLE_ENTRIES, after_prefix
 from twistedkv.storage.sql.queries.times import RevisionTimes
 from twistedkv.storage.sql.schema import (
@@ -91,16 +92,17 @@ def _scalar(value: ColumnElement[Any], *conditions: ColumnElement[bool]) -> Colu
     return select(value).where(*conditions).scalar_subquery()
 
 
-def _in_span(key: ColumnElement[bytes], after: ColumnElement[int], last: ColumnElement[int]) -> ColumnElement[bool]:
-    return and_(_entry.key == key, _entry.revision > after, _entry.revision <= last)
+def _in_span(key: ColumnElement[bytes], last: ColumnElement[int]) -> ColumnElement[bool]:
+    return and_(_entry.key == key, _entry.revision <= last)
 
 
-_newest = _Repeated(
-    "k last", lambda k, last: _scalar(func.max(_entry.revision), _entry.key == k, _entry.revision <= last)
-)
-_unindex = _Repeated("k after last", _in_span, lambda *terms: delete(key_revisions).where(or_(*terms)))
-_count_entries = _Repeated("k after last", lambda *span: _scalar(func.count(), _in_span(*span)))
+_newest = _Repeated("k last", lambda *span: _scalar(func.max(_entry.revision), _in_span(*span)))
+_unindex = _Repeated("k last", _in_span, lambda *terms: delete(key_revisions).where(or_(*terms)))
+_count_entries = _Repeated("k last", lambda *span: _scalar(func.count(), _in_span(*span)))
 _next_row = _Repeated("first", lambda first: _scalar(func.min(_row.revision), _row.revision >= first))
+_row_between = _Repeated(
+    "first end", lambda first, end: _scalar(func.min(_row.revision), _row.revision >= first, _row.revision < end)
+)
 _time_before = _Repeated("last", lambda last: _scalar(func.max(_time.revision), _time.revision <= last))
 _time_after = _Repeated("after", lambda after: _scalar(func.min(_time.revision), _time.revision > after))
 _second_after = _Repeated("after", lambda after: _scalar(func.min(_time.second), _time.second > after))
@@ -314,7 +316,7 @@ def _kept(connection: Connection, keys_of: Query, heads: Sequence[tuple[Any, ...
 
 
 def _delete_entries(connection: Connection, spans: Sequence[tuple[object, ...]]) -> int:
-    """Delete the entries in these spans (key, after, last). Returns how many there were."""
+    """Delete the entries in these spans (key, last). Returns how many there were."""
     if connection.dialect.supports_sane_rowcount:
         return sum(_unindex.run(connection, spans))
     count: int = sum(_count_entries.run(connection, spans))
@@ -329,10 +331,14 @@ class PlainCompaction:
         self._dialect = dialect
         self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _is_tombstone, _size))
         self._keys = _keys_of(dialect)
+        is_earlier = _entry.revision <= bindparam("after", type_=BigInteger)
+        entries = select(*_entry["revision", "key", "value_bytes"]).where(_entry.key.in_(_wanted))
+        self._entries = entries.where(or_(is_earlier, _entry.revision.between(_first, _last)))
         self._drop = delete(revisions).where(_row.revision.in_(_wanted))
 
-    def step(self, connection: Connection, compacted: int, after: int, limit: int) -> tuple[int, int]:
+    def step(self, connection: Connection, compacted: int, after: int, limit: int) -> CompactionStep:
         heads: list[tuple[Any, ...]] = []
+        earlier: dict[int, bytes] = {}  # the keys, by revision
         stop = after  # the last revision examined
         size_bytes = 0
         limit = min(limit, compaction.STEP_KEYS)
@@ -343,17 +349,30 @@ class PlainCompaction:
             for revision, _, _, row_bytes in part:
                 stop = revision
                 size_bytes += row_bytes
+            for revision, key, value_bytes in self._earlier_entries(connection, part, after):
+                size_bytes += 0 if revision in earlier else value_bytes
+                earlier[revision] = key
             if len(part) < count or stop == compacted:
                 break
-        kept = _kept(connection, self._keys, heads, compacted)
-        dropped = {revision: key for revision, key, *_ in heads if revision not in kept}
-        last_dropped = {key: revision for revision, key in dropped.items()}
-        spans = [(key, after, revision) for key, revision in last_dropped.items()]
-        if _delete_entries(connection, spans) != len(dropped):
+        if dict(_among(connection, self._keys, earlier).values()) != earlier:
             raise DamagedError(compaction.MISMATCH)
-        for some in in_slices(list(dropped), ROWS_PER_SELECT):
+        kept = _kept(connection, self._keys, heads, compacted)
+        dropped = earlier | {revision: key for revision, key, *_ in heads if revision not in kept}
+        last_dropped = {key: revision for revision, key in sorted(dropped.items())}
+        if _delete_entries(connection, list(last_dropped.items())) != len(dropped):
+            raise DamagedError(compaction.MISMATCH)
+        for some in in_slices(sorted(dropped), ROWS_PER_SELECT):
             connection.execute(self._drop, {"wanted": some})
-        return len(dropped), stop if heads else 0
+        return CompactionStep(len(dropped), stop if heads else 0, list(earlier))
+
+    def _earlier_entries(self, connection: Connection, heads: Sequence[Any], after: int) -> list[tuple[Any, ...]]:
+        """The entries up to ``after`` that these rows have replaced. A row counts only if its own entry confirms it."""
+        if not heads:
+            return []
+        bounds = {"after": after, "first": _revision_of(heads[0]), "last": _revision_of(heads[-1])}
+        entries = connection.execute(self._entries, {**bounds, "wanted": sorted(set(map(_key_of, heads)))}).all()
+        changed = {key for revision, key, _ in entries if revision > after}
+        return [(revision, key, length) for revision, key, length in entries if revision <= after and key in changed]
 
 
 class PlainPreviousRows:
@@ -396,5 +415,16 @@ class PlainRevisionTimes(RevisionTimes):
         around = _next_row.run(connection, [(pack(begin or 0),), (pack(last),)])
         rows = sorted([*connection.scalars(between), *(row for row in around if row is not None)])
         unused = [main for main, stop in spans if bisect_left(rows, pack(main)) == bisect_left(rows, pack(stop))]
-        for some in in_slices(unused, ROWS_PER_SELECT):
-            connection.execute(delete(revision_times).where(_time.revision.in_(some)))
+        _delete_times(connection, unused)
+
+    def drop_unused_at(self, connection: Connection, revisions: Sequence[int]) -> None:
+        begins = sorted(set(_time_before.run(connection, [(main,) for main in revisions])) - {None})
+        ends = _time_after.run(connection, [(begin,) for begin in begins])
+        spans = [(begin, end) for begin, end in zip(begins, ends, strict=True) if end is not None]
+        rows = _row_between.run(connection, [(pack(begin), pack(end)) for begin, end in spans])
+        _delete_times(connection, [begin for (begin, _), row in zip(spans, rows, strict=True) if row is None])
+
+
+def _delete_times(connection: Connection, revisions: Sequence[int]) -> None:
+    for some in in_slices(revisions, ROWS_PER_SELECT):
+        connection.execute(delete(revision_times).where(_time.revision.in_(some)))

@@ -18,6 +18,7 @@ from sqlalchemy import (
     union_all,
 )
 
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import RevisionTime, pack
 from twistedkv.storage.sql.dialect import highest, lowest
 from twistedkv.storage.sql.schema import revision_times, revisions
@@ -46,9 +47,11 @@ class RevisionTimes:
         end = lowest(later.c.revision).where(later.c.revision > _first).correlate(revision_times).scalar_subquery()
         # Without the upper bound, each lookup would visit all rows after it that this transaction has deleted.
         row_of_time = lowest(_row).where(_row >= _first * _ONE, _row < end * _ONE).scalar_subquery()
-        self._drop_unused = delete(revision_times).where(
-            _first >= func.coalesce(begin, 0), _first <= last, end.is_not(None), row_of_time.is_(None)
-        )
+        unused = delete(revision_times).where(end.is_not(None), row_of_time.is_(None))
+        self._drop_unused = unused.where(_first >= func.coalesce(begin, 0), _first <= last)
+        self._drop_listed = unused.where(_first.in_(bindparam("listed", expanding=True)))
+        time_of_number = highest(_first).where(_first <= _number).correlate(_asked).scalar_subquery()
+        self._times_of = select(_number, time_of_number)
 
     def last(self, connection: Connection) -> RevisionTime | None:
         """The time with the highest revision."""
@@ -75,6 +78,11 @@ class RevisionTimes:
     def drop_unused(self, connection: Connection, first: int, last: int) -> None:
         """Delete the times without rows, after rows between these main revisions were deleted."""
         connection.execute(self._drop_unused, {"first": first, "last": last})
+
+    def drop_unused_at(self, connection: Connection, revisions: Sequence[int]) -> None:
+        """Like :meth:`drop_unused`, after rows of these main revisions were deleted, which may be far apart."""
+        for some in in_slices(sorted(set(_ask(connection, self._times_of, revisions))), NUMBERS_PER_SELECT):
+            connection.execute(self._drop_listed, {"listed": some})
 
 
 # The requested revisions or seconds, as a table. One subquery for all is planned much faster than one for each.
