@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.mysql import OnMySQL
 from tests.support.storage.copying import CopyCases
+from tests.support.storage.costs import PartCases
 from tests.support.storage.previous import PreviousRowsCase
 from twistedkv.storage.backend import Batch, RevisionTime, pack
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, BackendContract, put
@@ -55,6 +56,27 @@ class ContractTests(OnMySQL, BackendContract, SynchronousTestCase):
             before = self.work()
             self.assertEqual(len(backend.keys_at(b"0100", FROM_KEY, EVERYTHING, limit)), limit)
             self.assertLess(self.work() - before, 200 + 8 * limit)
+
+    def test_pages_read_each_key_once(self) -> None:
+        """A page whose first part has a few replaced entries does not read a second part of the same size."""
+        backend: Any = self.backend
+        backend.replace([Batch([put(main, b"%04d" % (main % 6_000 * 7 % 6_000)) for main in range(1, 6_201)])])
+        before = self.work()
+        self.assertEqual(len(backend.keys_at(b"", FROM_KEY, EVERYTHING, 2_000)), 2_000)
+        self.assertLess(self.work() - before, 2.5 * 2_000)  # once to find the end of the part, and once to send it
+
+    def test_joined_rows_that_the_server_truncates(self) -> None:
+        """Keys and rows are complete wherever the server truncates their joined numbers or bytes."""
+        backend: Any = self.backend
+        rows = [put(main, b"key%d" % main, bytes([main]) * 100 * main, lease=-main) for main in range(1, 6)]
+        self.write(*rows)
+        for size_bytes in (*range(4, 300, 7), 1_499, 1_500):
+            backend._connection.exec_driver_sql(f"SET SESSION group_concat_max_len = {size_bytes}")
+            self.assertEqual(backend.range_at(b"", FROM_KEY, EVERYTHING), rows)
+
+
+class PartTests(OnMySQL, PartCases, SynchronousTestCase):
+    """Ranges that are read in many parts."""
 
 
 class PreviousRowsTests(OnMySQL, PreviousRowsCase, SynchronousTestCase):

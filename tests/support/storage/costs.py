@@ -14,15 +14,51 @@ from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.paging import compact_step
 from twistedkv.storage.sql import writer
-from twistedkv.storage.sql.queries import compaction, pages, rows
+from twistedkv.storage.sql.queries import compaction, pages, plain, rows
 from twistedkv.storage.sql.schema import HEAD_BYTES
 
 _HEAD, _LAST_HEAD = b"m" * HEAD_BYTES, b"\xff" * HEAD_BYTES
 ODD_KEYS = [b"", b"\0", b"\0\0", b"\xc3", _HEAD[:-1], _HEAD, _HEAD + b"\0", _HEAD + b"a", _LAST_HEAD, _LAST_HEAD + b"a"]
 
 
-class CostCases(WithBackend):
+class PartCases(WithBackend):
     """A mixin for each type of database."""
+
+    def test_parts_of_every_kind(self) -> None:
+        """With tiny parts, and keys that have one, several or many revisions, all results are the reference's."""
+        for name, value in {"SAMPLE_ENTRIES": 4, "PART_ENTRIES": 11, "SEEKS": 3}.items():
+            self.patch(pages, name, value)
+        for name, value in {"SAMPLE_ENTRIES": 4, "PART_ENTRIES": 11}.items():
+            self.patch(plain, name, value)
+        dice = Random(1)
+        keys = [*ODD_KEYS, *(b"k%02d" % number for number in range(40)), b"n", b"z"]
+        changed = [key for key in keys for _ in range(dice.choice((1, 1, 3, 14)) if key[:2] != b"k1" else 1)]
+        dice.shuffle(changed)
+        batch = Batch()
+        for main, key in enumerate(changed, 1):
+            value, lease = bytes(main % 3), dice.choice((0, -(2**63), 2**63 - 1))
+            batch.rows.append(tombstone(main, key) if dice.random() < 0.2 else put(main, key, value, lease=lease))
+        reference = MemoryBackend()
+        for backend in (self.backend, reference):
+            backend.write(batch)
+        ranges = [
+            (b"", FROM_KEY),
+            (b"", _HEAD + b"a"),
+            (_HEAD + b"\0", FROM_KEY),
+            (_HEAD, b"n"),
+            (_LAST_HEAD, FROM_KEY),
+        ]
+        ranges += [(dice.choice(keys[10:30]), dice.choice(keys[20:])) for _ in range(5)]
+        for key, end in ranges:
+            for last in (pack(len(changed) // 3), EVERYTHING):
+                self.assertEqual(self.backend.count_at(key, end, last), reference.count_at(key, end, last))
+                for limit in (0, dice.randint(1, 20)):
+                    found = self.backend.columns_at(key, end, last, limit)
+                    self.assertEqual(found, reference.columns_at(key, end, last, limit))
+
+
+class CostCases(PartCases):
+    """A mixin for each type of database that has a ``SeekingDialect``."""
 
     @property
     def connection(self) -> Connection:
@@ -50,36 +86,6 @@ class CostCases(WithBackend):
         """Write ``count`` revisions of five keys, and update the index."""
         self.backend.write(Batch([put(main, b"key%d" % (main % 5)) for main in range(first, first + count)]))
         self.backend.count_at(b"key0", None, EVERYTHING)
-
-    def test_parts_of_every_kind(self) -> None:
-        """With tiny parts, and keys that have one, several or many revisions, all results are the reference's."""
-        for name, value in {"SAMPLE_ENTRIES": 4, "PART_ENTRIES": 11, "SEEKS": 3}.items():
-            self.patch(pages, name, value)
-        dice = Random(1)
-        keys = [*ODD_KEYS, *(b"k%02d" % number for number in range(40)), b"n", b"z"]
-        changed = [key for key in keys for _ in range(dice.choice((1, 1, 3, 14)) if key[:2] != b"k1" else 1)]
-        dice.shuffle(changed)
-        batch = Batch()
-        for main, key in enumerate(changed, 1):
-            value, lease = bytes(main % 3), dice.choice((0, -(2**63), 2**63 - 1))
-            batch.rows.append(tombstone(main, key) if dice.random() < 0.2 else put(main, key, value, lease=lease))
-        reference = MemoryBackend()
-        for backend in (self.backend, reference):
-            backend.write(batch)
-        ranges = [
-            (b"", FROM_KEY),
-            (b"", _HEAD + b"a"),
-            (_HEAD + b"\0", FROM_KEY),
-            (_HEAD, b"n"),
-            (_LAST_HEAD, FROM_KEY),
-        ]
-        ranges += [(dice.choice(keys[10:30]), dice.choice(keys[20:])) for _ in range(5)]
-        for key, end in ranges:
-            for last in (pack(len(changed) // 3), EVERYTHING):
-                self.assertEqual(self.backend.count_at(key, end, last), reference.count_at(key, end, last))
-                for limit in (0, dice.randint(1, 20)):
-                    found = self.backend.columns_at(key, end, last, limit)
-                    self.assertEqual(found, reference.columns_at(key, end, last, limit))
 
     def test_history_is_skipped(self) -> None:
         """Ten times as many revisions of the same keys do not make a key, a page or a count more expensive."""

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from array import array
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
+from itertools import accumulate, chain, islice
 from typing import Final
 
+from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import (
     FROM_KEY,
     MAX_MAIN,
@@ -17,7 +20,7 @@ from twistedkv.storage.backend import (
     last_of,
     pack,
 )
-from twistedkv.storage.mvcc.chunks import REVISION, VALUE_BYTES
+from twistedkv.storage.mvcc.chunks import REVISION, IndexChunk
 from twistedkv.storage.mvcc.consistency import MixedStateError
 from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.mvcc.fetching import chunks_of, read_pairs
@@ -28,6 +31,7 @@ from twistedkv.storage.paging import exact_columns_at, last_indexed, scan_page
 
 PAGE_CHUNKS: Final = 50  # that one query fills
 PAGE_ROWS: Final = 1_000
+_ENCODING_BYTES: Final = 10  # the least that an encoded pair has besides its key and value
 
 
 def load(backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS) -> Store:
@@ -71,18 +75,36 @@ def replay(index: KeyIndex, rows: Sequence[RevisionRow]) -> None:
 def _load_keys_at(backend: PagedBackend, last: int, index: KeyIndex) -> None:
     """Fill an empty index with the keys at a packed revision, without reading their history."""
     size = index.chunk_keys * 3 // 4  # leaves room for new keys
-    key, has_room = b"\0", index.limit_bytes > 0
+    chunks: list[IndexChunk] = []
+    key = b"\0"
     while True:
         columns = exact_columns_at(backend, key, FROM_KEY, last, size * PAGE_CHUNKS)  # quotas add up the lengths
-        for chunk in chunks_of(columns, size):
-            has_room = has_room and index.resident_bytes + sum(chunk.column(VALUE_BYTES)) <= index.limit_bytes
-            if has_room:
-                revisions = chunk.column(REVISION)
-                chunk.pairs = list(map(read_pairs(backend, revisions).get, revisions))
-                if None in chunk.pairs:
-                    raise DamagedError("the database is damaged: the row of a key is missing")
-            index.append(chunk)
+        chunks += chunks_of(columns, size)
         if len(columns.keys) < size * PAGE_CHUNKS:
-            index.evict()  # the keys count, too
-            return
+            break
         key = columns.keys[-1] + b"\0"
+    totals = accumulate(chunk.size_bytes(0, len(chunk)) + _ENCODING_BYTES * len(chunk) for chunk in chunks)
+    _load_pairs(backend, chunks[: bisect_right(list(totals), index.limit_bytes)])
+    for chunk in chunks:
+        index.append(chunk)
+    while index.resident_bytes > index.limit_bytes:
+        index.evict()
+
+
+def _load_pairs(backend: Backend, chunks: Sequence[IndexChunk]) -> None:
+    """Read the values of these chunks in the order of their revisions, in which the database stores them.
+
+    In the order of the keys, a database that is larger than its cache would read a page from disk for each value.
+    """
+    revisions = array("q", chain.from_iterable(chunk.column(REVISION) for chunk in chunks))
+    places = array("q", sorted(range(len(revisions)), key=revisions.__getitem__))
+    pairs: list[bytes | None] = [None] * len(revisions)
+    for some in in_slices(places, PAGE_ROWS):
+        found = read_pairs(backend, map(revisions.__getitem__, some))
+        if len(found) < len(some):
+            raise DamagedError("the database is damaged: the row of a key is missing")
+        for place in some:
+            pairs[place] = found[revisions[place]]
+    unused = iter(pairs)
+    for chunk in chunks:
+        chunk.pairs = list(islice(unused, len(chunk)))

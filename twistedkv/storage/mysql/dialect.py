@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -25,11 +25,12 @@ from twistedkv.errors import MustStopError
 from twistedkv.storage.backend import BackendError, DatabaseInUseError, DatabaseUnavailableError, RevisionRow, Size
 from twistedkv.storage.mysql import advice
 from twistedkv.storage.mysql.inserts import insert_revisions
+from twistedkv.storage.mysql.joined import joined_rows
 from twistedkv.storage.mysql.limits import FIT_FRAGMENTS, ServerLimits, query_of_limits
 from twistedkv.storage.mysql.rebuilding import rows_of, try_to_rebuild
 from twistedkv.storage.mysql.url import MySQLURL
 from twistedkv.storage.mysql.views import MySQLExpressions
-from twistedkv.storage.sql.dialect import IN_USE, DirectDialect, constant
+from twistedkv.storage.sql.dialect import IN_USE, DirectDialect, Query, constant
 from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.remote.primaries import WATCH_S, PrimaryMonitor
 from twistedkv.storage.sql.remote.risks import warn_once
@@ -74,6 +75,7 @@ _SESSION = (
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', sql_safe_updates = 0, sql_big_selects = 1,"
     " sql_select_limit = 18446744073709551615, completion_type = 0, time_zone = '+00:00',"
     f" max_sort_length = 4096, wait_timeout = {IDLE_TIMEOUT_S},"  # by default, only 1,024 bytes of a key are sorted
+    " group_concat_max_len = 67108864,"  # see joined_rows()
     f" lock_wait_timeout = {TABLE_WAIT_S}, innodb_lock_wait_timeout = {TABLE_WAIT_S}"
 )
 _MARIADB = (
@@ -357,6 +359,12 @@ class MySQL(DirectDialect):
         hashed = func.concat(func.left(key, constant(HEAD_BYTES)), func.unhex(func.sha2(key, constant(256))))
         stored = func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed)
         return func.left(stored, constant(HEAD_BYTES + 32), type_=LargeBinary)  # no BLOB, which is grouped on disk
+
+    def many_rows(
+        self, connection: Connection, query: Query, parameters: Mapping[str, object]
+    ) -> list[tuple[Any, ...]]:
+        found = joined_rows(connection, query, parameters)
+        return self.rows(connection, query, parameters) if found is None else found
 
     def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
         session: Any = connection.connection.driver_connection

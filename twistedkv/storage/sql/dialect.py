@@ -302,6 +302,12 @@ class Dialect(ABC):
         with self.streamed(connection, query, parameters) as rows:
             return [row for row in rows]  # noqa: C416  list() would keep the interpreter lock
 
+    def many_rows(
+        self, connection: Connection, query: Query, parameters: Mapping[str, object]
+    ) -> list[tuple[Any, ...]]:
+        """Like :meth:`rows`, for a query of integers and bytes that has no order, limit or grouping."""
+        return self.rows(connection, query, parameters)
+
     @contextmanager
     def streamed(
         self, connection: Connection, query: Query, parameters: Mapping[str, object]

@@ -28,6 +28,7 @@ from twistedkv.state.lease import Lessor
 from twistedkv.state.txn import RequestExecutor
 from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, SUB_MASK, BackendError, Batch, Bucket, RevisionRow, pack
 from twistedkv.storage.memory import MemoryBackend
+from twistedkv.storage.mvcc import loading
 from twistedkv.storage.mvcc import store as store_module
 from twistedkv.storage.mvcc.chunks import LEASE
 from twistedkv.storage.mvcc.fetching import RowsGoneError
@@ -316,6 +317,18 @@ class LoadTests(SynchronousTestCase):
         resident = sum(type(entry) is bytes for entry in entries_of(index).values())
         self.assertEqual((len(index), resident), (100, 9))
         self.assertLess(len(read), 9 + 41)  # a binary search finds the newest revision
+
+    def test_values_are_read_in_the_order_of_their_revisions(self) -> None:
+        """A start reads each value once, in the order in which the database stores them, and gives it to its key."""
+        self.patch(loading, "PAGE_ROWS", 7)
+        backend, store, read = MemoryBackend(), new_store(), []
+        for number in Random(1).sample(range(100), 100):
+            put(store, b"%02d" % number, b"value %d" % number)
+        backend.write(store.take_batch())
+        rows = backend.rows
+        self.patch(backend, "rows", lambda revisions: read.extend(revisions) or rows(revisions))
+        self.assertEqual(entries_of(load(backend, 1 << 20, chunk_keys=4).index), entries_of(store.index))
+        self.assertEqual(read, [pack(main) for main in range(2, 102)])
 
     def test_rows_that_are_not_indexed_yet(self) -> None:
         """A start replays them, because completing the database's index by key would write to it."""

@@ -126,6 +126,7 @@ class PortableTests(SynchronousTestCase):
                 "test_refused_batch_leaves_nothing",
                 "test_records_are_replaced_and_deleted",
                 "test_compaction_leaves_the_survivors",
+                "test_many_compactions_equal_a_full_pass",
                 "test_rows_can_be_rewritten",
                 "test_check_finds_no_fault",
                 "test_second_open_is_refused",

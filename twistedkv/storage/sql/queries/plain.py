@@ -29,6 +29,7 @@ from sqlalchemy import (
     or_,
     select,
 )
+from sqlalchemy.types import UserDefinedType
 
 from twistedkv.scheduling.slices import in_slices
 from twistedkv.storage.backend import FROM_KEY, MAX_MAIN, DamagedError, RevisionRow, main_of, pack
@@ -54,6 +55,7 @@ ROWS_PER_SELECT = 500
 FIRST_ROWS = 64  # of a page, which a few large ones may fill
 SMALL_BYTES = 32 << 10  # a larger row gets a query of its own, because drivers receive all rows of a query at once
 SPARE_ENTRIES = 6  # in the first part of a page of keys, beyond its limit
+GROUP_FROM = 4  # entries per key, from which the database selects the newest one
 TERMS = (1, 8, 64)  # per statement; see _Repeated
 
 _row, _entry, _time = revisions.c, key_revisions.c, revision_times.c
@@ -63,6 +65,16 @@ _wanted: ColumnElement[Any] = bindparam("wanted", expanding=True)
 _size = ByteLength(_row.key) + ByteLength(_row.value)
 _is_tombstone = and_(_row.tombstone, _row.version == constant(0))  # so that one corrupt field does not drop a row
 _revision_of, _key_of = itemgetter(0), itemgetter(1)  # all rows of the driver begin with these columns
+_value_bytes_of = itemgetter(5)  # of an entry
+
+
+class _IntegerList(UserDefinedType[Sequence[int]]):
+    """Writes a list of integers into the statement. A parameter for each would cost as much as reading its row."""
+
+    cache_ok = True
+
+    def literal_processor(self, dialect: object) -> Callable[[Any], str]:
+        return lambda numbers: f"({','.join(f'{number:d}' for number in numbers)})"
 
 
 class _Repeated:
@@ -123,16 +135,18 @@ class _RangeQueries(NamedTuple):
     """The queries for the entries from the parameter ``start`` on."""
 
     later_key: Query  # the key of the entry that follows ``limit`` others
-    live: Query  # the newest entry of each key, except tombstones
+    entries: Query  # all entries up to the revision ``last``
+    live: Query  # the newest of them for each key, except tombstones
     live_count: Query  # how many those are
 
 
 class _Part(NamedTuple):
     """How to read one part of a range."""
 
-    live: Query
-    live_count: Query | None  # None if the part is a single key
+    queries: _RangeQueries | None  # None if the part is a single key
     bounds: dict[str, object]
+    following: bytes | None  # where the next part starts; None after the last one
+    is_unlimited: bool = False  # it may have many more entries than were asked for
 
 
 class PlainKeyPages:
@@ -142,10 +156,10 @@ class PlainKeyPages:
         self._dialect = dialect
         self._head_bytes = dialect.head_bytes or NO_LIMIT
         entries = select(*_entry["revision", "key", "create_revision", "version", "lease", "value_bytes", "checksum"])
-        entries = entries.where(_entry.value_bytes != constant(DELETED))
+        puts = entries.where(_entry.value_bytes != constant(DELETED))
         of_key = _entry.key == bindparam("start")
         newest = select(func.max(_entry.revision)).where(of_key, _entry.revision <= _last).correlate(None)
-        self._of_key = entries.where(of_key, _entry.revision == newest.scalar_subquery())
+        self._of_key = puts.where(of_key, _entry.revision == newest.scalar_subquery())
         self._whole_keys = select(_row.revision, _row.key).where(_row.revision.in_(_wanted))
         self._queries: dict[bool, _RangeQueries] = {}  # by whether the range has no end
         for is_endless in (False, True):
@@ -154,64 +168,78 @@ class PlainKeyPages:
             groups = select(_entry.key, func.max(_entry.revision).label("revision"))
             # The limit keeps the database from running the subquery again for each entry.
             found = groups.where(*within, _entry.revision <= _last).group_by(_entry.key).limit(_no_limit).subquery()
-            live = entries.join(found, and_(_entry.key == found.c.key, _entry.revision == found.c.revision))
+            live = puts.join(found, and_(_entry.key == found.c.key, _entry.revision == found.c.revision))
             live = live.where(*within)
-            self._queries[is_endless] = _RangeQueries(later, live, live.with_only_columns(func.count()))
+            old = entries.where(*within, _entry.revision <= _last)
+            self._queries[is_endless] = _RangeQueries(later, old, live, live.with_only_columns(func.count()))
 
     def columns(self, connection: Connection, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
         found = KeyColumns.of(())
+        wanted = limit or NO_LIMIT
         span = min(limit + SPARE_ENTRIES, PART_ENTRIES) if limit else SAMPLE_ENTRIES  # a directory asks for two keys
-        for part in self._parts(connection, key, range_end, last, span):
-            live = KeyColumns.of(verified_entries(self._live(connection, part, key, range_end)))
-            room = (limit or NO_LIMIT) - len(found.keys)
+        entries_per_key = 1.0  # in the previous part
+        start: bytes | None = key
+        while wanted and start is not None:
+            part = self._part(connection, start, key, range_end, last, span)
+            entries = self._live(connection, part, key, range_end, has_history=entries_per_key >= GROUP_FROM)
+            live = KeyColumns.of(verified_entries(entries[:wanted]))
             for column, more in zip(found, live, strict=True):
-                column.extend(more[:room])  # type: ignore[attr-defined, index]
-            if limit and len(found.keys) == limit:
-                break
+                column.extend(more)  # type: ignore[attr-defined]
+            wanted -= len(live.keys)
+            entries_per_key = span / max(len(entries), 1)
+            # A part that is larger than the rest of the page would be read again for the next page.
+            span = min(_next_span(part, span), int(wanted * entries_per_key) + SPARE_ENTRIES)
+            start = part.following
         return found
 
     def count(self, connection: Connection, key: bytes, range_end: bytes | None, last: int) -> int:
         # The index has only the heads of long keys, so the database cannot count between long bounds.
         is_exact = max(len(key), len(range_end or b"")) < self._head_bytes
-        total = 0
-        for part in self._parts(connection, key, range_end, last, SAMPLE_ENTRIES):
-            if is_exact and part.live_count is not None:
-                total += connection.execute(part.live_count, part.bounds).scalar_one()
+        total, span = 0, SAMPLE_ENTRIES
+        start: bytes | None = key
+        while start is not None:
+            part = self._part(connection, start, key, range_end, last, span)
+            if is_exact and part.queries is not None:
+                total += connection.execute(part.queries.live_count, part.bounds).scalar_one()
             else:
-                total += len(self._live(connection, part, key, range_end))
+                total += len(self._live(connection, part, key, range_end, has_history=True))
+            start, span = part.following, _next_span(part, span)
         return total
 
-    def _parts(
-        self, connection: Connection, key: bytes, range_end: bytes | None, last: int, span: int
-    ) -> Iterator[_Part]:
-        """Divide a range into parts that grow from ``span`` entries. Keys with the same head are in the same part."""
+    def _part(
+        self, connection: Connection, start: bytes, key: bytes, range_end: bytes | None, last: int, span: int
+    ) -> _Part:
+        """The part of a range with about ``span`` entries from ``start`` on. It has all keys with the same head."""
         head_bytes = self._head_bytes
         if range_end is None and len(key) <= head_bytes:
-            yield _Part(self._of_key, None, {"start": key, "last": last})
-            return
-        start: bytes | None = key[:head_bytes]
+            return _Part(None, {"start": key, "last": last}, None)
+        start = start[:head_bytes]
         end = _end_of(key, range_end)
         if end is not None and len(end) > head_bytes:
             end = after_prefix(end[:head_bytes])
-        while start is not None and (end is None or start < end):
-            query = self._queries[end is None].later_key
-            later_key = connection.execute(query, {"start": start, "end": end, "limit": span}).scalar()
-            stop = end if later_key is None else later_key[:head_bytes]
-            if stop == start and len(start) < head_bytes:  # the history of one key fills the part
-                yield _Part(self._of_key, None, {"start": start, "last": last})
-                start += b"\0"
-                span = SAMPLE_ENTRIES
-                continue
-            if stop == start:  # long keys with the same head fill the part
-                stop = after_prefix(start)
-            queries = self._queries[stop is None]
-            yield _Part(queries.live, queries.live_count, {"start": start, "end": stop, "last": last})
-            start = stop
-            span = min(2 * span, PART_ENTRIES)
+        query = self._queries[end is None].later_key
+        later_key = connection.execute(query, {"start": start, "end": end, "limit": span}).scalar()
+        stop = end if later_key is None else later_key[:head_bytes]
+        is_one_head = later_key is not None and stop == start
+        if is_one_head and len(start) < head_bytes:  # the history of one key fills the part
+            return _Part(None, {"start": start, "last": last}, start + b"\0")
+        if is_one_head:  # long keys with the same head fill the part
+            stop = after_prefix(start)
+        bounds: dict[str, object] = {"start": start, "end": stop, "last": last}
+        return _Part(self._queries[stop is None], bounds, None if stop == end else stop, is_one_head)
 
-    def _live(self, connection: Connection, part: _Part, key: bytes, range_end: bytes | None) -> list[tuple[Any, ...]]:
+    def _live(
+        self, connection: Connection, part: _Part, key: bytes, range_end: bytes | None, *, has_history: bool
+    ) -> list[tuple[Any, ...]]:
         """The entries of a part that are in the range, with their whole keys, in order."""
-        entries = self._dialect.rows(connection, part.live, part.bounds)
+        if part.queries is None:
+            entries = self._dialect.rows(connection, self._of_key, part.bounds)
+        elif has_history or part.is_unlimited:
+            entries = self._dialect.many_rows(connection, part.queries.live, part.bounds)
+        else:  # it takes the database longer to leave out a few replaced entries than to send them
+            entries = self._dialect.many_rows(connection, part.queries.entries, part.bounds)
+            newest = {_key_of(entry): entry for entry in sorted(entries, key=_revision_of)}
+            entries = [entry for entry in newest.values() if _value_bytes_of(entry) != DELETED]
         shortened = [_revision_of(entry) for entry in entries if len(_key_of(entry)) >= self._head_bytes]
         whole_keys = _among(connection, self._whole_keys, shortened)
         if whole_keys:
@@ -223,6 +251,11 @@ class PlainKeyPages:
                     in_range.append((revision, whole_key, *others))
             entries = in_range
         return sorted(entries, key=_key_of)
+
+
+def _next_span(part: _Part, span: int) -> int:
+    """Parts grow, so that a small range does not pay for a large one. After a long history, they are small again."""
+    return SAMPLE_ENTRIES if part.queries is None else min(2 * span, PART_ENTRIES)
 
 
 def _end_of(key: bytes, range_end: bytes | None) -> bytes | None:
@@ -243,14 +276,15 @@ class PlainRowPages:
             *(case((is_small, col)) if col.name in ("key", "value") else col for col in row_columns(version))
         )
         self._scan = _in_order(small)
-        self._rows = small.where(_row.revision.in_(_wanted)).order_by(_row.revision)
+        listed = bindparam("wanted", type_=_IntegerList(), literal_execute=True)
+        self._rows = small.where(_row.revision.bool_op("IN")(listed))
         self._large = select(*row_columns(version)).where(_row.revision == _first)
         self._heads = _in_order(select(_row.revision, dialect.indexed(_row.key), _is_tombstone))
         self._keys_of = _keys_of(dialect)
 
     def scan(self, connection: Connection, first: int, last: int, limit: int, limit_bytes: int) -> Page:
         parts = self._parts(connection, self._scan, first, last, limit)
-        return take_page((self._whole(connection, row) for part in parts for row in part), limit, limit_bytes)
+        return take_page((row for part in parts for row in self._verified(connection, part)), limit, limit_bytes)
 
     def surviving(
         self, connection: Connection, first: int, last: int, compacted: int, limit: int, limit_bytes: int
@@ -288,14 +322,16 @@ class PlainRowPages:
 
     def _read(self, connection: Connection, wanted: Sequence[int]) -> Iterator[RevisionRow]:
         for some in filter(None, (wanted[:FIRST_ROWS], *in_slices(wanted[FIRST_ROWS:], ROWS_PER_SELECT))):
-            for row in self._dialect.rows(connection, self._rows, {"wanted": some}):
-                yield self._whole(connection, row)
+            found = self._dialect.many_rows(connection, self._rows, {"wanted": some})
+            yield from self._verified(connection, sorted(found, key=_revision_of))
 
-    def _whole(self, connection: Connection, row: tuple[Any, ...]) -> RevisionRow:
-        revision, key = row[:2]
-        if key is None:  # the query has left out key and value, because the row is large
-            (row,) = self._dialect.rows(connection, self._large, {"first": revision})
-        return next(verified_rows([row]))
+    def _verified(self, connection: Connection, rows: Iterable[tuple[Any, ...]]) -> Iterator[RevisionRow]:
+        """Check the rows of a query, and complete those whose key and value it has left out because they are large."""
+        return verified_rows(self._large_row(connection, row[0]) if row[1] is None else row for row in rows)
+
+    def _large_row(self, connection: Connection, revision: int) -> tuple[Any, ...]:
+        (row,) = self._dialect.rows(connection, self._large, {"first": revision})
+        return row
 
 
 def _keys_of(dialect: Dialect) -> Query:
