@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import sys
@@ -15,7 +16,6 @@ import twistedkv
 from twistedkv.cli.command import PROGRAM_NAMES, LazyCommand, LazyGroup, complete_variable
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, file_error, hint
 from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
-from twistedkv.config.redaction import without_secrets
 from twistedkv.errors import AuthFailedError, KVError, PermissionDeniedError
 
 _KEYS: Final = "Keys and values"
@@ -149,8 +149,20 @@ _VERSION_OPTION: Final = click.Option(  # click.version_option imports many modu
     help="Show the version and exit.",
 )
 
+
+def _resume_collecting() -> None:
+    """Enable the garbage collector, which :func:`run` has disabled while the command's modules were imported.
+
+    Those modules live as long as the process. Once they are frozen, no collection scans them, not even that at exit.
+    """
+    if not gc.isenabled():
+        gc.freeze()
+        gc.enable()
+
+
 main = LazyGroup(
     name="twistedkvctl",
+    callback=_resume_collecting,  # click calls it between importing a command and running it
     entries=COMMANDS,
     synonyms={word: command for command, words in _FOREIGN_WORDS.items() for word in words},
     params=[*GLOBAL_OPTIONS, _VERSION_OPTION],
@@ -163,6 +175,7 @@ main = LazyGroup(
 
 def run(arguments: Sequence[str] | None = None) -> None:
     """Run a command and exit with its status. An error is one line on standard error; a second line may be a hint."""
+    gc.disable()
     _open_streams()
     called = os.path.basename(sys.argv[0])
     name = called if called in PROGRAM_NAMES else PROGRAM_NAMES[0]  # also for python -m twistedkv.cli
@@ -177,6 +190,8 @@ def run(arguments: Sequence[str] | None = None) -> None:
     except BrokenPipeError:  # whatever read our output has exited
         _end_by(getattr(signal, "SIGPIPE", signal.SIGTERM))  # Windows lacks SIGPIPE
     except (CommandError, KVError, click.ClickException, OSError) as error:
+        from twistedkv.config.redaction import without_secrets  # a command that succeeds starts faster without it
+
         if chosen.debug:
             import traceback  # seldom needed
 
@@ -197,6 +212,8 @@ def run(arguments: Sequence[str] | None = None) -> None:
             raise
         click.echo(f"Error: this command does not work on Windows ({error}); run it in WSL, or on Linux", err=True)
         status = ExitStatus.ERROR
+    finally:
+        _resume_collecting()  # if no command has run, as for --help
     sys.exit(int(status))
 
 
