@@ -15,7 +15,6 @@ import click
 from click.shell_completion import CompletionItem
 
 from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
-from twistedkv.gocompat.forms import parse_bool
 
 PROGRAM_NAMES: Final = ("twistedkvctl", "tkv")
 
@@ -34,7 +33,7 @@ class Command(click.Command):
             kwargs["help"] = f"{cleandoc(kwargs['help'])}\n\n\b\nExample:\n  tkv {example}"
         super().__init__(*args, **kwargs)
         own = {name for parameter in self.params for name in parameter.opts}
-        self.params += [option.without_environment() for option in GLOBAL_OPTIONS if not own & set(option.opts)]
+        self.params += [option.without_environment for option in GLOBAL_OPTIONS if not own & set(option.opts)]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         at = args.index("--") if "--" in args else len(args)
@@ -53,6 +52,8 @@ class Command(click.Command):
             elif not option.is_flag:
                 normalized += (name, value)
             else:
+                from twistedkv.gocompat.forms import parse_bool  # seldom needed
+
                 try:
                     chosen = parse_bool(value)
                 except ValueError:

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -121,8 +122,9 @@ class GlobalOption(click.Option):
             **rest,
         )
 
+    @cached_property
     def without_environment(self) -> GlobalOption:
-        """The same option for a subcommand, where the environment must not override what precedes its name."""
+        """The same option for all subcommands, where the environment must not override what precedes their names."""
         names, rest = self._made_of
         return GlobalOption(*names, from_environment=False, **rest)
 

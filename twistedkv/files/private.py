@@ -13,13 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from twisted.logger import Logger
-
 from twistedkv.files.access import FilePermissions
 
 OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
-
-_log = Logger()
 
 
 def make_directory(path: Path) -> None:
@@ -143,15 +139,18 @@ def keep_private(path: Path) -> None:
 
     Ignores missing files, and symbolic links in the directory. Logs a warning for files that belong to another user.
     """
+    from twisted.logger import Logger  # slow to import, and short commands use only the other functions
+
+    log = Logger(__name__)
     try:
         mode = stat.S_IMODE(path.stat().st_mode)
         if mode & OTHERS:
             path.chmod(mode & ~OTHERS)
-            _log.info("removed other users' access to {path}, which had mode {mode}", path=str(path), mode=oct(mode))
+            log.info("removed other users' access to {path}, which had mode {mode}", path=str(path), mode=oct(mode))
     except FileNotFoundError:
         return
     except PermissionError as error:
-        _log.warn("cannot remove other users' access to {path}: {error}", path=str(path), error=error.strerror)
+        log.warn("cannot remove other users' access to {path}: {error}", path=str(path), error=error.strerror)
     if path.is_dir():
         for child in path.iterdir():
             if not child.is_symlink():

@@ -7,6 +7,9 @@ import sys
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.clients.twistedkvctl import CommandCase
+from tests.support.servers.processes import TwistedkvProcess
+
 _RUN = """
 import sys
 from twistedkv.cli.main import run
@@ -16,11 +19,21 @@ except SystemExit:
     print(*sys.modules, file=sys.stderr)
 """
 
+# Prints the state of the garbage collector at the time when the command runs.
+_COLLECTOR = """
+import gc
+from twistedkv.cli import local, main
+local.version.callback = lambda **_: print(gc.isenabled(), gc.get_freeze_count() > 0)
+main.run(["version"])
+"""
 
-def _imported(*arguments: str) -> list[str]:
+_SLOW = {"twisted", "cryptography", "asyncio", "rich", "yaml", "encodings.idna"}
+
+
+def _imported(*arguments: str, environment: dict[str, str] | None = None) -> list[str]:
     """The modules that a process has imported when the command ends."""
     command = [sys.executable, "-c", _RUN, *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
     return done.stderr.splitlines()[-1].split()
 
 
@@ -32,15 +45,6 @@ class StartupTests(SynchronousTestCase):
         self.assertEqual({"twisted", "google", "cryptography", "asyncio", "ssl"}.intersection(modules), set())
         self.assertLess(len(modules), 150)
 
-    def test_get(self) -> None:
-        """``get`` imports what a call needs, which is less than Twisted."""
-        needed = "import sys, twistedkv.cli.kv.keys, twistedkv.cli.connections.oneshot; print(*sys.modules)"
-        done = subprocess.run([sys.executable, "-c", needed], capture_output=True, text=True, check=True)
-        modules = done.stdout.split()
-        self.assertIn("twistedkv.protocols.grpc.client", modules)
-        self.assertEqual({"twisted", "cryptography", "asyncio", "rich", "yaml"}.intersection(modules), set())
-        self.assertLess(len(modules), 260)
-
     def test_failover(self) -> None:
         """If the first server fails, Twisted and its pyOpenSSL are imported, but nothing for other commands."""
         modules = _imported("get", "key", "--endpoints=127.0.0.1:1", "--dial-timeout=1ms")
@@ -48,3 +52,32 @@ class StartupTests(SynchronousTestCase):
         unneeded = {"sqlalchemy", "rich", "yaml", "twistedkv.server", "twistedkv.storage"}
         self.assertEqual(unneeded.intersection(modules), set())
         self.assertLess(len(modules), 610)
+
+    def test_garbage_collector(self) -> None:
+        """A command may run for months, so its garbage is collected. The imported modules are not scanned."""
+        printed = subprocess.check_output([sys.executable, "-c", _COLLECTOR], text=True)
+        self.assertEqual(printed.split(), ["True", "True"])
+
+
+class ShortCommandTests(CommandCase):
+    """Commands that make one call to a member with mutual TLS."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        (self.server,) = self.start(TwistedkvProcess)
+
+    def test_keys(self) -> None:
+        """``put``, ``get`` and ``del`` import only what their call needs."""
+        unneeded = _SLOW | {"hashlib", "shlex", "twistedkv.config", "twistedkv.gocompat.forms"}
+        for command in ("put a b", "get a", "del a"):
+            modules = _imported(*command.split(), environment=self.environment())
+            self.assertIn("twistedkv.protocols.grpc.client", modules)
+            self.assertEqual(unneeded.intersection(modules), set(), command)
+            self.assertLessEqual(sum(name.startswith("twistedkv") for name in modules), 72, command)
+
+    def test_lists(self) -> None:
+        """Lists need no Twisted, and neither does saving the members for auto-sync."""
+        for group in ("member", "user", "role", "lease", "alarm"):
+            modules = _imported(group, "list", "--auto-sync", environment=self.environment())
+            self.assertIn("twistedkv.protocols.grpc.client", modules)
+            self.assertEqual(_SLOW.intersection(modules), set(), group)

@@ -141,13 +141,18 @@ async def _get_role(channel: Channel, name: str) -> pb.AuthRoleGetResponse:
 @user.command("list", example="user list --detail")
 @exact_arguments("", "user list command requires no arguments")
 @click.option("--detail", is_flag=True, help="Also show the roles of each user, and their permissions.")
-@connected
-async def list_users(channel: Channel, detail: bool) -> None:
+def list_users(detail: bool) -> None:
     """List all users."""
-    response = await channel.unary(methods.USER_LIST, pb.AuthUserListRequest())
-    if not detail:
+    if detail:
+        _list_users_in_detail()
+    else:
+        response = ask(methods.USER_LIST, pb.AuthUserListRequest())
         show(response, response.users)
-        return
+
+
+@connected
+async def _list_users_in_detail(channel: Channel) -> None:
+    response = await channel.unary(methods.USER_LIST, pb.AuthUserListRequest())
     users: dict[str, dict[str, pb.AuthRoleGetResponse]] = {}
     for name in response.users:
         roles = (await channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=name))).roles

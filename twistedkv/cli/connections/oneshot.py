@@ -30,12 +30,18 @@ def open_socket(endpoint: Endpoint, context: ssl.SSLContext | None, timeout_s: f
         opened.settimeout(timeout_s)
         opened.connect(endpoint.socket)
     else:
-        opened = socket.create_connection((endpoint.host, endpoint.port), timeout_s)
+        address = (_encoded(endpoint.host), endpoint.port)
+        opened = socket.create_connection(address, timeout_s)  # type: ignore[arg-type]  # getaddrinfo takes bytes
         opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if context is None:
         return opened
     name = endpoint.host.removesuffix(".")  # certificates have no trailing dot
-    return context.wrap_socket(opened, server_hostname=name)  # closes it if it fails
+    return context.wrap_socket(opened, server_hostname=_encoded(name))  # closes it if it fails
+
+
+def _encoded(host: str) -> bytes:
+    """A host's name in ASCII. For any string, ``socket`` and ``ssl`` would import the IDNA codec, which is slow."""
+    return host.encode("ascii" if host.isascii() else "idna")
 
 
 class BlockingConnection:

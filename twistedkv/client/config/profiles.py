@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import stat
 import sys
 from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
-from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
 from twistedkv.client.config.options import SetupError
-from twistedkv.files.lines import undecodable_line
 
 LOCAL: Final = "local"  # not saved: the member on this machine
 
@@ -75,6 +72,8 @@ def profiles_file() -> Path:
 
 def members_file(endpoints: Iterable[str], cacert: str) -> Path | None:
     """The file in which auto-sync keeps the members of the cluster at these endpoints."""
+    from hashlib import sha256  # slow to import, and not needed without auto-sync
+
     name = sha256(os.fsencode(" ".join([*endpoints, cacert and os.path.abspath(cacert)]))).hexdigest()[:16]
     try:
         return profiles_file().parent / "members" / f"{name}.json"
@@ -89,6 +88,8 @@ def load_profiles() -> ProfileStore:
         with open(path, "rb") as file:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
             if mode & 0o077 and sys.platform != "win32":  # Windows reports 0o666, whatever the permissions
+                import shlex  # seldom needed
+
                 raise SetupError(
                     f"other users can read the passwords in {path}; run `chmod 600 {shlex.quote(str(path))}`", "file"
                 )
@@ -104,6 +105,8 @@ def load_profiles() -> ProfileStore:
     except SetupError:
         raise
     except UnicodeDecodeError as error:
+        from twistedkv.files.lines import undecodable_line  # seldom needed
+
         raise SetupError(f"line {undecodable_line(error)} of {path} is not UTF-8", "file") from None
     except OSError as error:
         raise SetupError(f"cannot read {path}: {error.strerror}", "file") from None
