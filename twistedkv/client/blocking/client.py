@@ -7,14 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import count
-from typing import Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 from weakref import ref
 
 from twisted.internet.defer import Deferred
 
 from twistedkv.client.awaitable import Iteration, returns_deferred
-from twistedkv.client.blocking.catalog import BlockingCatalog
-from twistedkv.client.blocking.settings import BlockingSettingsMirror, BlockingValidatingMirror
 from twistedkv.client.blocking.wrappers import (
     BlockingChanges,
     BlockingDecodedMirror,
@@ -27,8 +25,7 @@ from twistedkv.client.blocking.wrappers import (
 )
 from twistedkv.client.client import Client, Pairs
 from twistedkv.client.config.redirection import OBSERVERS, Redirection
-from twistedkv.client.discovery.instances import Instance
-from twistedkv.client.discovery.registration import Checks
+from twistedkv.client.forks import delaying_forks
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.expiring import checked_ttl
 from twistedkv.client.kv.txn import GrantedLease, Outcome
@@ -45,8 +42,14 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.durations import in_seconds
 from twistedkv.scheduling.reactor import Reactor
 
+if TYPE_CHECKING:  # These are slow to import, so the methods that need them do so.
+    from twistedkv.client.blocking.catalog import BlockingCatalog
+    from twistedkv.client.blocking.settings import BlockingSettingsMirror
+    from twistedkv.client.discovery.instances import Instance
+    from twistedkv.client.discovery.registration import Checks
+
 T = TypeVar("T")
-Copy = TypeVar("Copy", bound=BlockingMirror | BlockingCatalog)
+Copy = TypeVar("Copy", bound="BlockingMirror | BlockingCatalog")
 
 
 class BlockingClient:
@@ -361,6 +364,9 @@ class BlockingClient:
         Raises:
             TypeError: the class or the type of one of its fields is not supported.
         """
+        with delaying_forks():
+            from twistedkv.client.blocking.settings import BlockingSettingsMirror, BlockingValidatingMirror
+
         raw = BlockingValidatingMirror(self._connect, prefix, kind, on_change, self._timeout_s)
         return BlockingSettingsMirror(self._copies.add(raw))
 
@@ -388,6 +394,9 @@ class BlockingClient:
 
     def catalog(self, name: str = "") -> BlockingCatalog:
         """The instances of a service, or of all, always up to date: ``catalog = kv.catalog("web")``."""
+        with delaying_forks():
+            from twistedkv.client.blocking.catalog import BlockingCatalog
+
         return self._copies.add(BlockingCatalog(self._connect, name, self._timeout_s))
 
     # --- other calls -------------------------------------------------------------------------------------------------
@@ -416,7 +425,12 @@ class BlockingClient:
 
     def _run(self, call: Callable[[Client], Deferred[T]]) -> T:
         thread, client = self._connect()
-        return thread.run(lambda: call(client))
+
+        def begin() -> Deferred[T]:
+            with client.channel.write_batch:  # It sends the request now, which saves a turn of the loop.
+                return call(client)
+
+        return thread.run(begin)
 
     def _connect(self) -> tuple[LoopThread, Client]:
         """The thread and the client of this process."""

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from functools import partial
+from math import ceil
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from twisted.internet import protocol
@@ -115,7 +116,9 @@ class GrpcClient(protocol.Protocol):
 
         reads = self._reads
         reply: Deferred[bytes] = Deferred(give_up)
-        call = self._grpc.call(path, message, on_reply, metadata, timeout_s)
+        # In whole milliseconds, most calls have the same headers, which both sides then find in their caches.
+        sent_s = None if timeout_s is None else ceil(timeout_s * 1000) / 1000
+        call = self._grpc.call(path, message, on_reply, metadata, sent_s)
         return reply if timeout_s is None else reply.addTimeout(timeout_s, self._reactor, _deadline_exceeded)
 
     def open_stream(

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Final
 
 from twistedkv.errors import Code, RPCError
@@ -251,7 +252,7 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
         call = UnaryCall(self, on_reply)
         block = self._blocks.get((path, tuple(metadata))) or self._make_block(path, metadata)
         if timeout is not None:
-            block += encode_block(((b"grpc-timeout", format_timeout(timeout)),))
+            block += _timeout_field(timeout)
         flow = self.flow
         size = len(message) + PREFIX_BYTES
         stream_id = self._next_id
@@ -294,7 +295,7 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
         stream = ClientStream(self, on_message, on_end)
         block = self._blocks.get((path, tuple(metadata))) or self._make_block(path, metadata)
         if timeout is not None:
-            block += encode_block(((b"grpc-timeout", format_timeout(timeout)),))
+            block += _timeout_field(timeout)
         self._unopened.append((stream, block, None))
         self._open_waiting()
         return stream
@@ -412,3 +413,8 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
     def _on_answer(self, stream: HTTP2Stream, head: HeaderBlock) -> None:
         if isinstance(stream, _ClientStream):
             stream.answered(head)
+
+
+@lru_cache(_BLOCKS)
+def _timeout_field(timeout_s: float) -> bytes:
+    return encode_block(((b"grpc-timeout", format_timeout(timeout_s)),))

@@ -82,6 +82,15 @@ class ClientTests(SynchronousTestCase):
         wire.pump()
         self.assertEqual(self.reactor.getDelayedCalls(), [])
 
+    def test_timeout_is_sent_in_whole_milliseconds(self) -> None:
+        """Calls with almost the same time left have the same headers, which the server parses only once."""
+        client, wire = self.plain()
+        for timeout_s in (4.99991, 4.99997):
+            self.pumped(wire, client.unary(WAIT, b"", timeout_s))
+        first, second = self.waiting
+        self.assertIs(first.head, second.head)
+        self.assertEqual(first.head.timeout_s, 5.0)
+
     def test_refusal_is_an_error(self) -> None:
         """An error status fails the call with the server's code and text."""
         client, wire = self.plain()
