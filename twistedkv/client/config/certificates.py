@@ -10,6 +10,7 @@ import json
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import islice
 from pathlib import Path
 from typing import IO, Final
 
@@ -17,6 +18,7 @@ from twistedkv.client.config.profiles import profiles_file
 
 _PROC: Final = Path("/proc")
 _LISTENS: Final = "0A"  # TCP_LISTEN, in the fourth column of /proc/net/tcp
+_LINE_BYTES: Final = 150  # in /proc/net/tcp
 _CERTIFICATES: Final = ("cert-file", "key-file", "trusted-ca-file")
 _URLS: Final = ("listen-client-urls", "advertise-client-urls")
 _PREFIXES: Final = ("TWISTEDKV_", "ETCD_")  # of the member's environment variables
@@ -32,13 +34,12 @@ def certificates_for(port: int) -> Found | None:
     """
     if not _has_proc():
         return _recorded(port)
-    listeners = set(_listeners(port))
-    for pid in _lock_holders():
+    holders = _lock_holders()
+    for listener, pid in ((listener, pid) for listener in _listeners(port) for pid in holders):
         with suppress(OSError, ValueError):  # the process has ended, or belongs to another user
             home = _PROC / str(pid)
             opened = [os.readlink(descriptor.path) for descriptor in os.scandir(home / "fd")]
-            sockets = {link[8:-1] for link in opened if link.startswith("socket:[")}
-            if sockets & listeners:
+            if f"socket:[{listener}]" in opened:
                 named = _option_values(home, _CERTIFICATES)
                 listened, advertised = _option_values(home, _URLS)
                 if not uses_tls(port, listened, "" if any(named) else advertised):
@@ -140,8 +141,9 @@ def _lock_holders() -> list[int]:
 def _listeners(port: int) -> Iterator[str]:
     """The inodes of the sockets that listen on ``port``, without those in containers, which have ports of their own."""
     for name in ("tcp", "tcp6"):
-        with suppress(FileNotFoundError):  # without IPv6
-            for line in (_PROC / "net" / name).read_text().splitlines()[1:]:
+        # The listeners come first. Read by lines, because the rest makes the kernel scan all its connections.
+        with suppress(FileNotFoundError), (_PROC / "net" / name).open("rb", _LINE_BYTES) as file:  # without IPv6
+            for line in map(bytes.decode, islice(file, 1, None)):
                 fields = line.split()
                 if fields[3] == _LISTENS and int(fields[1].rpartition(":")[2], 16) == port:
                     yield fields[9]
