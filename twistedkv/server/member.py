@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from twistedkv.raft.messages import Role
 from twistedkv.server.core.events import MemberEvents
@@ -113,10 +114,14 @@ class Member:
 
         def check() -> None:
             if not found.called and condition(self.leader):
-                stop_observing()
                 found.callback(self.leader)
 
+        def ended(result: int | Failure) -> int | Failure:
+            stop_observing()
+            return result
+
         stop_observing = self.events.observe_leader(check)
-        found: Deferred[int] = Deferred(lambda _: stop_observing())
+        found: Deferred[int] = Deferred()
+        found.addBoth(ended)
         check()
         return found

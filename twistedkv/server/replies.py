@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred, fail
-from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.task import LoopingCall
 from twisted.python.failure import Failure
 
 from twistedkv.errors import InvariantError, NoDatabaseError
@@ -38,31 +38,27 @@ def with_database(database: MemberDatabase, read: Callable[[], Deferred[T]]) -> 
     A read may first wait until all changes are written, which would take until the end of an outage.
     """
 
-    timer: IDelayedCall
-
     def check() -> None:
-        nonlocal timer
         if database.failure:
             outcome.errback(NoDatabaseError())
-        else:
-            timer = database.clock.callLater(DATABASE_CHECK_S, check)
 
-    def ended(result: Any) -> None:
+    def read_ended(result: Any) -> None:
         if not outcome.called:
-            timer.cancel()
             outcome.callback(result)
 
-    def cancel(_: object) -> None:
-        reading.cancel()
-        if timer.active():  # the read has ignored that
-            timer.cancel()
+    def ended(result: T | Failure) -> T | Failure:
+        checks.stop()
+        return result
 
     if database.failure:
         return fail(NoDatabaseError())
     reading = read()
-    outcome: Deferred[T] = Deferred(cancel)
-    timer = database.clock.callLater(DATABASE_CHECK_S, check)
-    reading.addBoth(ended)
+    outcome: Deferred[T] = Deferred(lambda _: reading.cancel())
+    checks = LoopingCall(check)
+    checks.clock = database.clock
+    checks.start(DATABASE_CHECK_S, now=False)
+    outcome.addBoth(ended)
+    reading.addBoth(read_ended)
     return outcome
 
 

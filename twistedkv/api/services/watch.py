@@ -55,19 +55,21 @@ class WatchService:
         clock = self.hub.reactor
         held: IDelayedCall | None = None  # later requests wait, too, because clients match responses by their order
 
-        def create(request: WatchCreateRequest, may_hold: bool) -> None:
+        def create(request: WatchCreateRequest) -> None:
             nonlocal held
             denial = self._denial(call, request.key or b"\0", request.range_end)
             excess = "" if denial else self._excess(call, count)
-            if excess and may_hold and not self._refusals.take(clock.seconds()):
+            if excess and not self._refusals.take(clock.seconds()):
                 held = clock.callLater(HELD_S, create_held, request)
             else:
                 stream.create(request, denial or excess)
 
         def create_held(request: WatchCreateRequest) -> None:
+            """Does not call ``create``, because two closures that refer to each other are a cycle."""
             nonlocal held
             held = None
-            create(request, may_hold=False)
+            denial = self._denial(call, request.key or b"\0", request.range_end)
+            stream.create(request, denial or self._excess(call, count))
             resume()
 
         def on_message(message: bytes) -> None:
@@ -75,7 +77,7 @@ class WatchService:
                 request = WatchRequest.FromString(message)
                 match request.WhichOneof("request_union"):
                     case "create_request":
-                        create(request.create_request, may_hold=True)
+                        create(request.create_request)
                     case "cancel_request":
                         stream.cancel(request.cancel_request.watch_id)
                     case "progress_request":

@@ -48,7 +48,7 @@ class KeyWatch:
         self._outlet: ResponseWriter | None = outlet  # None after the end
         self._fields: HeaderFields | None = fields  # None after they were sent
         self._stream = stream
-        self._watcher: V2Watcher | None = None
+        self._watcher: V2Watcher | None = None  # None after the end, too, because it refers to this object
         self._since = 0  # index of the first event that waits until the client reads; 0: none
 
     def start(self, watcher: V2Watcher | None) -> Callable[[], None] | None:
@@ -82,7 +82,7 @@ class KeyWatch:
         self._begin(outlet)
         outlet.write(self._encode(event))
         if not self._stream:
-            self._outlet = None
+            self._outlet = self._watcher = None  # the hub has removed it
             outlet.end()
 
     def lost(self) -> None:
@@ -98,6 +98,7 @@ class KeyWatch:
         self._outlet = None
         if self._watcher is not None:
             self._hub.remove(self._watcher)
+            self._watcher = None
 
     def _catch_up(self) -> None:
         """Send the events since the client stopped reading."""

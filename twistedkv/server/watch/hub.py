@@ -266,6 +266,7 @@ class InternalWatch(Watch):
         """Stop the calls."""
         if not self.closed:
             self.closed = True
+            self._on_change = lambda *_: None  # the observer may refer to us, which is a cycle
             self._hub.leave(self._client, self, _OBSERVATION_WATCHES)
             self._feed.remove(self)
 

@@ -95,6 +95,7 @@ class StreamOutbox:
         """Accept no more events, and drop what is held."""
         self._closed = True
         self._held = self._last_held = None
+        self._has_room = lambda: None  # the stream refers to us; a cycle would keep the call and its connection
         self._delivery.backlog.discard(self._call)
 
     def _hold(self, id_field: bytes, responses: list[EncodedResponse]) -> None:
