@@ -20,6 +20,7 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.v3election_pb2 import CampaignRequest, LeaderRequest
 from twistedkv.pb.v3lock_pb2 import LockRequest
 from twistedkv.server.replies import DATABASE_CHECK_S, with_database
+from twistedkv.server.watch import hub
 
 
 @contextmanager
@@ -48,6 +49,19 @@ class CallTests(RestCase):
             call.on_message(request.SerializeToString())
         self.put("/kv/a")
         self.assertEqual(len(call.sent), 3)
+        with frozen():
+            call.leave()
+            del call
+            self.member.turn()
+
+    def test_a_client_with_a_feed_of_its_own(self) -> None:
+        self.patch(hub, "MAX_SHARED_WATCHES", 0)
+        call = self.member.call("Watch")
+        call.on_message(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString())
+        self.member.turn()
+        self.assertEqual(
+            [feed.client for feed in self.member.hub.subscriptions.feeds if feed.subscribers], [call.client]
+        )
         with frozen():
             call.leave()
             del call

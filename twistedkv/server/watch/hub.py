@@ -72,7 +72,8 @@ class WatchHub:
         self.shared = self._new_feed(SHARED_CLIENT)
         self._overflow = self._new_feed(_OVERFLOW_LINE)
         self._accounts: dict[Client, _Account] = {}  # of the clients that have watches
-        self._with_own_feed: set[Client] = set()
+        self._own_feeds: dict[Client, WatchFeed] = {}
+        self._spare_feeds: list[WatchFeed] = []  # are reused, because a feed and its catch-up groups form a cycle
         self._misplaced: dict[Client, None] = {}  # these may have to move
         self._move_timer: IDelayedCall | None = None
 
@@ -184,7 +185,7 @@ class WatchHub:
             del account.feed.subscribers[subscriber]
         if not account.watches:
             del self._accounts[client]
-            self._with_own_feed.discard(client)
+            self._free_own_feed(client)
         elif self._is_misplaced(account):
             self._move_soon(client)
 
@@ -217,12 +218,17 @@ class WatchHub:
 
     def _next_feed(self, client: Client, account: _Account) -> WatchFeed:
         if account.feed is not self.shared:
-            self._with_own_feed.discard(client)
+            self._free_own_feed(client)
             return self.shared
-        if len(self._with_own_feed) >= MAX_SEPARATE_FEEDS:
+        if len(self._own_feeds) >= MAX_SEPARATE_FEEDS:
             return self._overflow
-        self._with_own_feed.add(client)
-        return self._new_feed(client)
+        feed = self._own_feeds[client] = self._spare_feeds.pop() if self._spare_feeds else self._new_feed(client)
+        feed.client = client
+        return feed
+
+    def _free_own_feed(self, client: Client) -> None:
+        if client in self._own_feeds:
+            self._spare_feeds.append(self._own_feeds.pop(client))
 
     def _move(self, account: _Account, feed: WatchFeed) -> None:
         previous, account.feed = account.feed, feed
