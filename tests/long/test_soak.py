@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from tests.long import scaled
-from tests.support.load.soak_watch import soak
+from tests.support.load.soak_watch import soak, visit
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import TwistedkvProcess
 
 _SOAK_SECONDS = scaled(10)
 _THOROUGH_S = 60.0
 _MOST_GROWTH_BYTES = 48 << 20  # of a server's memory, while 500 bytes a put are not read by one of its watchers
+_VISITS = scaled(20)
+_MOST_GROWTH_BY_VISITS_BYTES = 4 << 20
 
 
 class SoakTests(ServerCase):
-    """A thousand watchers and fifty writers."""
+    """A thousand watchers at a time."""
 
     def test_a_thousand_watchers_under_load(self) -> None:
         """Each watcher receives all writes once and in order. One that does not read needs no memory, and receives
@@ -24,3 +26,13 @@ class SoakTests(ServerCase):
         if _SOAK_SECONDS >= _THOROUGH_S:  # in less a busy machine may not write enough for a watcher to fall behind
             self.assertGreaterEqual(outcome.slow_watchers, 1)
         self.assertLess(outcome.rss_after - outcome.rss_before, _MOST_GROWTH_BYTES)
+
+    def test_watchers_that_come_and_go(self) -> None:
+        """The server's memory levels off, although its garbage collector freezes objects while they wait."""
+        (server,) = self.start(TwistedkvProcess, plaintext=True)
+        for _ in range(5):
+            visit(server)
+        rss_before = server.rss_bytes()
+        for _ in range(_VISITS):
+            visit(server)
+        self.assertLess(server.rss_bytes() - rss_before, _MOST_GROWTH_BY_VISITS_BYTES)

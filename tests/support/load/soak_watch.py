@@ -12,10 +12,12 @@ import time
 import urllib.request
 from collections import defaultdict
 from collections.abc import Callable
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from itertools import chain
 from random import Random
 
+from tests.support.clients.v3 import connect_http
 from tests.support.load.loop import Loop
 from tests.support.servers.processes import HANG_S, ServerProcess
 from twistedkv.pb import rpc_pb2 as pb
@@ -182,6 +184,29 @@ def soak(
     if lazy.watches[0].revisions != sorted(chain.from_iterable(wanted.values())):
         raise SoakFailed("the watch that did not read for long saw something else than what happened")
     return SoakResult(total, sum(len(watch.revisions) for watch in all_watches), rss_before, rss_after, slow)
+
+
+def visit(server: ServerProcess, watches: int = 1_000, connections: int = 100) -> None:
+    """Watch keys with gRPC and with both HTTP APIs, and then disconnect. The server must have no TLS.
+
+    Each visit uses the same keys, so that the server's cache of request heads does not grow.
+    """
+    requests = (
+        ("/kv/{}/", {"Accept": "text/event-stream"}),
+        ("/v2/keys/{}?wait=true", {}),
+    )
+    with ExitStack() as stack:
+        for number in range(connections):
+            for target, headers in requests:
+                connection = stack.enter_context(closing(connect_http(server, _TIMEOUT_S)))
+                connection.request("GET", target.format(number), headers=headers)
+                if stack.enter_context(connection.getresponse()).status != 200:
+                    raise SoakFailed(f"{target} was refused")
+        loop = stack.enter_context(closing(Loop(("127.0.0.1", server.port), None)))
+        all_watches = [Watched(b"%d" % number) for number in range(watches)]
+        for start in range(0, watches, 50):
+            loop.add(Watches(all_watches[start : start + 50]))
+        _until(loop, lambda: all(watch.created for watch in all_watches), "watches are not confirmed")
 
 
 def slow_watchers(server: ServerProcess) -> int:
