@@ -193,19 +193,21 @@ takeover: .venv/.dev etcd ## Replace a stopped etcd cluster that has a million k
 	$(PY) -m bench.takeover
 
 bench-headline: .venv/.dev etcd ## Measure the rates and CPU times of docs/performance.md, and draw its chart, in under 30 minutes. Needs h2load.
-	$(PY) -m bench.headline --chart=docs/images/performance.svg
+	$(PY) -m bench.headline --generators=benchmark --pairs=5 --chart=docs/images/performance.svg
 	$(PY) -m bench.lightload
 
-bench: bench-headline ## Compare a member with etcd on this machine, also under Kubernetes, and the storages with each other. Needs h2load and valgrind.
+bench: bench-headline ## Compare a member with etcd, also under Kubernetes, the storages with each other, and the clients with their peers. Needs h2load and valgrind.
 	for feature in encryption shipping; do $(PY) -m bench.headline --baseline=twistedkv --candidate=$$feature \
 		--generators=h2load --loads=put-10x20 --members=1 --seconds=10 --pairs=5 || exit; done
 	$(PY) -m bench
 	$(PY) -m bench --members=3 --rows=put-50x1,range-50x1
+	$(PY) -m bench.clients
 	$(PY) -m bench.polls
 	$(PY) -m bench.neighbours
 	$(PY) -m bench.storages
 	$(PY) -m bench.kubernetes
 	$(PY) -m bench.instructions --features
+	-$(PY) -m bench.large --size=1 --rows=million-compaction,million-stopped --results=build/million.jsonl
 
 instructions: .venv/.dev ## Fail if a Put, a Range or a watch event needs 3 % more instructions than recorded. Needs valgrind.
 	$(PY) -m bench.instructions

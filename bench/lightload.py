@@ -10,12 +10,11 @@ import argparse
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from statistics import median
 from threading import Event
 from typing import Final
 
 from bench.headline.generators import H2load, Load, LoadFailed, Method
-from bench.headline.report import Ratio
+from bench.headline.report import Ratio, median_pair
 from bench.headline.runs import SERVERS, Row, Server, started_cluster, total_cpu_s
 from bench.report import machine, markdown
 from tests.support.servers.cluster import ClusterOfProcesses
@@ -57,7 +56,8 @@ def table(baseline: Sequence[Shares], candidate: Sequence[Shares]) -> str:
     rows = [("reads per second", "share of a core", "ratio of CPU")]
     for rate in RATES:
         theirs, ours = [shares[rate] for shares in baseline], [shares[rate] for shares in candidate]
-        rows.append((str(rate), f"{median(theirs):.2%} / {median(ours):.2%}", str(Ratio.of(theirs, ours))))
+        shown = " / ".join(f"{share:.2%}" for share in median_pair(theirs, ours, float))
+        rows.append((str(rate), shown, str(Ratio.of(theirs, ours))))
     return markdown(list(zip(*rows, strict=True)))
 
 
@@ -74,8 +74,8 @@ def main(arguments: list[str]) -> int:
         for name in reversed(runs) if turn % 2 else runs:
             runs[name].append(run(SERVERS[name], chosen.seconds))
     sys.stdout.write(
-        f"{table(runs['etcd'], runs['twistedkv'])}\n\nEach cell has etcd / twistedkv, as the median of {chosen.pairs} "
-        f"runs of {chosen.seconds:g} s. {machine()}.\n"
+        f"{table(runs['etcd'], runs['twistedkv'])}\n\nEach cell has etcd / twistedkv, from the median one of "
+        f"{chosen.pairs} pairs of runs of {chosen.seconds:g} s. {machine()}.\n"
     )
     return 0
 

@@ -70,8 +70,8 @@ def main(arguments: list[str]) -> int:
     ]
     results = measure(rows, SERVERS[chosen.baseline], SERVERS[chosen.candidate], chosen.seconds, chosen.pairs)
     sys.stdout.write(
-        f"{table(results)}\n\nEach cell has {chosen.baseline} / {chosen.candidate}, as the median of {chosen.pairs} "
-        f"runs of at least {chosen.seconds:g} s. {machine()}.\n"
+        f"{table(results)}\n\nEach cell has {chosen.baseline} / {chosen.candidate}, from the median one of "
+        f"{chosen.pairs} pairs of runs of at least {chosen.seconds:g} s. {machine()}.\n"
     )
     if chosen.chart:
         chosen.chart.write_text(chart(results, chosen.baseline, chosen.candidate, machine()))

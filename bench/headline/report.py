@@ -6,10 +6,13 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from html import escape
-from statistics import median
+from statistics import median_low
+from typing import TypeVar
 
 from bench.headline.runs import Row, Run
 from bench.report import markdown
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,10 +27,16 @@ class Ratio:
     def of(cls, baseline: Iterable[float], candidate: Iterable[float]) -> Ratio:
         """The candidate's figures as multiples of the baseline's figures with the same position."""
         ratios = [ours / theirs for theirs, ours in zip(baseline, candidate, strict=True)]
-        return cls(median(ratios), min(ratios), max(ratios))
+        return cls(median_low(ratios), min(ratios), max(ratios))
 
     def __str__(self) -> str:
         return f"{self.median:.2f} ({self.lowest:.2f} to {self.highest:.2f})"
+
+
+def median_pair(baseline: Iterable[T], candidate: Iterable[T], figure: Callable[[T], float]) -> tuple[T, T]:
+    """The two runs whose figures have the median ratio. Separate medians of both sides could have another quotient."""
+    pairs = sorted(zip(baseline, candidate, strict=True), key=lambda pair: figure(pair[1]) / figure(pair[0]))
+    return pairs[(len(pairs) - 1) // 2]
 
 
 @dataclass(slots=True)
@@ -48,12 +57,10 @@ class Pairs:
         """A figure of the candidate as a multiple of the baseline's."""
         return Ratio.of(map(figure, self.baseline), map(figure, self.candidate))
 
-    def medians(self, figure: Callable[[Run], float | None], style: str) -> str:
-        """A figure of the baseline and of the candidate, or a dash if the generator does not report it."""
-        sides = [[figure(run) for run in runs] for runs in (self.baseline, self.candidate)]
-        if any(None in side for side in sides):
-            return "-"
-        return " / ".join(format(median(side), style) for side in sides)
+    def figures(self, figure: Callable[[Run], float | None], style: str) -> str:
+        """A figure of both runs in the pair with the median ratio of rates; a dash if the generator lacks it."""
+        values = [figure(run) for run in median_pair(self.baseline, self.candidate, _rate)]
+        return "-" if None in values else " / ".join(format(value, style) for value in values)
 
 
 def table(results: Sequence[Pairs]) -> str:
@@ -61,12 +68,11 @@ def table(results: Sequence[Pairs]) -> str:
     return markdown(
         [
             ["load", *(pairs.title for pairs in results)],
-            ["per second", *(pairs.medians(_rate, ",.0f") for pairs in results)],
+            ["per second", *(pairs.figures(_rate, ",.0f") for pairs in results)],
             ["ratio of rates", *(str(pairs.ratio(_rate)) for pairs in results)],
-            ["CPU µs", *(pairs.medians(lambda run: run.cpu_us, ",.0f") for pairs in results)],
-            ["ratio of CPU", *(f"{pairs.ratio(lambda run: run.cpu_us).median:.2f}" for pairs in results)],
-            ["p99 ms", *(pairs.medians(lambda run: run.p99_ms, ".1f") for pairs in results)],
-            ["generator", *(pairs.medians(lambda run: run.generator_share, ".0%") for pairs in results)],
+            ["CPU µs", *(pairs.figures(lambda run: run.cpu_us, ",.0f") for pairs in results)],
+            ["p99 ms", *(pairs.figures(lambda run: run.p99_ms, ".1f") for pairs in results)],
+            ["generator", *(pairs.figures(lambda run: run.generator_share, ".0%") for pairs in results)],
         ]
     )
 

@@ -36,7 +36,7 @@ _TABLES = (
     ("one member", (Keys, Objects, Values, History, Tree), report.ONE_MEMBER),
     ("a directory of the HTTP API", (SmallFlat, Flat, SmallFolders, Folders), report.WITHOUT_ETCD),
     ("three members", (Cluster,), report.THREE_MEMBERS),
-    ("start", (Million, TenMillion), report.STARTS),
+    ("many keys", (Million, TenMillion), report.STARTS),
 )
 _DATA_SETS = [kind for _, kinds, _ in _TABLES for kind in kinds]
 _LOG_CHARACTERS = 1500  # of each member, shown after a failure

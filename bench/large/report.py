@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
+from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
@@ -78,7 +79,7 @@ THREE_MEMBERS = (
     Column("expired leases", lambda each: str(each.expired_leases), lambda _, ours, __: ours.expired_leases),
 )
 STARTS = (
-    Column("seconds", lambda each: f"{each.seconds:.1f}", lambda row, ours, _: ours.seconds > row.max_s),
+    Column("seconds", lambda each: f"{each.seconds:.1f}", lambda row, ours, _: ours.seconds > (row.max_s or inf)),
     _CPU,
     _DATABASE,
     _MEMORY._replace(heading="peak MiB"),

@@ -1,4 +1,4 @@
-"""The time and the memory that a start takes with many keys."""
+"""The time and the memory that a start and a small compaction take with many keys."""
 
 from __future__ import annotations
 

@@ -78,3 +78,13 @@ class HeadlineTests(SynchronousTestCase):
             candidate=[replace(some, rate=rate) for rate in (300, 1500, 400)],
         )
         self.assertEqual(pairs.ratio(lambda each: each.rate), Ratio(median=2.0, lowest=1.5, highest=3.0))
+
+    def test_rates_are_those_of_the_median_pair(self) -> None:
+        """The quotient of the rates in the table is its ratio. The medians of the two sides would be 200 and 300."""
+        some = Run(rate=0, cpu_us=0, generator_share=0, seconds=0, p99_ms=None)
+        pairs = Pairs(
+            Row(H2load(), Load(Method.PUT, 1, 1), 1),
+            baseline=[replace(some, rate=rate) for rate in (100, 1000, 200)],
+            candidate=[replace(some, rate=rate) for rate in (300, 2000, 220)],
+        )
+        self.assertEqual(pairs.figures(lambda each: each.rate, ".0f"), "1000 / 2000")
