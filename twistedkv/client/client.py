@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from itertools import count
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import Any, TypeVar, cast, overload
 
 from twisted.internet.defer import Deferred
 
@@ -18,7 +18,10 @@ from twistedkv.client.concurrency.leading import Leading
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import LeasedLock, Lock
 from twistedkv.client.concurrency.mirror import Mirror
-from twistedkv.client.forks import delaying_forks
+from twistedkv.client.discovery.catalog import Catalog
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.registration import Checks, Registration
+from twistedkv.client.discovery.statuses import passing, read_statuses
 from twistedkv.client.kv.changes import Change, Changes
 from twistedkv.client.kv.expiring import checked_ttl, delete_with_lease, put_expiring
 from twistedkv.client.kv.rangereader import RangeReader
@@ -27,6 +30,7 @@ from twistedkv.client.kv.txn import GrantedLease, Outcome, granted_id, put_reque
 from twistedkv.client.kv.values import decoded, on_json, replace_value, to_json
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.opening import ChannelOpener, describe
+from twistedkv.client.settings.mirror import SettingsMirror
 from twistedkv.client.transport.channel import TIMEOUT_S, Channel
 from twistedkv.client.transport.endpoints import FileName, file_names
 from twistedkv.pb.keys import as_bytes, prefix_range
@@ -45,12 +49,6 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.deferreds import shielded
 from twistedkv.scheduling.durations import in_seconds, in_whole_seconds
 from twistedkv.scheduling.reactor import Reactor
-
-if TYPE_CHECKING:  # These are slow to import, so the methods that need them do so.
-    from twistedkv.client.discovery.catalog import Catalog
-    from twistedkv.client.discovery.instances import Instance
-    from twistedkv.client.discovery.registration import Checks, Registration
-    from twistedkv.client.settings.mirror import SettingsMirror
 
 T = TypeVar("T")
 
@@ -445,9 +443,6 @@ class Client:
         Raises:
             TypeError: the class or the type of one of its fields is not supported.
         """
-        with delaying_forks():
-            from twistedkv.client.settings.mirror import SettingsMirror
-
         return SettingsMirror(self.channel, as_bytes(prefix), kind, on_change)
 
     def register(
@@ -467,10 +462,6 @@ class Client:
             check: a :class:`Check`, the URL, command or function for one, or a list of these. The key exists only while
                 all checks pass.
         """
-        with delaying_forks():
-            from twistedkv.client.discovery.instances import Instance
-            from twistedkv.client.discovery.registration import Registration
-
         if isinstance(key, Instance) and value:
             raise TypeError("an instance has no value; pass its TTL as ttl_s")
         key = key if isinstance(key, Instance) else as_bytes(key)
@@ -479,16 +470,10 @@ class Client:
     @returns_deferred
     async def services(self, name: str = "", tag: str = "") -> list[Instance]:
         """Return the passing instances of a service, or of all services, optionally only those with a tag."""
-        with delaying_forks():
-            from twistedkv.client.discovery.statuses import passing, read_statuses
-
         return passing(await read_statuses(self.channel, name, tag))
 
     def catalog(self, name: str = "") -> Catalog:
         """Watch the instances of a service, or of all services: ``async with kv.catalog("web") as catalog``."""
-        with delaying_forks():
-            from twistedkv.client.discovery.catalog import Catalog
-
         return Catalog(self.channel, name)
 
     # --- other calls -------------------------------------------------------------------------------------------------

@@ -81,30 +81,6 @@ if child == 0:
     os._exit(0)
 print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 """
-_FORK_DURING_FIRST_USE = """
-import threading, time
-
-class SlowImport:
-    def find_spec(self, name, path=None, target=None):
-        if name == "twistedkv.client.discovery.instances":
-            importing.set()
-            time.sleep(0.2)
-
-importing = threading.Event()
-sys.meta_path.insert(0, SlowImport())
-threading.Thread(target=kv.register, args=("a", "1")).start()
-importing.wait()
-child = os.fork()
-if child == 0:
-    signal.alarm(20)
-    with kv.register("b", "1"):
-        os._exit(0)
-print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
-"""
-_FIRST_CALL = """
-kv.get("k")
-print(*sys.modules)
-"""
 _DAEMON_THREAD = """
 import threading
 
@@ -364,15 +340,6 @@ class BlockingClientTests(ServerCase):
     def test_fork_during_an_import(self) -> None:
         """A child can import modules that the client's thread was importing in the parent."""
         self.assertEqual(self.run_program(_FORK_DURING_IMPORT), "0\n")
-
-    def test_fork_during_the_first_use_of_a_feature(self) -> None:
-        """A child can use a feature whose modules another thread of the parent was importing."""
-        self.assertEqual(self.run_program(_FORK_DURING_FIRST_USE), "0\n")
-
-    def test_first_call_imports_no_more_than_it_needs(self) -> None:
-        """A program that reads a key does not load service discovery or typed settings."""
-        slow = {"twistedkv.client.discovery", "twistedkv.client.settings"}
-        self.assertEqual(slow.intersection(self.run_program(_FIRST_CALL).split()), set())
 
     def test_registered_by_a_daemon_thread(self) -> None:
         """The key is deleted when the program ends, although the thread never leaves its block.

@@ -7,12 +7,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import Any, TypeVar, cast, overload
 from weakref import ref
 
 from twisted.internet.defer import Deferred
 
 from twistedkv.client.awaitable import Iteration, returns_deferred
+from twistedkv.client.blocking.catalog import BlockingCatalog
+from twistedkv.client.blocking.settings import BlockingSettingsMirror, BlockingValidatingMirror
 from twistedkv.client.blocking.wrappers import (
     BlockingChanges,
     BlockingDecodedMirror,
@@ -25,7 +27,8 @@ from twistedkv.client.blocking.wrappers import (
 )
 from twistedkv.client.client import Client, Pairs
 from twistedkv.client.config.redirection import OBSERVERS, Redirection
-from twistedkv.client.forks import delaying_forks
+from twistedkv.client.discovery.instances import Instance
+from twistedkv.client.discovery.registration import Checks
 from twistedkv.client.kv.changes import Change
 from twistedkv.client.kv.expiring import checked_ttl
 from twistedkv.client.kv.txn import GrantedLease, Outcome
@@ -42,14 +45,8 @@ from twistedkv.protocols.tls.contexts import TLSConfig
 from twistedkv.scheduling.durations import in_seconds
 from twistedkv.scheduling.reactor import Reactor
 
-if TYPE_CHECKING:  # These are slow to import, so the methods that need them do so.
-    from twistedkv.client.blocking.catalog import BlockingCatalog
-    from twistedkv.client.blocking.settings import BlockingSettingsMirror
-    from twistedkv.client.discovery.instances import Instance
-    from twistedkv.client.discovery.registration import Checks
-
 T = TypeVar("T")
-Copy = TypeVar("Copy", bound="BlockingMirror | BlockingCatalog")
+Copy = TypeVar("Copy", bound=BlockingMirror | BlockingCatalog)
 
 
 class BlockingClient:
@@ -364,9 +361,6 @@ class BlockingClient:
         Raises:
             TypeError: the class or the type of one of its fields is not supported.
         """
-        with delaying_forks():
-            from twistedkv.client.blocking.settings import BlockingSettingsMirror, BlockingValidatingMirror
-
         raw = BlockingValidatingMirror(self._connect, prefix, kind, on_change, self._timeout_s)
         return BlockingSettingsMirror(self._copies.add(raw))
 
@@ -394,9 +388,6 @@ class BlockingClient:
 
     def catalog(self, name: str = "") -> BlockingCatalog:
         """The instances of a service, or of all, always up to date: ``catalog = kv.catalog("web")``."""
-        with delaying_forks():
-            from twistedkv.client.blocking.catalog import BlockingCatalog
-
         return self._copies.add(BlockingCatalog(self._connect, name, self._timeout_s))
 
     # --- other calls -------------------------------------------------------------------------------------------------

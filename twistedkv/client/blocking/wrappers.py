@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
 from inspect import iscoroutine
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from twisted.internet.defer import Deferred, succeed
 
@@ -26,6 +26,7 @@ from twistedkv.client.concurrency.leading import RESTART_S, Leading, log_restart
 from twistedkv.client.concurrency.lease import Lease
 from twistedkv.client.concurrency.lock import Lock
 from twistedkv.client.concurrency.mirror import Mirror, log_failed_callback
+from twistedkv.client.discovery.registration import Registration
 from twistedkv.client.kv.changes import Change, Changes
 from twistedkv.client.loopthread import LoopThread
 from twistedkv.client.transport.retry import is_outage
@@ -34,11 +35,8 @@ from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.scheduling.durations import in_seconds
 
-if TYPE_CHECKING:  # slow to import
-    from twistedkv.client.discovery.registration import Registration
-
 T = TypeVar("T")
-Wrapped = TypeVar("Wrapped", Changes, Lease, Lock, Leading, "Registration")
+Wrapped = TypeVar("Wrapped", Changes, Lease, Lock, Leading, Registration)
 
 
 class _Block(BlockingContext, Generic[Wrapped]):
@@ -312,7 +310,7 @@ class BlockingLeading(_Block[Leading]):
         return self._wrapped
 
 
-class BlockingRegistration(_Block["Registration"]):
+class BlockingRegistration(_Block[Registration]):
     """Keeps a key in the cluster until the end of the ``with`` block, or of the program."""
 
     def _acquire(self) -> None:
