@@ -9,7 +9,7 @@ from typing import Any
 from sqlalchemy import Connection, event
 
 from tests.support.storage.databases import WithBackend
-from twistedkv.storage.backend import Batch, Bucket, RevisionTime, last_of, pack
+from twistedkv.storage.backend import Batch, Bucket, DamagedError, RevisionTime, last_of, pack
 from twistedkv.storage.contract import EVERYTHING, FROM_KEY, put, tombstone
 from twistedkv.storage.memory import MemoryBackend
 from twistedkv.storage.paging import compact_step
@@ -55,6 +55,17 @@ class PartCases(WithBackend):
                 for limit in (0, dice.randint(1, 20)):
                     found = self.backend.columns_at(key, end, last, limit)
                     self.assertEqual(found, reference.columns_at(key, end, last, limit))
+
+    def test_compaction_of_a_tombstone_without_an_entry(self) -> None:
+        """It fails and deletes nothing, although the put was left by an earlier compaction."""
+        written = [put(1, b"gone"), tombstone(2, b"gone"), put(3, b"other")]
+        self.backend.replace([Batch(written)])
+        self.backend.compact(1, 0, 10)
+        self.backend.close()
+        self.execute(f"DELETE FROM key_revisions WHERE revision = {pack(2)}")
+        self.backend.open()
+        self.assertRaises(DamagedError, self.backend.compact, 2, 0, 10)
+        self.assertEqual(self.backend.scan(0, EVERYTHING, 10), written)
 
 
 class CostCases(PartCases):

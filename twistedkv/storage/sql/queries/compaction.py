@@ -90,6 +90,8 @@ class CompactionQueries:
         deleted = 0
         if earlier:  # first, because the newer rows that confirm their deletion may be deleted next
             deleted, _ = self._earlier_rows.run(connection, {**bounds, "earlier": earlier}, earlier_rows)
+            if deleted < earlier_rows:  # a row that has replaced one of them has no entry
+                raise DamagedError(MISMATCH)
         more, keys = self._new_rows.run(connection, bounds, rows)
         self._rows_per_key = rows / keys
         return CompactionStep(deleted + more, stop, [*map(int, earlier.split(","))] if earlier else [])

@@ -401,14 +401,16 @@ class PlainCompaction:
             connection.execute(self._drop, {"wanted": some})
         return CompactionStep(len(dropped), stop if heads else 0, list(earlier))
 
-    def _earlier_entries(self, connection: Connection, heads: Sequence[Any], after: int) -> list[tuple[Any, ...]]:
-        """The entries up to ``after`` that these rows have replaced. A row counts only if its own entry confirms it."""
+    def _earlier_entries(self, connection: Connection, heads: Sequence[Any], after: int) -> list[Any]:
+        """The entries up to ``after`` that these rows have replaced. The entries of these rows must confirm that."""
         if not heads:
             return []
         bounds = {"after": after, "first": _revision_of(heads[0]), "last": _revision_of(heads[-1])}
         entries = connection.execute(self._entries, {**bounds, "wanted": sorted(set(map(_key_of, heads)))}).all()
-        changed = {key for revision, key, _ in entries if revision > after}
-        return [(revision, key, length) for revision, key, length in entries if revision <= after and key in changed]
+        earlier = [entry for entry in entries if _revision_of(entry) <= after]
+        if set(map(_key_of, earlier)) - {key for revision, key, _ in entries if revision > after}:
+            raise DamagedError(compaction.MISMATCH)
+        return earlier
 
 
 class PlainPreviousRows:
