@@ -332,8 +332,8 @@ class Config:
     )
     compact_hash_check: bool = _clustering(
         types.BOOL,
-        "Let the leader compare the hashes that all members compute at each compaction. This is cheaper than "
-        "--corrupt-check-time. Set this option on all members.",
+        "Let the leader compare the hashes that all members compute at each compaction. Each compaction then reads the "
+        "whole database. Set this option on all members.",
         alias="compact-hash-check-enabled",
         flag="experimental-compact-hash-check-enabled",
     )
