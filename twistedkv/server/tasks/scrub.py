@@ -8,6 +8,7 @@ Other corruption is found only by this scan. Until then, it has these effects:
 
 - A read of an old revision, a hash or a snapshot can lack other lost rows, and keys whose index entries are lost.
 - A watch can get an older value of a deleted key as its previous value, if the index entry of the last one is corrupt.
+- A compaction keeps a replaced or deleted row whose index entry is lost, so a snapshot can have a deleted key.
 - The count of a range at an old revision can be wrong. The database counts index entries without verifying them,
   because that would take two to three times as long.
 
@@ -46,6 +47,11 @@ class DatabaseScrubber(PeriodicTask):
         self._steps: Iterator[None] | None = None
         self._next_pass_s = 0.0
         self._error = RepeatedError()  # until a pass is complete, because each attempt may fail at the same row
+
+    def startService(self) -> None:
+        """Take the first step at once, so that the first pass does not include what clients are about to write."""
+        super().startService()
+        self.check_now()
 
     async def check(self) -> None:
         """Take the next step, unless it is too early for the next pass."""

@@ -33,6 +33,13 @@ class Database:
 
 
 class ScrubTests(SynchronousTestCase):
+    def test_first_pass_begins_at_the_start(self) -> None:
+        """The pass over a new database is complete before clients can fill it."""
+        database, passes = Database(), []
+        database.scrub = lambda: passes.append("begun") or iter(())
+        DatabaseScrubber(database, Clock()).startService()
+        self.assertEqual(passes, ["begun"])
+
     def test_error(self) -> None:
         """An error is logged once as an error, and the pass is repeated until it succeeds. Then there is a pause."""
         clock, database = Clock(), Database()
