@@ -1,4 +1,4 @@
-"""Fakes shared by the HTTP/1.1 tests: methods, a member view, an outlet that records its output, and a connection."""
+"""Fakes shared by the HTTP/1.1 tests: methods, a member view, a writer that records its output, and a connection."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def _fired(error: Exception | None) -> Deferred[None]:
     return succeed(None) if error is None else fail(error)
 
 
-class RecordingOutlet:
+class RecordingWriter:
     """Records what is sent."""
 
     def __init__(self) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingOutlet
+from tests.support.httpfakes import PEER, RecordingWriter
 from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
 from twistedkv.api.v2.interfaces import V2Request
@@ -32,29 +32,29 @@ class KeysCase(SynchronousTestCase):
         self.addCleanup(self.member.stop)
         self.site = self.member.v2_site()
 
-    def send(self, method: str, target: str, body: str | None = None, outlet: RecordingOutlet | None = None) -> Any:
-        """Serve one request; its outlet, and what is to be called when the client goes."""
+    def send(self, method: str, target: str, body: str | None = None, writer: RecordingWriter | None = None) -> Any:
+        """Serve one request; its writer, and what is to be called when the client goes."""
         path, _, query = target.partition("?")
         fields = () if body is None else FORM
         request = V2Request(method, "/v2/keys" + path, query, fields, (body or "").encode("latin-1"), PEER)
-        outlet = outlet or RecordingOutlet()
-        cancel = self.site.serve(request, outlet)
+        writer = writer or RecordingWriter()
+        cancel = self.site.serve(request, writer)
         self.member.turn()
-        return outlet, cancel
+        return writer, cancel
 
     def answer(self, method: str, target: str, body: str | None = None) -> CompleteResponse:
         """The answer, which comes at once."""
-        outlet, _ = self.send(method, target, body)
+        writer, _ = self.send(method, target, body)
         answer: CompleteResponse
-        (answer,) = outlet.answers
+        (answer,) = writer.answers
         return answer
 
     def body(self, method: str, target: str, body: str | None = None) -> Any:
         """Its body, parsed."""
         return json.loads(self.answer(method, target, body).body)
 
-    def watch(self, target: str, outlet: RecordingOutlet | None = None) -> tuple[RecordingOutlet, Any]:
+    def watch(self, target: str, writer: RecordingWriter | None = None) -> tuple[RecordingWriter, Any]:
         """A watch that has begun to be answered."""
-        outlet, cancel = self.send("GET", target, None, outlet)
-        self.assertEqual((len(outlet.begun), outlet.answers), (1, []))
-        return outlet, cancel
+        writer, cancel = self.send("GET", target, None, writer)
+        self.assertEqual((len(writer.begun), writer.answers), (1, []))
+        return writer, cancel

@@ -125,16 +125,16 @@ class _Admission(NamedTuple):
     head: RequestHead
     secure: bool
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         sessions = self.site.sessions
         fields = [(b"Location", PATH.encode("ascii")), *security_fields()]
         secret = sessions.admit(self.token)
         if secret is not None:
             fields.append(_set_cookie(_cookie_name(self.head), secret, self.secure))
         elif sessions.find(_cookie_of(self.head), peer) is None:  # some browsers open an address twice
-            outlet.respond(_UNKNOWN_TOKEN)
+            writer.respond(_UNKNOWN_TOKEN)
             return
-        outlet.respond(CompleteResponse(303, HeaderFields(fields), b""))
+        writer.respond(CompleteResponse(303, HeaderFields(fields), b""))
 
 
 class _PageRequest(NamedTuple):
@@ -145,78 +145,78 @@ class _PageRequest(NamedTuple):
     head: RequestHead
     secure: bool
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         secret = _cookie_of(self.head)
         if self.name == "login-method":
             login = self.site.login
             needed = LoginMethod.TOKEN if login is None else login.needs(peer)
-            outlet.respond(CompleteResponse(200, _JSON, orjson.dumps({"method": needed.value})))
+            writer.respond(CompleteResponse(200, _JSON, orjson.dumps({"method": needed.value})))
             return None
         if self.name == "login" and self.site.login is not None:
-            return self._run(self._log_in(self.site.login, body, peer, outlet), outlet)
+            return self._run(self._log_in(self.site.login, body, peer, writer), writer)
         session = self.site.sessions.find(secret, peer)
         if self.name == "logout":
             self.site.sessions.end(secret)
-            outlet.respond(CompleteResponse(200, _JSON, b"{}"))
+            writer.respond(CompleteResponse(200, _JSON, b"{}"))
             return None
         if session is None:
-            outlet.respond(_SIGNED_OUT)
+            writer.respond(_SIGNED_OUT)
             return None
         if method := METHODS.get(self.name):
-            return self._run(_respond(forward(session, method, body), session, outlet), outlet)
+            return self._run(_respond(forward(session, method, body), session, writer), writer)
         action, stream = ACTIONS.get(self.name), STREAMS.get(self.name)
         if action is None and stream is None:
-            outlet.respond(error_answer(Code.NOT_FOUND, f"this server's console has no {self.name}"))
+            writer.respond(error_answer(Code.NOT_FOUND, f"this server's console has no {self.name}"))
             return None
         try:
             parameters = orjson.loads(body or b"{}")
         except orjson.JSONDecodeError as error:
-            outlet.respond(error_answer(Code.INVALID_ARGUMENT, str(error)))
+            writer.respond(error_answer(Code.INVALID_ARGUMENT, str(error)))
             return None
         if not isinstance(parameters, dict):
-            outlet.respond(error_answer(Code.INVALID_ARGUMENT, "expected an object"))
+            writer.respond(error_answer(Code.INVALID_ARGUMENT, "expected an object"))
             return None
         if action is not None:
-            work = _respond(_act(action, session, parameters), session, outlet)
+            work = _respond(_act(action, session, parameters), session, writer)
         else:
             assert stream is not None
-            work = _send_lines(stream, session, parameters, outlet)
-        return self._run(work, outlet)
+            work = _send_lines(stream, session, parameters, writer)
+        return self._run(work, writer)
 
-    def _run(self, work: Coroutine[Any, Any, None], outlet: ResponseWriter) -> Callable[[], None]:
+    def _run(self, work: Coroutine[Any, Any, None], writer: ResponseWriter) -> Callable[[], None]:
         running = Deferred.fromCoroutine(work)
-        running.addErrback(self._failed, outlet)
+        running.addErrback(self._failed, writer)
         return running.cancel
 
-    async def _log_in(self, login: ConsoleLogin, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    async def _log_in(self, login: ConsoleLogin, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         """Exchange a user and password for a cookie."""
         try:
             given = orjson.loads(body)
             user, password = str(given.get("user", "")), str(given.get("password", ""))
         except (ValueError, AttributeError):
-            outlet.respond(error_answer(Code.INVALID_ARGUMENT, "expected an object with user and password"))
+            writer.respond(error_answer(Code.INVALID_ARGUMENT, "expected an object with user and password"))
             return
         try:
             session = await login.admit(peer, user, password)
         except KVError as error:
-            outlet.respond(error_answer(error.code, describe_timeout(error)))
+            writer.respond(error_answer(error.code, describe_timeout(error)))
             return
         sessions = self.site.sessions
         sessions.end(_cookie_of(self.head))  # the new cookie replaces it
         # A proxy may use TLS for the browser but not for us.
         secure = self.secure or field_of(self.head.fields, "origin").startswith("https://")
         cookie = _set_cookie(_cookie_name(self.head), sessions.add(session), secure)
-        outlet.respond(CompleteResponse(200, HeaderFields([*_JSON.pairs, cookie]), b"{}"))
+        writer.respond(CompleteResponse(200, HeaderFields([*_JSON.pairs, cookie]), b"{}"))
 
-    def _failed(self, failure: Failure, outlet: ResponseWriter) -> None:
+    def _failed(self, failure: Failure, writer: ResponseWriter) -> None:
         if failure.check(CancelledError) is None:
             assert failure.value is not None
             self.site.log_failure(failure.value, PATH + self.name)
             text = for_client(failure.value).text
             if self.name in STREAMS:
-                _end_with_error(outlet, Code.INTERNAL, text)
+                _end_with_error(writer, Code.INTERNAL, text)
             else:
-                outlet.respond(error_answer(Code.INTERNAL, text))
+                writer.respond(error_answer(Code.INTERNAL, text))
 
 
 class _Download(NamedTuple):
@@ -226,19 +226,19 @@ class _Download(NamedTuple):
     name: str
     head: RequestHead
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         session = self.site.sessions.find(_cookie_of(self.head), peer)
         download = session.snapshots.take(self.name) if session is not None else None
         if download is None:
-            outlet.respond(PAGE_NOT_FOUND)
+            writer.respond(PAGE_NOT_FOUND)
             return None
-        running = Deferred.fromCoroutine(_send_file(download, outlet))
-        running.addErrback(self._failed, outlet)
+        running = Deferred.fromCoroutine(_send_file(download, writer))
+        running.addErrback(self._failed, writer)
         return running.cancel
 
-    def _failed(self, failure: Failure, outlet: ResponseWriter) -> None:
+    def _failed(self, failure: Failure, writer: ResponseWriter) -> None:
         """Cut the response off, so that the browser does not save it as a complete file."""
-        outlet.abort()
+        writer.abort()
         if failure.check(CancelledError, KVError) is None:
             assert failure.value is not None
             self.site.log_failure(failure.value, PATH + SNAPSHOTS)
@@ -248,36 +248,36 @@ async def _act(action: Action, session: ConsoleSession, parameters: Any) -> byte
     return orjson.dumps(await action(session, parameters))
 
 
-async def _respond(work: Awaitable[bytes], session: ConsoleSession, outlet: ResponseWriter) -> None:
+async def _respond(work: Awaitable[bytes], session: ConsoleSession, writer: ResponseWriter) -> None:
     """Send the JSON that ``work`` returns, or its error."""
     try:
         answer = CompleteResponse(200, _JSON, await work)
     except KVError as error:
         answer = error_answer(*await _status_of(session, error))
-    outlet.respond(answer)
+    writer.respond(answer)
 
 
-async def _send_lines(stream: Stream, session: ConsoleSession, parameters: Any, outlet: ResponseWriter) -> None:
+async def _send_lines(stream: Stream, session: ConsoleSession, parameters: Any, writer: ResponseWriter) -> None:
     """Send each value as a line of JSON, which may begin with spaces. An error is the last line."""
-    outlet.begin(_LINES)
+    writer.begin(_LINES)
 
     def send_space() -> None:
-        if outlet.writable:
-            outlet.write(b" ")
+        if writer.writable:
+            writer.write(b" ")
 
     keepalive = PeriodicCall(session.channel.reactor, _KEEPALIVE_S, send_space)
     keepalive.startService()
     try:
         async with aclosing(stream(session, parameters)) as values:
             async for value in values:
-                outlet.write(orjson.dumps(value) + b"\n")
-                if not outlet.writable:
-                    await _when_writable(outlet)
+                writer.write(orjson.dumps(value) + b"\n")
+                if not writer.writable:
+                    await _when_writable(writer)
     except KVError as error:
-        _end_with_error(outlet, *await _status_of(session, error))
+        _end_with_error(writer, *await _status_of(session, error))
     finally:
         keepalive.stopService()
-    outlet.end()
+    writer.end()
 
 
 async def _status_of(session: ConsoleSession, error: KVError) -> tuple[int, str]:
@@ -285,31 +285,31 @@ async def _status_of(session: ConsoleSession, error: KVError) -> tuple[int, str]
     return explained.code, await describe_failure(session.channel, explained)
 
 
-def _end_with_error(outlet: ResponseWriter, code: int, text: str) -> None:
-    outlet.write(orjson.dumps({"error": text, "code": code}) + b"\n")
-    outlet.end()
+def _end_with_error(writer: ResponseWriter, code: int, text: str) -> None:
+    writer.write(orjson.dumps({"error": text, "code": code}) + b"\n")
+    writer.end()
 
 
-async def _send_file(download: SnapshotDownload, outlet: ResponseWriter) -> None:
+async def _send_file(download: SnapshotDownload, writer: ResponseWriter) -> None:
     disposition = f'attachment; filename="{download.file_name}"'.encode("ascii")
     kind = (b"Content-Type", b"application/octet-stream")
-    outlet.begin(HeaderFields([kind, (b"Content-Disposition", disposition), (b"Cache-Control", b"no-store")]))
+    writer.begin(HeaderFields([kind, (b"Content-Disposition", disposition), (b"Cache-Control", b"no-store")]))
     async with aclosing(download.pieces()) as pieces:
         async for chunk in pieces:
-            outlet.write(chunk)
-            if not outlet.writable:
-                await _when_writable(outlet)
-    outlet.end()
+            writer.write(chunk)
+            if not writer.writable:
+                await _when_writable(writer)
+    writer.end()
 
 
-def _when_writable(outlet: ResponseWriter) -> Deferred[None]:
+def _when_writable(writer: ResponseWriter) -> Deferred[None]:
     waiting: Deferred[None] = Deferred()
 
     def resume() -> None:
-        outlet.on_writable = None
+        writer.on_writable = None
         waiting.callback(None)
 
-    outlet.on_writable = resume
+    writer.on_writable = resume
     return waiting
 
 

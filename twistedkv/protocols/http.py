@@ -148,8 +148,8 @@ class ResponseWriter(Protocol):
 class RequestHandler(Protocol):
     """Handles all HTTP requests with the same head."""
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
-        """Handle a request, and respond through ``outlet`` now or later.
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
+        """Handle a request, and respond through ``writer`` now or later.
 
         Returns:
             A function to call if the client disconnects before the response is complete, or None.
@@ -161,9 +161,9 @@ class FixedHandler(NamedTuple):
 
     answer: CompleteResponse
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         """Send the response."""
-        outlet.respond(self.answer)
+        writer.respond(self.answer)
 
 
 class Route(NamedTuple):

@@ -306,7 +306,7 @@ class HTTP1Connection(Protocol):
     def abort(self) -> None:
         self.transport.abortConnection()
 
-    # --- the outlet of the current request ---------------------------------------------------------------------------
+    # --- the writer of the current request ---------------------------------------------------------------------------
 
     def respond(self, answer: CompleteResponse) -> None:
         """Send a complete response to the current request. If its body is incomplete, the connection is closed."""
@@ -354,7 +354,7 @@ class HTTP1Connection(Protocol):
         if cancel is not None:
             cancel()
 
-    # --- for responders that need more than an outlet ----------------------------------------------------------------
+    # --- for responders that need more than a writer ----------------------------------------------------------------
 
     def receive_body(self, upload: BodySink) -> None:
         """Pass the body of the current request to ``upload``. Its route must have ``at_head``."""

@@ -135,7 +135,7 @@ class V2Tests(KeysCase):
                 cancels.pop()()
 
     def test_an_answered_long_poll(self) -> None:
-        outlet = self.watch("/a?wait=true")[0]
+        writer = self.watch("/a?wait=true")[0]
         with frozen():
             self.answer("PUT", "/a", "value=1")
-            self.assertTrue(outlet.ended)
+            self.assertTrue(writer.ended)

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall
-from tests.support.httpfakes import PEER, RecordingOutlet
+from tests.support.httpfakes import PEER, RecordingWriter
 from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
 from twistedkv.api.services import lease
@@ -60,16 +60,16 @@ class V2Case(SlicedCase):
         self.successResultOf(self.member.member.state.database.flush())
         self.slice_finely()
 
-    def send(self, method: str, target: str) -> RecordingOutlet:
+    def send(self, method: str, target: str) -> RecordingWriter:
         path, _, query = target.partition("?")
-        outlet = RecordingOutlet()
-        self.leave = self.site.serve(V2Request(method, f"/v2/{path}", query, (), b"", PEER), outlet)
+        writer = RecordingWriter()
+        self.leave = self.site.serve(V2Request(method, f"/v2/{path}", query, (), b"", PEER), writer)
         self.member.turn()
-        return outlet
+        return writer
 
-    def body(self, outlet: RecordingOutlet) -> Any:
-        self.turns_until(lambda: outlet.answers)
-        (answer,) = outlet.answers
+    def body(self, writer: RecordingWriter) -> Any:
+        self.turns_until(lambda: writer.answers)
+        (answer,) = writer.answers
         return json.loads(answer.body or b"".join(answer.parts))
 
 

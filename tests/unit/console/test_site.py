@@ -13,7 +13,7 @@ from weakref import ref
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import RecordingOutlet
+from tests.support.httpfakes import RecordingWriter
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.console.actions.routes import ACTIONS
@@ -46,12 +46,12 @@ class SiteCase(SynchronousTestCase):
         """Return the status of the response, and keep its header fields and body."""
         fields = fields or {}
         head = RequestHead(method, path, fields.get("host", HOST), tuple(fields.items()))
-        outlet = RecordingOutlet()
-        self.site.find(head, False).responder.serve(body.encode(), BROWSER, outlet)
-        if outlet.begun:
-            self.body = b"".join(outlet.pieces)
+        writer = RecordingWriter()
+        self.site.find(head, False).responder.serve(body.encode(), BROWSER, writer)
+        if writer.begun:
+            self.body = b"".join(writer.pieces)
             return 200
-        (answer,) = outlet.answers
+        (answer,) = writer.answers
         self.fields = {name.decode(): value.decode() for name, value in answer.fields.pairs}
         self.body = answer.body
         return answer.status

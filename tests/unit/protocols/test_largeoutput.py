@@ -37,10 +37,10 @@ HEADS_BYTES = 1000  # of frames and responses in one write, at most
 
 
 class KeepingSite:
-    """Keeps the outlet of each request, which the test answers."""
+    """Keeps the writer of each request, which the test answers."""
 
     def __init__(self) -> None:
-        self.outlets: list[ResponseWriter] = []
+        self.writers: list[ResponseWriter] = []
 
     def find(self, head: RequestHead, secure: bool) -> Route:
         return Route(self, NO_FIELDS, 1000, None)
@@ -48,8 +48,8 @@ class KeepingSite:
     def date(self) -> bytes:
         return b"now"
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
-        self.outlets.append(outlet)
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
+        self.writers.append(writer)
 
 
 class OutputCase(SynchronousTestCase):
@@ -136,7 +136,7 @@ class HTTP2Tests(OutputCase):
     def test_plain(self) -> None:
         """A plain HTTP response can be in parts, too."""
         wire, client = self.connect_h2("/", content_type="text/plain")
-        self.written(lambda: self.site.outlets[0].respond(CompleteResponse(200, NO_FIELDS, b"", parts=PARTS)))
+        self.written(lambda: self.site.writers[0].respond(CompleteResponse(200, NO_FIELDS, b"", parts=PARTS)))
         self.finish()
         self.assertTrue(self.body(wire, client) == WHOLE)
 
@@ -203,25 +203,25 @@ class HTTP1Tests(OutputCase):
             (sized_parts(200, NO_FIELDS, [b"a", b"b"]), b"ab"),
         ):
             wire = self.connect(request("/"))
-            self.assertLessEqual(self.written(lambda: self.site.outlets[-1].respond(answer)), 2 * PIECE_BYTES)  # noqa: B023
+            self.assertLessEqual(self.written(lambda: self.site.writers[-1].respond(answer)), 2 * PIECE_BYTES)  # noqa: B023
             self.finish()
             self.assertTrue(parse(bytes(wire.server.wire))[2] == expected)
 
     def test_next_request_waits(self) -> None:
         """The next request is served when most of a large response is written."""
         self.connect(request("/") * 2)
-        self.written(lambda: self.site.outlets[0].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
+        self.written(lambda: self.site.writers[0].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
         self.turn()
-        self.assertEqual(len(self.site.outlets), 1)
+        self.assertEqual(len(self.site.writers), 1)
         self.finish()
-        self.assertEqual(len(self.site.outlets), 2)
+        self.assertEqual(len(self.site.writers), 2)
 
     def test_closing_waits(self) -> None:
         """A connection is closed after its whole response, whether the client or the server wants to close it."""
         for fields, action in ((["Connection: close"], "flush"), ([], "go_away")):
             wire = self.connect(request("/", b"", "POST", *fields))
-            self.written(lambda: self.site.outlets[-1].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
-            self.written(getattr(self.site.outlets[-1], action))
+            self.written(lambda: self.site.writers[-1].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
+            self.written(getattr(self.site.writers[-1], action))
             self.finish()
             self.assertTrue(parse(bytes(wire.server.wire))[2] == WHOLE)
             self.assertTrue(wire.server.disconnecting)
@@ -230,7 +230,7 @@ class HTTP1Tests(OutputCase):
         """Closing does not wait for ever."""
         wire = self.connect(request("/", b"", "POST", "Connection: close"))
         wire.server.room = 0
-        self.written(lambda: self.site.outlets[0].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
+        self.written(lambda: self.site.writers[0].respond(CompleteResponse(200, NO_FIELDS, WHOLE)))
         self.reactor.advance(IDLE_TIMEOUT_S + CHECK_INTERVAL_S)
         self.assertFalse(wire.server.connected)
 
@@ -238,9 +238,9 @@ class HTTP1Tests(OutputCase):
         """One turn writes to a limited number of connections, and a small response does not wait for the others."""
         for _ in range(MAX_AT_ONCE + 10):
             self.connect(request("/"))
-        light, *others = self.site.outlets
+        light, *others = self.site.writers
         answer = CompleteResponse(200, NO_FIELDS, WHOLE[: PIECE_BYTES + 1])
-        written = self.written(lambda: [outlet.respond(answer) for outlet in others])
+        written = self.written(lambda: [writer.respond(answer) for writer in others])
         self.assertEqual(written, (MAX_AT_ONCE + 1) * PIECE_BYTES)
         self.written(lambda: light.respond(CompleteResponse(200, NO_FIELDS, b"light")))
         self.assertEqual(parse(bytes(self.wires[0].server.wire))[2], b"light")
@@ -250,9 +250,9 @@ class HTTP1Tests(OutputCase):
     def test_slow_clients_read_again(self) -> None:
         """Clients that read again in the same turn take turns, too."""
         wires = [self.connect(request("/")) for _ in range(3)]
-        for wire, outlet in zip(wires, self.site.outlets, strict=True):
+        for wire, writer in zip(wires, self.site.writers, strict=True):
             wire.server.room = 0
-            outlet.respond(CompleteResponse(200, NO_FIELDS, WHOLE))
+            writer.respond(CompleteResponse(200, NO_FIELDS, WHOLE))
         self.reactor.pump([TURN_S] * 5)
         for wire in wires:
             wire.server.room = 1 << 40

@@ -45,9 +45,9 @@ class SizedResponder:
     def __init__(self, size: str) -> None:
         self._size = size
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         if self._size != "never":
-            outlet.respond(CompleteResponse(200, NO_FIELDS, bytes(int(self._size))))
+            writer.respond(CompleteResponse(200, NO_FIELDS, bytes(int(self._size))))
 
 
 def h2_head(path: str, stream_id: int = 1, flags: int = frames.END_STREAM) -> bytes:

@@ -123,10 +123,10 @@ class JSONGateway:
         head: CallHeaders,
         peer: CallPeer,
         body: bytes,
-        outlet: ResponseWriter,
+        writer: ResponseWriter,
         messages: Iterator[Message | None] | None = None,
     ) -> GatewayCall | None:
-        """Start a call. It writes its response to ``outlet``, possibly before this returns.
+        """Start a call. It writes its response to ``writer``, possibly before this returns.
 
         Args:
             messages: a stream of requests, used instead of ``body``. It yields None while the next request has not
@@ -136,7 +136,7 @@ class JSONGateway:
             The call, to be cancelled if the client disconnects; None if the request was refused.
         """
         method = self.table.find(head) or method
-        call = GatewayCall(self, method, head, peer, outlet)
+        call = GatewayCall(self, method, head, peer, writer)
         takes_stream = method.kind is StreamingKind.BIDI or method.kind is StreamingKind.CLIENT_STREAM
         incoming: Iterator[Message | None] | None = None
         try:
@@ -150,10 +150,10 @@ class JSONGateway:
         except JSONError as error:
             # For a stream of requests, grpc-gateway returns the decoder's error without a gRPC code.
             code = Code.UNKNOWN if takes_stream else Code.INVALID_ARGUMENT
-            outlet.respond(error_answer(code, str(error)))
+            writer.respond(error_answer(code, str(error)))
             return None
         except RPCError as error:
-            outlet.respond(error_answer(error.code, str(error)))
+            writer.respond(error_answer(error.code, str(error)))
             return None
         call.start(incoming)
         return call
@@ -177,9 +177,9 @@ class GatewayMethod(NamedTuple):
     method: ServerMethod
     head: CallHeaders
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
-        call = self.gateway.call(self.method, self.head, peer, body, outlet)
+        call = self.gateway.call(self.method, self.head, peer, body, writer)
         return None if call is None else call.cancel
 
 
@@ -193,18 +193,18 @@ class GatewayCall(Call):
         "_feeding",
         "_gateway",
         "_incoming",
-        "_outlet",
+        "_writer",
         "_paused",
         "_queue",
         "_work",
     )
 
     def __init__(
-        self, gateway: JSONGateway, method: ServerMethod, head: CallHeaders, peer: CallPeer, outlet: ResponseWriter
+        self, gateway: JSONGateway, method: ServerMethod, head: CallHeaders, peer: CallPeer, writer: ResponseWriter
     ) -> None:
         super().__init__(method, head, peer)
         self._gateway = gateway
-        self._outlet = outlet
+        self._writer = writer
         self._begun = False  # the head of a streamed response was sent
         self._deadline: IDelayedCall | None = None
         self._incoming: Iterator[Message | None] | None = None  # requests not delivered yet
@@ -216,11 +216,11 @@ class GatewayCall(Call):
 
     @property
     def writable(self) -> bool:
-        return self._outlet.writable and not self._queue
+        return self._writer.writable and not self._queue
 
     @property
     def unsent_bytes(self) -> int:
-        return self._converting_bytes if self._queue else self._outlet.unsent_bytes
+        return self._converting_bytes if self._queue else self._writer.unsent_bytes
 
     @property
     def waits_for_client(self) -> bool:
@@ -233,13 +233,13 @@ class GatewayCall(Call):
     def start(self, incoming: Iterator[Message | None] | None) -> None:
         """Run the handler, then deliver the messages of a request stream."""
         if self.method.kind is not StreamingKind.UNARY:
-            self._outlet.on_writable = self._has_room
+            self._writer.on_writable = self._has_room
         self._gateway.observer.started(self)
         timeout_s = self.head.timeout_s
         if timeout_s is not None:
             if timeout_s <= 0:
                 self._close(Code.DEADLINE_EXCEEDED)
-                self._outlet.respond(error_answer(Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED_TEXT))
+                self._writer.respond(error_answer(Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED_TEXT))
                 return
             self._deadline = self._gateway.clock.callLater(timeout_s, self.expire)
         self._incoming = incoming
@@ -256,13 +256,13 @@ class GatewayCall(Call):
             self.reply_parts((message,))
         elif body := self._encoded(message):
             self._close(Code.OK)
-            self._outlet.respond(CompleteResponse(200, GATEWAY_JSON, body))
+            self._writer.respond(CompleteResponse(200, GATEWAY_JSON, body))
 
     def reply_parts(self, parts: Sequence[bytes]) -> None:
         if not self.done:
             self._close(Code.OK)
             self._convert(
-                parts, lambda body: self._outlet.respond(CompleteResponse(200, GATEWAY_JSON, b"", parts=body))
+                parts, lambda body: self._writer.respond(CompleteResponse(200, GATEWAY_JSON, b"", parts=body))
             )
 
     def fail(self, error: BaseException) -> None:
@@ -274,21 +274,21 @@ class GatewayCall(Call):
 
     def _write_error(self, code: int, text: str) -> None:
         if self._begun:
-            self._outlet.write(_error_line(code, text))
-            self._outlet.end()
+            self._writer.write(_error_line(code, text))
+            self._writer.end()
         elif self.method.kind is not StreamingKind.UNARY and self.method.kind is not StreamingKind.CLIENT_STREAM:
-            self._outlet.respond(
+            self._writer.respond(
                 CompleteResponse(HTTP_STATUS[code].value, _fields_of(code, text), _error_line(code, text))
             )
         else:
-            self._outlet.respond(error_answer(code, text))
+            self._writer.respond(error_answer(code, text))
 
     def send(self, message: bytes) -> None:
         if self._queue or len(message) > self._gateway.slice_bytes:
             self.send_parts((message,))
         elif body := self._encoded(message):
             self._begin(GATEWAY_JSON)
-            self._outlet.write(b'{"result":' + body + b"}\n")
+            self._writer.write(b'{"result":' + body + b"}\n")
             self._gateway.observer.message_sent(self)
 
     def send_parts(self, parts: Sequence[bytes]) -> None:
@@ -298,7 +298,7 @@ class GatewayCall(Call):
 
     def _write_result(self, body: list[bytes]) -> None:
         self._begin(GATEWAY_JSON)
-        self._outlet.write_parts([b'{"result":', *body, b"}\n"])
+        self._writer.write_parts([b'{"result":', *body, b"}\n"])
 
     def finish(self) -> None:
         if not self.done:
@@ -307,7 +307,7 @@ class GatewayCall(Call):
 
     def _write_end(self) -> None:
         self._begin(JSON)  # has an effect only if no message was sent; grpc-gateway then has no gRPC headers to add
-        self._outlet.end()
+        self._writer.end()
 
     def pause(self) -> None:
         self._paused = True
@@ -358,7 +358,7 @@ class GatewayCall(Call):
 
     def abandon(self) -> None:
         self.cancel()
-        self._outlet.abort()
+        self._writer.abort()
 
     def cancel(self) -> None:
         """Cancel the handler, because the client has disconnected."""
@@ -384,9 +384,9 @@ class GatewayCall(Call):
             request = yield from from_json_in_steps(body, self.method.request, gateway.slicer.size)
             self.message = gateway.checked(request)
         except JSONError as error:
-            self._outlet.respond(error_answer(Code.INVALID_ARGUMENT, str(error)))
+            self._writer.respond(error_answer(Code.INVALID_ARGUMENT, str(error)))
         except RPCError as error:
-            self._outlet.respond(error_answer(error.code, str(error)))
+            self._writer.respond(error_answer(error.code, str(error)))
         else:
             self.done = False
             self.start(None)
@@ -441,7 +441,7 @@ class GatewayCall(Call):
     def _begin(self, fields: HeaderFields) -> None:
         if not self._begun:
             self._begun = True
-            self._outlet.begin(fields)
+            self._writer.begin(fields)
 
     def _close(self, code: int) -> None:
         self.done = True

@@ -177,15 +177,15 @@ class _Endpoint(NamedTuple):
     path: str
     query: Query
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         """Answer once all health checks are done."""
 
         def failed(failure: Failure) -> None:
             _log.failure("cannot answer {path}", failure, path=self.path)
-            outlet.respond(error_text(500, "Internal Server Error", ERROR_TEXT))
+            writer.respond(error_text(500, "Internal Server Error", ERROR_TEXT))
 
         answer = Deferred.fromCoroutine(self.endpoints.answer(self.method, self.path, self.query))
-        answer.addCallback(outlet.respond).addErrback(failed)
+        answer.addCallback(writer.respond).addErrback(failed)
 
 
 def _redirection(head: RequestHead, clean: str) -> CompleteResponse:

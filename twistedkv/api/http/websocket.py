@@ -72,15 +72,15 @@ class WebSocketHandshake(NamedTuple):
     responder: RequestHandler
     head: RequestHead
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
-        assert isinstance(outlet, HTTP1Connection)  # only its heads ask for a WebSocket
+        assert isinstance(writer, HTTP1Connection)  # only its heads ask for a WebSocket
         accepted = handshake(self.head)
         if isinstance(accepted, CompleteResponse):
-            outlet.respond(accepted)
+            writer.respond(accepted)
             return None
-        socket = WebSocket(outlet, self.responder, self.head, peer)
-        outlet.upgrade(accepted, socket.receive)
+        socket = WebSocket(writer, self.responder, self.head, peer)
+        writer.upgrade(accepted, socket.receive)
         return socket.lost
 
 
@@ -145,7 +145,7 @@ class WebSocket:
         if call is not None:
             call.cancel()
 
-    # The outlet of the call.
+    # The writer of the call.
 
     def respond(self, answer: CompleteResponse) -> None:
         """Send the body of ``answer``, which is always an error, as the last message."""

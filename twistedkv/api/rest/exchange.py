@@ -95,7 +95,7 @@ class RestExchange:
         "held_bytes",
         "is_over",
         "on_cancel",
-        "outlet",
+        "writer",
         "peer",
         "services",
     )
@@ -106,14 +106,14 @@ class RestExchange:
         headers: RestHeaders,
         name: bytes,
         peer: CallPeer,
-        outlet: ResponseWriter,
+        writer: ResponseWriter,
         is_change: bool,
     ) -> None:
         self._name = name
         self.services = services
         self.headers = headers
         self.peer = peer
-        self.outlet = outlet
+        self.writer = writer
         self.on_cancel: Callable[[], None] | None = None
         self.held_bytes = 0
         self.is_over = False
@@ -167,11 +167,11 @@ class RestExchange:
             self.run(work)
 
     def respond(self, answer: CompleteResponse) -> None:
-        """Send the response, unless the exchange is over. The outlet may belong to the next request by then."""
+        """Send the response, unless the exchange is over. The writer may belong to the next request by then."""
         if not self.is_over:
             self.is_over = True
             self.on_cancel = None
-            self.outlet.respond(answer)
+            self.writer.respond(answer)
 
     def cancel(self) -> None:
         """End the exchange, because the client has disconnected. A read is cancelled, but a change goes on."""
@@ -317,7 +317,7 @@ class ServiceCall(Call):
     def unsent_bytes(self) -> int:
         if not self.has_response:
             return 0
-        return self.exchange.held_bytes or self.exchange.outlet.unsent_bytes
+        return self.exchange.held_bytes or self.exchange.writer.unsent_bytes
 
     @property
     def waits_for_client(self) -> bool:
@@ -364,7 +364,7 @@ class ServiceCall(Call):
 
     def abandon(self) -> None:
         self.exchange.cancel()
-        self.exchange.outlet.abort()
+        self.exchange.writer.abort()
 
     def end(self, code: Code) -> None:
         """Count the call, and let the exchange go on."""

@@ -200,9 +200,9 @@ class _Responder:
         request = RestRequest(key, False, self.request.conditions)
         return _Responder(self.services, self.headers, self.work, request, self.is_change)
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
-        exchange = RestExchange(self.services, self.headers, self.request.name, peer, outlet, self.is_change)
+        exchange = RestExchange(self.services, self.headers, self.request.name, peer, writer, self.is_change)
         exchange.run(self.work(exchange, self.request, body))
         return None if exchange.is_over else exchange.cancel
 

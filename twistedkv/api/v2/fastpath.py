@@ -43,11 +43,11 @@ class _Reads(NamedTuple):
     permit: AccessGrant
     others: RequestHandler
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         if not self.keys.access.open_to_all():
-            return self.others.serve(body, peer, outlet)
-        return self.keys.carry_out(self.params, self.permit, outlet.respond, peer, outlet)
+            return self.others.serve(body, peer, writer)
+        return self.keys.carry_out(self.params, self.permit, writer.respond, peer, writer)
 
 
 class _Sets(NamedTuple):
@@ -59,12 +59,12 @@ class _Sets(NamedTuple):
     permit: AccessGrant
     others: RequestHandler
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         keys, path, start, permit, others = self
         value = plain_value(b"value=", body)
         if value is None or not keys.access.open_to_all():
-            return others.serve(body, peer, outlet)
+            return others.serve(body, peer, writer)
         change = ValueSet(path, value.decode("utf-8", "surrogateescape"))
-        keys.set_value(change, start + value_field(value), permit, outlet.respond, peer)
+        keys.set_value(change, start + value_field(value), permit, writer.respond, peer)
         return None

@@ -90,11 +90,11 @@ class KeysEndpoint:
         self._latest_change: V2Event | None = None
         self._latest_json = b""
 
-    def serve(self, request: V2Request, respond: Respond, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, request: V2Request, respond: Respond, writer: ResponseWriter) -> Callable[[], None] | None:
         """Answer a request, at once or later. Returns what to call if the client disconnects, or None.
 
         Args:
-            outlet: for the events of a watch.
+            writer: for the events of a watch.
         """
         if request.method not in METHODS:
             respond(_NO_METHOD)
@@ -102,26 +102,26 @@ class KeysEndpoint:
         try:
             params = parse(*request[:5])
             if self.access.open_to_all():
-                return self.carry_out(params, guest_permit(request.method, request.path), respond, request.peer, outlet)
-            return self._check(params, request, respond, outlet)
+                return self.carry_out(params, guest_permit(request.method, request.path), respond, request.peer, writer)
+            return self._check(params, request, respond, writer)
         except Exception as error:
             self.fail(respond, error)
             return None
 
     def carry_out(
-        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, outlet: ResponseWriter
+        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
         if params.method not in READS:
             write = _Write(self, respond, params.no_value, permit, self.store.index, peer)
             self.proposer.propose_v2(self._proposal(params), write)
         elif params.quorum and params.method == "GET":
-            read = partial(self._read_later, params, permit, respond, peer, outlet)
+            read = partial(self._read_later, params, permit, respond, peer, writer)
             self.reads.when_readable(read, partial(self.fail, respond))
         elif params.wait:
-            return self._watch(params, permit, respond, outlet)
+            return self._watch(params, permit, respond, writer)
         else:
-            return self._read(params, permit, respond, peer, outlet)
+            return self._read(params, permit, respond, peer, writer)
         return None
 
     def set_value(self, change: ValueSet, fields: bytes, permit: AccessGrant, respond: Respond, peer: CallPeer) -> None:
@@ -160,7 +160,7 @@ class KeysEndpoint:
         respond(refusal(self._json, error))
 
     def _check(
-        self, params: KeyRequest, request: V2Request, respond: Respond, outlet: ResponseWriter
+        self, params: KeyRequest, request: V2Request, respond: Respond, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         """Carry out a request if the client has the permission."""
         cancel: Callable[[], None] | None = None
@@ -169,7 +169,7 @@ class KeysEndpoint:
             nonlocal cancel
             if permit is None:
                 raise _unauthorized()
-            cancel = self.carry_out(params, permit, respond, request.peer, outlet)
+            cancel = self.carry_out(params, permit, respond, request.peer, writer)
 
         def failed(failure: Failure) -> None:
             if failure.value is not None and not failure.check(CancelledError):
@@ -184,7 +184,7 @@ class KeysEndpoint:
         return cancel if checking.called else disconnected
 
     def _read(
-        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, outlet: ResponseWriter
+        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         store = self.store
         try:
@@ -194,7 +194,7 @@ class KeysEndpoint:
             elif few := node.list_if_tiny(params.sort, params.hidden, self.slicer.size):
                 body = b"".join(listing_json([few], self._now_ns()))
             else:
-                return self._list(node.path, params, permit, respond, _ListingCall(peer, _encoded(params.path), outlet))
+                return self._list(node.path, params, permit, respond, _ListingCall(peer, _encoded(params.path), writer))
             answer = sized(200, self._fields(store.index), body)
         except Exception as error:
             self.fail(respond, error)
@@ -203,10 +203,10 @@ class KeysEndpoint:
         return None
 
     def _read_later(
-        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, outlet: ResponseWriter
+        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> None:
         if self.access.is_still_valid(permit):
-            self._read(params, permit, respond, peer, outlet)  # a listing runs to its end, even if the client leaves
+            self._read(params, permit, respond, peer, writer)  # a listing runs to its end, even if the client leaves
         else:
             self.fail(respond, _unauthorized())
 
@@ -248,11 +248,11 @@ class KeysEndpoint:
         respond(sized_parts(200, fields, parts))
 
     def _watch(
-        self, params: KeyRequest, permit: AccessGrant, respond: Respond, outlet: ResponseWriter
+        self, params: KeyRequest, permit: AccessGrant, respond: Respond, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         index = self.store.index
         watch = KeyWatch(
-            self.encode_change, self.store.hub, self.access, permit, outlet, self._fields(index), params.stream
+            self.encode_change, self.store.hub, self.access, permit, writer, self._fields(index), params.stream
         )
         try:
             watcher = self.store.hub.watch(params.path, params.recursive, params.stream, params.since, index, watch)
@@ -353,15 +353,15 @@ class _ListingCall:
 
     peer: CallPeer
     message: bytes
-    outlet: ResponseWriter
+    writer: ResponseWriter
     waits_for_client: bool = True
 
     @property
     def unsent_bytes(self) -> int:
-        return self.outlet.unsent_bytes
+        return self.writer.unsent_bytes
 
     def abandon(self) -> None:
-        self.outlet.abort()
+        self.writer.abort()
 
 
 class _Write(NamedTuple):

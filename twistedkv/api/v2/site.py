@@ -92,25 +92,25 @@ class V2Site:
         except goform.FormError:
             return False
 
-    def serve(self, request: V2Request, outlet: ResponseWriter) -> Callable[[], None] | None:
-        """Answer a request through ``outlet``, either at once or later.
+    def serve(self, request: V2Request, writer: ResponseWriter) -> Callable[[], None] | None:
+        """Answer a request through ``writer``, either at once or later.
 
         Returns:
             A function to be called if the client disconnects before the response; None if that is not needed.
         """
-        respond = outlet.respond if self.on_answered is None else partial(self._respond, request, outlet)
+        respond = writer.respond if self.on_answered is None else partial(self._respond, request, writer)
         if is_key(request.path):
-            return self.keys.serve(request, respond, outlet)
+            return self.keys.serve(request, respond, writer)
 
         answering = Deferred.fromCoroutine(self._answer(request))
         answering.addCallback(respond)
         answering.addErrback(lambda failure: _log.failure("cannot answer {path}", failure, path=request.path))
         return None
 
-    def _respond(self, request: V2Request, outlet: ResponseWriter, answer: CompleteResponse) -> None:
+    def _respond(self, request: V2Request, writer: ResponseWriter, answer: CompleteResponse) -> None:
         if self.on_answered is not None:
             self.on_answered(request, answer)
-        outlet.respond(answer)
+        writer.respond(answer)
 
     async def _answer(self, request: V2Request) -> CompleteResponse:
         match = _PATH.fullmatch(request.path)
@@ -142,9 +142,9 @@ class _Requests(NamedTuple):
     query: str
     fields: tuple[tuple[str, str], ...]
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
-        return self.site.serve(V2Request(*self[1:], body, peer), outlet)
+        return self.site.serve(V2Request(*self[1:], body, peer), writer)
 
 
 def v2_site(

@@ -24,12 +24,12 @@ class KeyWatch:
         encode: encodes an event for the client.
         hub: where this is registered.
         access, permit: are checked before each event.
-        outlet: for the response.
+        writer: for the response.
         fields: the response's header fields, which are sent before the first event.
         stream: whether to continue after the first event.
     """
 
-    __slots__ = ("_access", "_encode", "_fields", "_hub", "_outlet", "_permit", "_since", "_stream", "_watcher")
+    __slots__ = ("_access", "_encode", "_fields", "_hub", "_writer", "_permit", "_since", "_stream", "_watcher")
 
     def __init__(
         self,
@@ -37,7 +37,7 @@ class KeyWatch:
         hub: V2Hub,
         access: V2AccessControl,
         permit: AccessGrant,
-        outlet: ResponseWriter,
+        writer: ResponseWriter,
         fields: HeaderFields,
         stream: bool,
     ) -> None:
@@ -45,7 +45,7 @@ class KeyWatch:
         self._hub = hub
         self._access = access
         self._permit = permit
-        self._outlet: ResponseWriter | None = outlet  # None after the end
+        self._writer: ResponseWriter | None = writer  # None after the end
         self._fields: HeaderFields | None = fields  # None after they were sent
         self._stream = stream
         self._watcher: V2Watcher | None = None  # None after the end, too, because it refers to this object
@@ -58,57 +58,57 @@ class KeyWatch:
             watcher: None if a past event already completed the watch.
         """
         self._watcher = watcher
-        if self._outlet is None:
+        if self._writer is None:
             self.cancel()
             return None
-        self._begin(self._outlet)
+        self._begin(self._writer)
         return self.cancel
 
     def happened(self, event: V2Event) -> None:
         """Send an event. Without ``stream``, the first one ends the response."""
-        outlet = self._outlet
-        if outlet is None:
+        writer = self._writer
+        if writer is None:
             return
         if not self._access.is_still_valid(self._permit):
             self.lost()
             return
-        if self._stream and not outlet.writable:
+        if self._stream and not writer.writable:
             if not self._since:
                 self._since = event.index
-                outlet.on_writable = self._catch_up
+                writer.on_writable = self._catch_up
             elif self._since < self._hub.history.first:
                 self.lost()
             return
-        self._begin(outlet)
-        outlet.write(self._encode(event))
+        self._begin(writer)
+        writer.write(self._encode(event))
         if not self._stream:
-            self._outlet = self._watcher = None  # the hub has removed it
-            outlet.end()
+            self._writer = self._watcher = None  # the hub has removed it
+            writer.end()
 
     def lost(self) -> None:
         """End the response without an event, because the client cannot have it. Clients then ask again."""
-        outlet = self._outlet
+        writer = self._writer
         self.cancel()
-        if outlet is not None:
-            self._begin(outlet)
-            outlet.end()
+        if writer is not None:
+            self._begin(writer)
+            writer.end()
 
     def cancel(self) -> None:
         """Stop; the client has disconnected."""
-        self._outlet = None
+        self._writer = None
         if self._watcher is not None:
             self._hub.remove(self._watcher)
             self._watcher = None
 
     def _catch_up(self) -> None:
         """Send the events since the client stopped reading."""
-        outlet, since, self._since = self._outlet, self._since, 0
-        if outlet is not None and self._watcher is not None:
-            outlet.on_writable = None
+        writer, since, self._since = self._writer, self._since, 0
+        if writer is not None and self._watcher is not None:
+            writer.on_writable = None
             self._hub.catch_up(self._watcher, since)
 
-    def _begin(self, outlet: ResponseWriter) -> None:
+    def _begin(self, writer: ResponseWriter) -> None:
         """Send the header fields, unless they were sent already."""
         if self._fields is not None:
-            outlet.begin(self._fields)
+            writer.begin(self._fields)
             self._fields = None

@@ -103,7 +103,7 @@ class PlainStream(HTTP2Stream):
             self._connection.reset(self, ErrorCode.CANCEL)
             self.closed(ErrorCode.CANCEL)
 
-    # --- Outlet -----------------------------------------------------------------------------------------
+    # --- Writer -----------------------------------------------------------------------------------------
 
     @property
     def writable(self) -> bool:

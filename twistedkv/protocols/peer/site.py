@@ -153,7 +153,7 @@ class PeerPortSite:
         self._refusals.add(refusal)
         return True
 
-    def _refuse(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    def _refuse(self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         fields, refusal = request.fields, request.refusal
         sender, cluster = fields.get("x-server-from", "?"), fields.get("x-etcd-cluster-id", "?")
         if self.is_new_refusal(sender, cluster, refusal):
@@ -170,7 +170,7 @@ class PeerPortSite:
                 refusal=reason,
                 advice=advice,
             )
-        outlet.respond(error_text(412, refusal))
+        writer.respond(error_text(412, refusal))
 
     # --- Raft --------------------------------------------------------------------------------------------------------
 
@@ -180,23 +180,23 @@ class PeerPortSite:
         if sender is not None and not self.context.receiver.is_removed(sender):
             self.add_remote(sender, sender_urls(fields))
 
-    def _take_message(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    def _take_message(self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         self._note_sender(request.fields)
-        outlet.respond(process_message(self.context, body, peer))
+        writer.respond(process_message(self.context, body, peer))
 
     def _take_snapshot(
-        self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter
+        self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter
     ) -> Callable[[], None] | None:
-        assert isinstance(outlet, HTTP1Connection)
+        assert isinstance(writer, HTTP1Connection)
         if self._snapshots >= MAX_SNAPSHOTS:  # each needs a file as large as the state
-            outlet.respond(error_text(503, "too many snapshots are being received"))
+            writer.respond(error_text(503, "too many snapshots are being received"))
             return None
         self._note_sender(request.fields)
-        reader = BodyReader(outlet.transport)
-        outlet.receive_body(reader)
+        reader = BodyReader(writer.transport)
+        writer.receive_body(reader)
         crc32c = parse_crc(request.fields.get(CRC_FIELD.lower()))
         answer = Deferred.fromCoroutine(self._receive_snapshot(reader, peer, crc32c))
-        _respond_later(outlet, answer)
+        _respond_later(writer, answer)
         return answer.cancel
 
     async def _receive_snapshot(self, reader: BodyReader, peer: CallPeer, crc32c: int | None) -> CompleteResponse:
@@ -206,22 +206,22 @@ class PeerPortSite:
         finally:
             self._snapshots -= 1
 
-    def _open_stream(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
-        assert isinstance(outlet, HTTP1Connection)
+    def _open_stream(self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
+        assert isinstance(writer, HTTP1Connection)
         context, fields = self.context, request.fields
         directory, _, text = request.path.rpartition("/")
         name = directory.removeprefix(STREAM_PATH)
         member = parse_id(text)
         if name not in (kind.value for kind in StreamKind):
-            outlet.respond(error_text(404, "invalid path"))
+            writer.respond(error_text(404, "invalid path"))
         elif member is None:
-            outlet.respond(error_text(404, "invalid from"))
+            writer.respond(error_text(404, "invalid from"))
         elif context.receiver.is_removed(member):
             _log.warn("refused a stream to {member:x}: it was removed from the cluster", member=member)
-            outlet.respond(error_text(410, "removed member"))
+            writer.respond(error_text(410, "removed member"))
         elif member not in self.links:
             self.add_remote(member, sender_urls(fields))
-            outlet.respond(error_text(404, "error sender not found"))
+            writer.respond(error_text(404, "error sender not found"))
         elif fields.get("x-raft-to") != f"{context.identity.member_id:x}":
             # The scripts of container images look for the first words, which are etcd's (rafthttp/http.go).
             _log.warn(
@@ -229,28 +229,28 @@ class PeerPortSite:
                 member=member,
                 to=fields.get("x-raft-to"),
             )
-            outlet.respond(error_text(412, "to field mismatch"))
+            writer.respond(error_text(412, "to field mismatch"))
         else:
-            outlet.begin(NO_FIELDS)
-            self.links[member].attach(sender_version(fields), StreamKind(name), outlet.detach())
+            writer.begin(NO_FIELDS)
+            self.links[member].attach(sender_version(fields), StreamKind(name), writer.detach())
 
     # --- other requests ----------------------------------------------------------------------------------------------
 
-    def _answer_probe(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    def _answer_probe(self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         now = datetime.fromtimestamp(self.context.wall_s(), UTC).isoformat().replace("+00:00", "Z")
-        outlet.respond(CompleteResponse(200, JSON, b'{"OK":true,"Now":"%b"}\n' % now.encode("ascii")))
+        writer.respond(CompleteResponse(200, JSON, b'{"OK":true,"Now":"%b"}\n' % now.encode("ascii")))
 
-    def _list_members(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
-        outlet.respond(CompleteResponse(200, JSON, self.context.receiver.members_json()))
+    def _list_members(self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
+        writer.respond(CompleteResponse(200, JSON, self.context.receiver.members_json()))
 
-    def _tell_version(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
-        outlet.respond(CompleteResponse(200, JSON, self.context.receiver.version_json()))
+    def _tell_version(self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
+        writer.respond(CompleteResponse(200, JSON, self.context.receiver.version_json()))
 
-    def _ask_member(self, request: _Requests, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> None:
+    def _ask_member(self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         if self._member_api is None:
-            outlet.respond(PAGE_NOT_FOUND)
+            writer.respond(PAGE_NOT_FOUND)
         else:
-            _respond_later(outlet, self._member_api(request.method, request.path, body))
+            _respond_later(writer, self._member_api(request.method, request.path, body))
 
 
 _Handler = Callable[["_Requests", bytes, CallPeer, ResponseWriter], Callable[[], None] | None]
@@ -265,18 +265,18 @@ class _Requests(NamedTuple):
     fields: Mapping[str, str]  # names in lower case
     refusal: str  # why they are refused; empty if they are not
 
-    def serve(self, body: bytes, peer: CallPeer, outlet: ResponseWriter) -> Callable[[], None] | None:
+    def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
-        return self.handler(self, body, peer, outlet)
+        return self.handler(self, body, peer, writer)
 
 
-def _respond_later(outlet: ResponseWriter, answer: Deferred[CompleteResponse]) -> None:
+def _respond_later(writer: ResponseWriter, answer: Deferred[CompleteResponse]) -> None:
     def failed(failure: Failure) -> None:
         if not failure.check(CancelledError):  # the connection is lost
             _log.failure("cannot respond to a peer", failure)
-            outlet.respond(error_text(500, "Internal Server Error"))
+            writer.respond(error_text(500, "Internal Server Error"))
 
-    answer.addCallback(outlet.respond).addErrback(failed)
+    answer.addCallback(writer.respond).addErrback(failed)
 
 
 def _too_long(size: int) -> CompleteResponse:

@@ -6,7 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import MAX_MESSAGE_BYTES, PEER, RecordingOutlet, Wire
+from tests.support.httpfakes import MAX_MESSAGE_BYTES, PEER, RecordingWriter, Wire
 from twistedkv.api.http.gateway import HTTP_STATUS, GatewayCall, error_answer, request_head
 from twistedkv.errors import Code, CompactedError, NoLeaderError, RPCError
 from twistedkv.pb import rpc_pb2
@@ -20,16 +20,16 @@ class GatewayCase(SynchronousTestCase):
     def setUp(self) -> None:
         self.wire = Wire()
         self.member = self.wire.member
-        self.outlet = RecordingOutlet()
+        self.writer = RecordingWriter()
 
     def call(self, path: str, body: bytes, timeout_s: float | None = None) -> GatewayCall | None:
         """Make a call."""
         method = self.wire.gateway.methods[path]
-        return self.wire.gateway.call(method, CallHeaders(method.path, {}, timeout_s), PEER, body, self.outlet)
+        return self.wire.gateway.call(method, CallHeaders(method.path, {}, timeout_s), PEER, body, self.writer)
 
     def answer(self) -> tuple[int, object]:
         """Status and JSON of the one answer."""
-        (answer,) = self.outlet.answers
+        (answer,) = self.writer.answers
         return answer.status, json.loads(answer.body)
 
     def counted(self, sample: str) -> int:
@@ -61,13 +61,13 @@ class UnaryTests(GatewayCase):
         """The service gets protobuf; the client gets JSON with the header that marks gRPC responses."""
         self.call("/v3/kv/put", b'{"key":"Zm9v","value":"YmFy"}')
         body = b'{"header":{"revision":"1"},"prev_kv":{"value":"YmFy"}}'
-        self.assertEqual(self.outlet.answers, [CompleteResponse(200, GATEWAY_JSON, body)])
+        self.assertEqual(self.writer.answers, [CompleteResponse(200, GATEWAY_JSON, body)])
         self.assertEqual(rpc_pb2.PutRequest.FromString(self.member.calls[0].message).key, b"foo")
 
     def test_a_refusal_has_its_status_and_text_twice(self) -> None:
         """An error has the fields of etcd 3.5: error, code and message, in this order. 3.7 has no ``error``."""
         self.call("/v3/kv/put", b"")
-        (answer,) = self.outlet.answers
+        (answer,) = self.writer.answers
         self.assertEqual((answer.status, answer.fields), (400, JSON))
         text = b"etcdserver: key is not provided"
         self.assertEqual(answer.body, b'{"error":"%s","code":3,"message":"%s"}' % (text, text))
@@ -94,7 +94,7 @@ class UnaryTests(GatewayCase):
     def test_a_request_that_is_too_long_is_refused(self) -> None:
         """The limit applies to the encoded message, not to the JSON body; the text is grpc-go's."""
         self.call("/v3/kv/put", b'{"key":"YQ==","value":"%s"}' % (b"AAAA" * 1300))  # 3900 bytes
-        self.assertEqual(self.outlet.answers.pop().status, 200)
+        self.assertEqual(self.writer.answers.pop().status, 200)
         self.call("/v3/kv/put", b'{"key":"YQ==","value":"%s"}' % (b"AAAA" * 1400))
         status, body = self.answer()
         self.assertEqual(status, 429)
@@ -116,14 +116,14 @@ class UnaryTests(GatewayCase):
         call.reply(b"")
         call.fail(NoLeaderError())
         call.cancel()
-        self.assertEqual([answer.status for answer in self.outlet.answers], [200])
+        self.assertEqual([answer.status for answer in self.writer.answers], [200])
         self.assertEqual(self.member.cancelled, [])
 
     def test_a_deadline_ends_the_call(self) -> None:
         """When Grpc-Timeout has passed, the client gets status 504 and the handler is cancelled once."""
         self.call("/v3/kv/range", b"{}", timeout_s=2.0)
         self.wire.clock.advance(1.9)
-        self.assertEqual(self.outlet.answers, [])
+        self.assertEqual(self.writer.answers, [])
         self.wire.clock.advance(0.2)
         text = "context deadline exceeded"
         self.assertEqual(self.answer(), (504, {"error": text, "code": 4, "message": text}))
@@ -135,7 +135,7 @@ class UnaryTests(GatewayCase):
             self.call(path, b"{}", timeout_s=-1.0)
             text = "context deadline exceeded"
             self.assertEqual(self.answer(), (504, {"error": text, "code": 4, "message": text}))
-            self.outlet.answers.clear()
+            self.writer.answers.clear()
         self.assertEqual(self.member.calls, [])
 
     def test_response_cancels_the_timeout(self) -> None:
@@ -153,7 +153,7 @@ class UnaryTests(GatewayCase):
         call.cancel()
         call.reply(b"")
         self.assertEqual(self.member.cancelled, [call])
-        self.assertEqual(self.outlet.answers, [])
+        self.assertEqual(self.writer.answers, [])
 
     def test_calls_are_counted_with_their_status(self) -> None:
         """Metrics count calls through the gateway like gRPC calls."""
@@ -170,10 +170,10 @@ class NameTests(SynchronousTestCase):
 
     def test_the_service_learns_the_common_name(self) -> None:
         """The service gets the certificate's common name, which is the user with ``--client-cert-auth``."""
-        wire, outlet = Wire(), RecordingOutlet()
+        wire, writer = Wire(), RecordingWriter()
         method = wire.gateway.methods["/v3/kv/put"]
         peer = PEER._replace(common_name="root", secure=True)
-        wire.gateway.call(method, CallHeaders(method.path, {}, None), peer, b'{"key":"Zm9v"}', outlet)
+        wire.gateway.call(method, CallHeaders(method.path, {}, None), peer, b'{"key":"Zm9v"}', writer)
         self.assertEqual(wire.member.calls[0].peer.common_name, "root")
 
 
@@ -184,13 +184,13 @@ class StreamTests(GatewayCase):
         """Each message is sent at once, on its own line; the first one is preceded by the headers."""
         call = self.call("/v3/watch", b'{"create_request":{"key":"Zm9v"}}')
         assert call is not None
-        self.assertEqual(self.outlet.begun, [])
+        self.assertEqual(self.writer.begun, [])
         call.send(rpc_pb2.WatchResponse(created=True).SerializeToString())
         call.send(rpc_pb2.WatchResponse(watch_id=3).SerializeToString())
-        self.assertEqual(self.outlet.begun, [GATEWAY_JSON])
-        self.assertEqual(self.outlet.pieces, [b'{"result":{"created":true}}\n', b'{"result":{"watch_id":"3"}}\n'])
+        self.assertEqual(self.writer.begun, [GATEWAY_JSON])
+        self.assertEqual(self.writer.pieces, [b'{"result":{"created":true}}\n', b'{"result":{"watch_id":"3"}}\n'])
         call.finish()
-        self.assertTrue(self.outlet.ended)
+        self.assertTrue(self.writer.ended)
 
     def test_all_messages_of_the_body_arrive_in_order(self) -> None:
         """Each JSON object in the body is a message; the end of the body ends the request stream."""
@@ -221,7 +221,7 @@ class StreamTests(GatewayCase):
         """Earlier messages are delivered, and the response continues."""
         call = self.call("/v3/watch", b"{} nox")
         self.assertEqual((len(self.member.received), self.member.half_closed), (1, [call]))
-        self.assertEqual(self.outlet.answers, [])
+        self.assertEqual(self.writer.answers, [])
 
     def test_an_empty_body_is_a_stream_without_messages(self) -> None:
         """The call starts, and its request stream ends at once."""
@@ -239,7 +239,7 @@ class StreamTests(GatewayCase):
                 b'{"error":{"grpc_code":14,"http_code":503,"message":"%s","http_status":"Service Unavailable",'
                 b'"code":14}}\n' % text
             )
-            self.assertEqual(self.outlet.answers.pop(), CompleteResponse(503, JSON, line))
+            self.assertEqual(self.writer.answers.pop(), CompleteResponse(503, JSON, line))
 
     def test_an_error_after_that_is_the_last_line(self) -> None:
         """The last line has the gRPC and the HTTP status, because the response began with status 200."""
@@ -249,21 +249,21 @@ class StreamTests(GatewayCase):
         call.fail(CompactedError())
         text = b"etcdserver: mvcc: required revision has been compacted"
         line = b'{"error":{"grpc_code":11,"http_code":400,"message":"%s","http_status":"Bad Request","code":11}}\n'
-        self.assertEqual(self.outlet.pieces[1:], [line % text])
-        self.assertTrue(self.outlet.ended)
+        self.assertEqual(self.writer.pieces[1:], [line % text])
+        self.assertTrue(self.writer.ended)
 
     def test_a_stream_without_a_message_has_no_grpc_header(self) -> None:
         """The response has status 200 and an empty body."""
         call = self.call("/v3/watch", b"")
         assert call is not None
         call.finish()
-        self.assertEqual((self.outlet.begun, self.outlet.pieces, self.outlet.ended), ([JSON], [], True))
+        self.assertEqual((self.writer.begun, self.writer.pieces, self.writer.ended), ([JSON], [], True))
 
     def test_a_full_client_makes_the_stream_wait(self) -> None:
         """The service sees whether the connection is writable."""
         call = self.call("/v3/watch", b"")
         assert call is not None
-        self.outlet.writable = False
+        self.writer.writable = False
         self.assertFalse(call.writable)
 
 

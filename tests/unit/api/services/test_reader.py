@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.calls import RecordedCall, SlowCall
 from tests.support.grpcpeers import Counts, H2Client
-from tests.support.httpfakes import RecordingOutlet
+from tests.support.httpfakes import RecordingWriter
 from tests.support.logs import logged_warnings
 from tests.support.services import ServingMember
 from twistedkv.api.http.gateway import JSONGateway
@@ -337,10 +337,10 @@ class TransportTests(ReaderCase):
         gateway = JSONGateway(
             self.table, self.member.clock, 1 << 20, self.fail, Counts(), self.member.member.host.slicer
         )
-        outlets = [RecordingOutlet() for _ in range(2)]
-        for outlet in outlets:
-            outlet.unsent_bytes = 1_400_000
+        writers = [RecordingWriter() for _ in range(2)]
+        for writer in writers:
+            writer.unsent_bytes = 1_400_000
             responder = gateway.find("POST", "/v3/kv/range", ())
-            responder.serve(b'{"key":"aw==","range_end":"bA=="}', CallPeer("192.0.2.7", 4711, None, True), outlet)
+            responder.serve(b'{"key":"aw==","range_end":"bA=="}', CallPeer("192.0.2.7", 4711, None, True), writer)
         self.check_room_is_made()
-        self.assertEqual({outlet.aborted for outlet in outlets}, {False, True})
+        self.assertEqual({writer.aborted for writer in writers}, {False, True})

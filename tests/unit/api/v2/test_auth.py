@@ -7,7 +7,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingOutlet
+from tests.support.httpfakes import PEER, RecordingWriter
 from tests.support.membercase import started
 from tests.support.services import ME, ServingMember
 from twistedkv.api.v2.interfaces import V2Request
@@ -25,15 +25,15 @@ class AuthCase(SynchronousTestCase):
         self.threads = self.member.threads
         self.auth = self.member.v2_site()
 
-    def send(self, method: str, path: str, body: str | bytes = b"", user: str = "", query: str = "") -> RecordingOutlet:
+    def send(self, method: str, path: str, body: str | bytes = b"", user: str = "", query: str = "") -> RecordingWriter:
         """Send a request; ``user`` has its name as its password."""
         credentials = binascii.b2a_base64(f"{user}:{user}".encode(), newline=False).decode()
         fields = (("authorization", f"Basic {credentials}"),) if user else ()
         data = body.encode() if isinstance(body, str) else body
-        outlet = RecordingOutlet()
-        self.auth.serve(V2Request(method, f"/v2/auth/{path}", query, fields, data, PEER), outlet)
+        writer = RecordingWriter()
+        self.auth.serve(V2Request(method, f"/v2/auth/{path}", query, fields, data, PEER), writer)
         self.member.turn()
-        return outlet
+        return writer
 
     def ask(self, method: str, path: str, body: str | bytes = b"", user: str = "", query: str = "") -> CompleteResponse:
         """Send a request and get its answer."""
@@ -327,9 +327,9 @@ class TroubleTests(AuthCase):
             ("PUT", "roles/r", '{"role":"r","grant":{"kv":{"read":["/"]}}}'),
             ("DELETE", "roles/r", ""),
         ):
-            outlet = self.send(method, path, body)
+            writer = self.send(method, path, body)
             self.member.clock.advance(self.member.member.requests.timeout_s)
-            self.refused(outlet.answers[0], 500, "Internal Server Error")
+            self.refused(writer.answers[0], 500, "Internal Server Error")
         self.assertEqual(self.ask("GET", "users/root").status, 200)
         self.member.lead()
         self.tell("PUT", "enable")
@@ -372,10 +372,10 @@ class TroubleTests(AuthCase):
         self.threads.release()
         self.assertEqual(slow.answers[0].status, 200)
 
-    def test_an_outlet_that_fails(self) -> None:
+    def test_a_writer_that_fails(self) -> None:
         """An error while sending the response is logged."""
 
-        class Broken(RecordingOutlet):
+        class Broken(RecordingWriter):
             def respond(self, answer: CompleteResponse) -> None:
                 raise OSError("broken")
 
@@ -388,8 +388,8 @@ class ReadingTests(AuthCase):
         """A change of a user waits until this member has applied all acknowledged writes."""
         self.tell("PUT", "users/u", '{"user":"u","password":"p"}')
         self.member.peers.silent = True
-        outlet = self.send("PUT", "users/u", '{"user":"u","grant":["b"]}')
+        writer = self.send("PUT", "users/u", '{"user":"u","grant":["b"]}')
         self.member.applier.v2.set("/2/users/u", False, '{"user":"u","password":"other","roles":["a"]}')
-        self.assertEqual(outlet.answers, [])
+        self.assertEqual(writer.answers, [])
         self.member.confirm()
-        self.check(outlet.answers[0], 200, '{"user":"u","roles":["a","b"]}\n')
+        self.check(writer.answers[0], 200, '{"user":"u","roles":["a","b"]}\n')

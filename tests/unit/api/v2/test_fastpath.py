@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingOutlet
+from tests.support.httpfakes import PEER, RecordingWriter
 from tests.support.services import ServingMember
 from twistedkv.api.v2.fastpath import _Reads, _Sets
 from twistedkv.gocompat.forms import FORM_TYPE
@@ -29,7 +29,7 @@ class Side:
     def __init__(self, *, audited: bool) -> None:
         self.member = ServingMember()
         self.site = self.member.v2_site((lambda request, answer: None) if audited else None)
-        self.outlets: list[RecordingOutlet] = []
+        self.writers: list[RecordingWriter] = []
 
     def find(self, method: str, path: str, query: str, content_type: str) -> RequestHandler:
         """What answers the requests with a head."""
@@ -38,9 +38,9 @@ class Side:
 
     def sent(self, number: int) -> Any:
         """What the client with this number has received."""
-        outlet = self.outlets[number]
-        answers = [(answer.status, answer.fields.pairs, answer.body) for answer in outlet.answers]
-        return answers, [fields.pairs for fields in outlet.begun], outlet.pieces, outlet.ended
+        writer = self.writers[number]
+        answers = [(answer.status, answer.fields.pairs, answer.body) for answer in writer.answers]
+        return answers, [fields.pairs for fields in writer.begun], writer.pieces, writer.ended
 
 
 class HeadTests(SynchronousTestCase):
@@ -58,15 +58,15 @@ class HeadTests(SynchronousTestCase):
             for side in sides:
                 responder = side.find(*head)
                 kinds.add(type(responder).__name__)
-                side.outlets.append(RecordingOutlet())
-                cancels.append(responder.serve(body, PEER, side.outlets[-1]))
+                side.writers.append(RecordingWriter())
+                cancels.append(responder.serve(body, PEER, side.writers[-1]))
                 side.member.clock.advance(0.125)
             self.assertEqual(*(cancel is None for cancel in cancels), (head, body))
             if cancels[0] is not None and dice.random() < 0.5:
                 for cancel in cancels:
                     cancel()
             self.assertEqual(*(side.sent(-1) for side in sides), (head, body))
-        for number in range(len(sides[0].outlets)):  # polls have got their events meanwhile
+        for number in range(len(sides[0].writers)):  # polls have got their events meanwhile
             self.assertEqual(*(side.sent(number) for side in sides))
         self.assertEqual(*(side.member.take_v2_requests() for side in sides))
         self.assertEqual(*(side.member.applier.v2.counters.counts for side in sides))
@@ -80,12 +80,12 @@ class HeadTests(SynchronousTestCase):
         self.assertIsInstance(read, _Reads)
         self.assertIsInstance(write, _Sets)
         for responder, status in ((write, 201), (read, 200)):
-            responder.serve(b"value=1", PEER, outlet := RecordingOutlet())
+            responder.serve(b"value=1", PEER, writer := RecordingWriter())
             side.member.turn()
-            self.assertEqual([answer.status for answer in outlet.answers], [status])
+            self.assertEqual([answer.status for answer in writer.answers], [status])
         side.member.applier.v2.set("/2/enabled", False, "true")
         for responder in (write, read):
-            responder.serve(b"value=2", PEER, outlet := RecordingOutlet())
+            responder.serve(b"value=2", PEER, writer := RecordingWriter())
             side.member.turn()
-            self.assertEqual([answer.status for answer in outlet.answers], [401])
+            self.assertEqual([answer.status for answer in writer.answers], [401])
         self.assertEqual(side.member.applier.v2.get("/1/a").node.value, "1")

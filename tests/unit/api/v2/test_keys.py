@@ -7,7 +7,7 @@ import json
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, InstantLog, RecordingOutlet
+from tests.support.httpfakes import PEER, InstantLog, RecordingWriter
 from tests.support.membercase import started
 from tests.support.services import ME
 from tests.support.v2keyscase import KeysCase
@@ -151,22 +151,22 @@ class AnswerTests(KeysCase):
     def test_quorum_reads_wait_until_the_member_is_up_to_date(self) -> None:
         """A quorum read waits until the member is up to date, and then returns the current state."""
         self.member.peers.silent = True
-        outlet, _ = self.send("GET", "/a?quorum=true&wait=true")
+        writer, _ = self.send("GET", "/a?quorum=true&wait=true")
         self.member.lose_messages()
         self.answer("PUT", "/a", "value=1")
-        self.assertEqual(outlet.answers, [])
+        self.assertEqual(writer.answers, [])
         self.member.peers.silent = True
         self.assertEqual(self.body("HEAD", "/a?quorum=true")["node"]["value"], "1")  # which etcd answers at once
         self.member.confirm()
         self.clock.advance(1)
-        self.assertEqual(json.loads(outlet.answers[0].body)["node"]["value"], "1")
+        self.assertEqual(json.loads(writer.answers[0].body)["node"]["value"], "1")
 
     def test_without_a_leader(self) -> None:
         """Without a leader, writes and quorum reads fail with the reason."""
         self.member.lose_leader()
-        for outlet, _ in (self.send("PUT", "/a", "value=1"), self.send("GET", "/a?quorum=true")):
+        for writer, _ in (self.send("PUT", "/a", "value=1"), self.send("GET", "/a?quorum=true")):
             self.clock.advance(self.member.member.requests.timeout_s)
-            (answer,) = outlet.answers
+            (answer,) = writer.answers
             self.assertEqual(answer.status, 500)
             text = b'"message":"Raft Internal Error","cause":"etcdserver: request timed out","index":0}\n'
             self.assertTrue(answer.body.endswith(text), answer.body)
@@ -186,8 +186,8 @@ class AnswerTests(KeysCase):
         """A watch that finds a write in the history gets the same TTL as the response to the write."""
         answer = self.answer("PUT", "/t", "ttl=50")
         self.clock.advance(20)
-        outlet, _ = self.watch("/t?wait=true&waitIndex=1")
-        self.assertEqual(outlet.pieces, [answer.body])
+        writer, _ = self.watch("/t?wait=true&waitIndex=1")
+        self.assertEqual(writer.pieces, [answer.body])
 
 
 class ParameterTests(KeysCase):
@@ -258,31 +258,31 @@ class ParameterTests(KeysCase):
         self.assertEqual(self.body("PUT", "/a?value=query")["node"]["value"], "query")
         self.assertEqual(self.body("DELETE", "/a", "prevValue=no&dir=x")["action"], "delete")
         request = V2Request("PUT", "/v2/keys/a", "", (("content-type", ";;"),), b"", PEER)
-        outlet = RecordingOutlet()
-        self.site.serve(request, outlet)
-        self.assertIn(b"mime: no media type", outlet.answers[0].body)
+        writer = RecordingWriter()
+        self.site.serve(request, writer)
+        self.assertIn(b"mime: no media type", writer.answers[0].body)
 
 
 class WatchTests(KeysCase):
     def test_a_long_poll(self) -> None:
         """A long poll gets the headers at once, and one event. Then its watcher is removed."""
         self.answer("PUT", "/foo", "value=1")
-        outlet, _ = self.watch("/foo?wait=true")
-        self.assertIn((b"X-Etcd-Index", b"2"), outlet.begun[0].pairs)
-        self.assertEqual((outlet.pieces, outlet.ended, self.member.applier.v2.hub.count), ([], False, 1))
+        writer, _ = self.watch("/foo?wait=true")
+        self.assertIn((b"X-Etcd-Index", b"2"), writer.begun[0].pairs)
+        self.assertEqual((writer.pieces, writer.ended, self.member.applier.v2.hub.count), ([], False, 1))
         answer = self.answer("PUT", "/foo", "value=2")
-        self.assertEqual((outlet.pieces, outlet.ended, self.member.applier.v2.hub.count), ([answer.body], True, 0))
+        self.assertEqual((writer.pieces, writer.ended, self.member.applier.v2.hub.count), ([answer.body], True, 0))
         self.answer("PUT", "/foo", "value=3")
-        self.assertEqual(len(outlet.pieces), 1)
+        self.assertEqual(len(writer.pieces), 1)
 
     def test_an_event_of_the_past(self) -> None:
         """A long poll that starts in the past gets its event at once, after the headers."""
         for value in range(3):
             self.answer("PUT", "/foo", f"value={value}")
-        outlet, cancel = self.watch("/foo?wait=true&waitIndex=3")
+        writer, cancel = self.watch("/foo?wait=true&waitIndex=3")
         self.assertIsNone(cancel)
-        self.assertEqual((json.loads(outlet.pieces[0])["node"]["value"], outlet.ended), ("1", True))
-        self.assertIn((b"X-Etcd-Index", b"4"), outlet.begun[0].pairs)
+        self.assertEqual((json.loads(writer.pieces[0])["node"]["value"], writer.ended), ("1", True))
+        self.assertIn((b"X-Etcd-Index", b"4"), writer.begun[0].pairs)
 
     def test_a_forgotten_event(self) -> None:
         """A watch from an index that has left the history is refused."""
@@ -295,14 +295,14 @@ class WatchTests(KeysCase):
     def test_a_stream(self) -> None:
         """A stream gets all events, past ones first, until the client disconnects."""
         self.answer("PUT", "/d/a", "value=1")
-        outlet, cancel = self.watch("/d?wait=true&stream=true&recursive=true&waitIndex=1")
+        writer, cancel = self.watch("/d?wait=true&stream=true&recursive=true&waitIndex=1")
         for value in ("2", "3"):
             self.answer("PUT", "/d/a", f"value={value}")
-        self.assertEqual([json.loads(piece)["node"]["value"] for piece in outlet.pieces], ["1", "2", "3"])
-        self.assertFalse(outlet.ended)
+        self.assertEqual([json.loads(piece)["node"]["value"] for piece in writer.pieces], ["1", "2", "3"])
+        self.assertFalse(writer.ended)
         cancel()
         self.answer("PUT", "/d/a", "value=4")
-        self.assertEqual((len(outlet.pieces), outlet.ended, self.member.applier.v2.hub.count), (3, False, 0))
+        self.assertEqual((len(writer.pieces), writer.ended, self.member.applier.v2.hub.count), (3, False, 0))
 
     def test_a_client_that_goes_frees_its_watcher(self) -> None:
         """The watcher is removed as soon as the client disconnects."""
@@ -314,49 +314,49 @@ class WatchTests(KeysCase):
 
     def test_a_client_that_reads_slowly(self) -> None:
         """A slow client gets its events later from the history, however many other keys change meanwhile."""
-        outlet, _ = self.watch("/foo?wait=true&stream=true")
-        outlet.writable = False
+        writer, _ = self.watch("/foo?wait=true&stream=true")
+        writer.writable = False
         for value in range(CAPACITY + 1):
             self.answer("PUT", "/bar", f"value={value}")
         for value in range(3):
             self.answer("PUT", "/foo", f"value={value}")
-        self.assertEqual(outlet.pieces, [])
-        assert outlet.on_writable is not None
-        outlet.on_writable()  # but another response uses the room
-        self.assertEqual(outlet.pieces, [])
-        outlet.writable = True
-        outlet.on_writable()
-        self.assertIsNone(outlet.on_writable)
+        self.assertEqual(writer.pieces, [])
+        assert writer.on_writable is not None
+        writer.on_writable()  # but another response uses the room
+        self.assertEqual(writer.pieces, [])
+        writer.writable = True
+        writer.on_writable()
+        self.assertIsNone(writer.on_writable)
         self.answer("PUT", "/foo", "value=3")
-        self.assertEqual([json.loads(piece)["node"]["value"] for piece in outlet.pieces], [*"0123"])
-        self.assertFalse(outlet.ended)
+        self.assertEqual([json.loads(piece)["node"]["value"] for piece in writer.pieces], [*"0123"])
+        self.assertFalse(writer.ended)
 
     def test_a_client_that_does_not_read(self) -> None:
         """A stream ends when the history has lost an event that the client has not read."""
-        outlet, _ = self.watch("/foo?wait=true&stream=true")
-        outlet.writable = False
+        writer, _ = self.watch("/foo?wait=true&stream=true")
+        writer.writable = False
         for value in range(CAPACITY):
             self.answer("PUT", "/foo", f"value={value}")
-        self.assertFalse(outlet.ended)
+        self.assertFalse(writer.ended)
         self.answer("PUT", "/foo", "value=last")
-        self.assertEqual((outlet.pieces, outlet.ended, self.member.applier.v2.hub.count), ([], True, 0))
-        assert outlet.on_writable is not None
-        outlet.on_writable()
-        self.assertEqual(outlet.pieces, [])
+        self.assertEqual((writer.pieces, writer.ended, self.member.applier.v2.hub.count), ([], True, 0))
+        assert writer.on_writable is not None
+        writer.on_writable()
+        self.assertEqual(writer.pieces, [])
 
     def test_a_stream_that_missed_events_ends(self) -> None:
         """A stream ends if it has missed events, for example because a later store has replaced this one."""
-        outlet, _ = self.watch("/foo?wait=true&stream=true")
+        writer, _ = self.watch("/foo?wait=true&stream=true")
         (watcher,) = next(iter(self.member.applier.v2.hub._watchers.values()))
         watcher.listener.lost()
-        self.assertEqual((outlet.ended, self.member.applier.v2.hub.count), (True, 0))
+        self.assertEqual((writer.ended, self.member.applier.v2.hub.count), (True, 0))
 
     def test_an_event_is_encoded_once_for_all(self) -> None:
         """An event is encoded once for all watchers."""
         for body in ("value=1", "value=2&ttl=9"):
-            outlets = [self.watch("/foo?wait=true")[0] for _ in range(3)]
+            writers = [self.watch("/foo?wait=true")[0] for _ in range(3)]
             self.answer("PUT", "/foo", body)
-            self.assertEqual(len({id(outlet.pieces[0]) for outlet in outlets}), 1)
+            self.assertEqual(len({id(writer.pieces[0]) for writer in writers}), 1)
 
     def test_a_later_watcher_gets_the_same_ttl(self) -> None:
         """An event from the history has the TTL that its first watcher got."""
@@ -385,7 +385,7 @@ class SiteTests(SynchronousTestCase):
         """Paths lead to the same endpoints as in etcd. All others get Go's 404."""
         others = {name: Named() for name in ("members", "machines", "stats", "auth")}
         site = V2Site(InstantLog().endpoint(Clock().seconds), {name: each.answer for name, each in others.items()})
-        outlet = RecordingOutlet()
+        writer = RecordingWriter()
         served = {
             "members": ["/v2/members", "/v2/members/", "/v2/members/leader"],
             "machines": ["/v2/machines"],
@@ -403,17 +403,17 @@ class SiteTests(SynchronousTestCase):
             "/v2/nope",
         ]
         for path in (*(path for paths in served.values() for path in paths), *nowhere):
-            site.serve(V2Request("GET", path, "", (), b"", PEER), outlet)
+            site.serve(V2Request("GET", path, "", (), b"", PEER), writer)
         self.assertEqual({name: each.paths for name, each in others.items()}, served)
-        refused = [answer.body for answer in outlet.answers if answer.status == 404]
+        refused = [answer.body for answer in writer.answers if answer.status == 404]
         self.assertEqual(refused, [b"404 page not found\n"] * len(nowhere))
         for path in ("/v2/keys", "/v2/keys/", "/v2/keys/a\nb"):
-            site.serve(V2Request("GET", path, "", (), b"", PEER), outlet)
-        self.assertEqual([answer.status for answer in outlet.answers[-3:]], [200, 200, 404])
-        self.assertIn(b"errorCode", outlet.answers[-1].body)
+            site.serve(V2Request("GET", path, "", (), b"", PEER), writer)
+        self.assertEqual([answer.status for answer in writer.answers[-3:]], [200, 200, 404])
+        self.assertIn(b"errorCode", writer.answers[-1].body)
 
     def test_without_endpoints_there_are_only_keys(self) -> None:
         """The paths of endpoints that this site does not have get status 404."""
-        outlet = RecordingOutlet()
-        V2Site(InstantLog().endpoint(Clock().seconds)).serve(V2Request("GET", "/v2/members", "", (), b"", PEER), outlet)
-        self.assertEqual(outlet.answers[0].status, 404)
+        writer = RecordingWriter()
+        V2Site(InstantLog().endpoint(Clock().seconds)).serve(V2Request("GET", "/v2/members", "", (), b"", PEER), writer)
+        self.assertEqual(writer.answers[0].status, 404)

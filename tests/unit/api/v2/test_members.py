@@ -9,7 +9,7 @@ import bcrypt
 import orjson
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingOutlet
+from tests.support.httpfakes import PEER, RecordingWriter
 from tests.support.membercase import learner, started, waiting
 from tests.support.services import QUICK, ServingMember
 from twistedkv.api.v2.interfaces import V2Request
@@ -47,12 +47,12 @@ class MembersCase(SynchronousTestCase):
 
     def begin(
         self, method: str, below: str = "", body: bytes = b"", fields: tuple[tuple[str, str], ...] = TYPED
-    ) -> RecordingOutlet:
+    ) -> RecordingWriter:
         """One request, which may not be answered yet."""
-        outlet = RecordingOutlet()
-        self.site.serve(V2Request(method, f"/v2/members{below}", "", fields, body, PEER), outlet)
+        writer = RecordingWriter()
+        self.site.serve(V2Request(method, f"/v2/members{below}", "", fields, body, PEER), writer)
         self.member.turn()
-        return outlet
+        return writer
 
     def ask(self, *arguments: Any, **more: Any) -> CompleteResponse:
         """The answer to one request."""
@@ -125,10 +125,10 @@ class ChangeTests(MembersCase):
     def test_add_is_answered_when_it_is_applied(self) -> None:
         """The response is sent when the change has been applied."""
         disk = self.member.station.slow_disk()
-        outlet = self.begin("POST", "", b'{"peerURLs":["http://a:1"]}')
-        self.assertEqual(outlet.answers, [])
+        writer = self.begin("POST", "", b'{"peerURLs":["http://a:1"]}')
+        self.assertEqual(writer.answers, [])
         disk.release()
-        self.assertEqual([answer.status for answer in outlet.answers], [201])
+        self.assertEqual([answer.status for answer in writer.answers], [201])
 
     def test_add_conflicts(self) -> None:
         """A URL or id that another member already has is refused."""
@@ -268,11 +268,11 @@ class AccessTests(MembersCase):
     def test_a_password_that_takes_time(self) -> None:
         """The request waits while the client's password is checked."""
         self.member.threads.held = []
-        outlet = self.begin("DELETE", "/2", fields=(("authorization", "Basic cm9vdDpwdw=="),))
-        self.assertEqual(outlet.answers, [])
+        writer = self.begin("DELETE", "/2", fields=(("authorization", "Basic cm9vdDpwdw=="),))
+        self.assertEqual(writer.answers, [])
         self.member.threads.release()
         self.member.turn()
-        self.assertEqual([answer.status for answer in outlet.answers], [204])
+        self.assertEqual([answer.status for answer in writer.answers], [204])
 
 
 class MachinesTests(MembersCase):
@@ -281,9 +281,9 @@ class MachinesTests(MembersCase):
         self.make(MemberInfo(ME, ("http://m1:2380",), "m1", ("http://c:1", "http://a:2")), started(2), waiting(3))
         seen = []
         for method, path in (("GET", ""), ("HEAD", ""), ("POST", ""), ("GET", "/"), ("POST", "/x")):
-            outlet = RecordingOutlet()
-            self.site.serve(V2Request(method, f"/v2/machines{path}", "", (), b"", PEER), outlet)
-            (answer,) = outlet.answers
+            writer = RecordingWriter()
+            self.site.serve(V2Request(method, f"/v2/machines{path}", "", (), b"", PEER), writer)
+            (answer,) = writer.answers
             seen.append((answer.status, answer.body.decode(), dict(answer.fields.pairs).get(b"Allow")))
         listed = "http://a:2, http://c:1, http://m2:2379"
         refused = (405, "Method Not Allowed\n", b"GET,HEAD")

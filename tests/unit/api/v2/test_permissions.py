@@ -7,7 +7,7 @@ from base64 import b64encode
 
 from twisted.internet.defer import Deferred
 
-from tests.support.httpfakes import PEER, RecordingOutlet
+from tests.support.httpfakes import PEER, RecordingWriter
 from tests.support.membercase import started
 from tests.support.services import ME
 from tests.support.v2keyscase import FORM, KeysCase
@@ -55,14 +55,14 @@ class RevocationTests(KeysCase):
         password_hash = self.successResultOf(self.member.passwords.hashed(password.encode()))
         self.put("/2/users/ann", V2User("ann", password_hash, roles).encoded())
 
-    def get(self, path: str, query: str) -> RecordingOutlet:
+    def get(self, path: str, query: str) -> RecordingWriter:
         return self.ask("GET", path, query)
 
-    def ask(self, method: str, path: str, query: str, body: bytes = b"") -> RecordingOutlet:
-        outlet, fields = RecordingOutlet(), (("authorization", "Basic " + b64encode(b"ann:pw").decode()),)
-        self.site.find(method, "/v2/keys" + path, query, fields + FORM).serve(body, PEER, outlet)
+    def ask(self, method: str, path: str, query: str, body: bytes = b"") -> RecordingWriter:
+        writer, fields = RecordingWriter(), (("authorization", "Basic " + b64encode(b"ann:pw").decode()),)
+        self.site.find(method, "/v2/keys" + path, query, fields + FORM).serve(body, PEER, writer)
         self.member.turn()
-        return outlet
+        return writer
 
     def test_nothing_is_read_afterwards(self) -> None:
         """Long polls and streams end, also one that is behind, and a read that waits for the quorum is refused."""
@@ -98,12 +98,12 @@ class RevocationTests(KeysCase):
                 self.setUp()
                 self.put("/2/enabled", "true" if was_enabled else "false")
                 self.member.peers.silent = True
-                outlet = self.ask(method, "/a", query, body)
+                writer = self.ask(method, "/a", query, body)
                 self.put("/2/enabled", "true")
                 self.store.delete("/2/users/ann")
                 self.put("/1/a", "secret")
                 self.member.confirm()
-                (answer,) = outlet.answers
+                (answer,) = writer.answers
                 self.assertEqual(answer.status, status)
                 self.assertNotIn(b"secret", answer.body)
 
@@ -111,10 +111,10 @@ class RevocationTests(KeysCase):
         """Its response has the previous value, whatever else has changed."""
         self.put("/2/enabled", "true")
         self.member.peers.silent = True
-        outlet = self.ask("PUT", "/a", "", b"value=mine")
+        writer = self.ask("PUT", "/a", "", b"value=mine")
         self.put("/1/a", "newer")
         self.member.confirm()
-        self.assertEqual(json.loads(outlet.answers[0].body)["prevNode"]["value"], "newer")
+        self.assertEqual(json.loads(writer.answers[0].body)["prevNode"]["value"], "newer")
 
     def test_auth_is_turned_on(self) -> None:
         """Clients that began to wait before count as guests."""
@@ -174,31 +174,31 @@ class PermissionTests(KeysCase):
         """A request waits until its permission has been checked."""
         for allowed, status in ((True, 201), (False, 401)):
             self.judge.verdict = verdict = Deferred[bool]()
-            outlet, _ = self.send("PUT", "/a", "value=1")
-            self.assertEqual((outlet.answers, self.member.take_v2_requests()), ([], []))
+            writer, _ = self.send("PUT", "/a", "value=1")
+            self.assertEqual((writer.answers, self.member.take_v2_requests()), ([], []))
             verdict.callback(allowed)
             self.member.turn()
-            self.assertEqual(outlet.answers[0].status, status)
+            self.assertEqual(writer.answers[0].status, status)
             self.assertEqual(len(self.member.take_v2_requests()), allowed)
 
     def test_a_client_may_go_meanwhile(self) -> None:
         """If the client disconnects, the check is cancelled. If it is done, the watcher is removed."""
         self.judge.verdict = verdict = Deferred[bool]()
-        outlet, cancel = self.send("GET", "/a?wait=true")
+        writer, cancel = self.send("GET", "/a?wait=true")
         cancel()
         self.assertTrue(verdict.called)
-        self.assertEqual((outlet.answers, outlet.begun), ([], []))
+        self.assertEqual((writer.answers, writer.begun), ([], []))
         self.judge.verdict = verdict = Deferred[bool]()
-        outlet, cancel = self.send("GET", "/a?wait=true")
+        writer, cancel = self.send("GET", "/a?wait=true")
         verdict.callback(True)
-        self.assertEqual((len(outlet.begun), self.member.applier.v2.hub.count), (1, 1))
+        self.assertEqual((len(writer.begun), self.member.applier.v2.hub.count), (1, 1))
         cancel()
         self.assertEqual(self.member.applier.v2.hub.count, 0)
 
     def test_a_verdict_that_fails_is_told(self) -> None:
         """If the permission cannot be checked, the client gets status 500, and the error is logged."""
         self.judge.verdict = verdict = Deferred[bool]()
-        outlet, _ = self.send("GET", "/a")
+        writer, _ = self.send("GET", "/a")
         verdict.errback(RuntimeError("no threads"))
-        self.assertEqual(outlet.answers[0].status, 500)
+        self.assertEqual(writer.answers[0].status, 500)
         self.assertEqual(len(self.flushLoggedErrors(RuntimeError)), 1)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingOutlet
+from tests.support.httpfakes import PEER, RecordingWriter
 from tests.support.membercase import started
 from tests.support.services import ServingMember
 from twistedkv.api.v2.interfaces import V2Request
@@ -55,9 +55,9 @@ class V2StatsTests(SynchronousTestCase):
 
     def ask(self, path: str, method: str = "GET") -> CompleteResponse:
         """The answer to one request."""
-        outlet = RecordingOutlet()
-        self.site.serve(V2Request(method, f"/v2/stats{path}", "", (), b"", PEER), outlet)
-        (answer,) = outlet.answers
+        writer = RecordingWriter()
+        self.site.serve(V2Request(method, f"/v2/stats{path}", "", (), b"", PEER), writer)
+        (answer,) = writer.answers
         return answer
 
     def body(self, path: str) -> str:

@@ -139,11 +139,11 @@ class _Stream(Call):
 
     @property
     def writable(self) -> bool:
-        return self._exchange.outlet.writable and not self._queue
+        return self._exchange.writer.writable and not self._queue
 
     @property
     def unsent_bytes(self) -> int:
-        return self._exchange.outlet.unsent_bytes
+        return self._exchange.writer.unsent_bytes
 
     def start(self, request: RestRequest) -> None:
         """Create the watch."""
@@ -152,7 +152,7 @@ class _Stream(Call):
             key=key, range_end=range_end, start_revision=self._start.next_revision, fragment=True
         )
         self._exchange.on_cancel = self._disconnected
-        self._exchange.outlet.on_writable = self._has_room
+        self._exchange.writer.on_writable = self._has_room
         self._exchange.services.observer.started(self)
         try:
             self.method.handler(self)
@@ -188,7 +188,7 @@ class _Stream(Call):
 
     def abandon(self) -> None:
         self._exchange.cancel()
-        self._exchange.outlet.abort()
+        self._exchange.writer.abort()
 
     def _request(self, message: bytes) -> None:
         if self.on_message is not None:
@@ -206,19 +206,19 @@ class _Stream(Call):
                 self._queue.popleft()
 
     def _write(self, encoded: EncodedEvents) -> None:
-        outlet = self._exchange.outlet
+        writer = self._exchange.writer
         self._exchange.services.observer.message_sent(self)
         self._cursor = encoded.cursor
         if encoded.end is not None:
             self._watch_ended(encoded.end)
         elif not self._has_begun:  # the first response says that the watch exists
             self._has_begun = True
-            outlet.begin(_FIELDS)
-            outlet.write(events.ready(self._start))
+            writer.begin(_FIELDS)
+            writer.write(events.ready(self._start))
             self._heartbeat = self._streams.clock.callLater(HEARTBEAT_S, self._beat)
         else:
             for part in encoded.parts:
-                outlet.write(part)
+                writer.write(part)
 
     def _watch_ended(self, response: pb.WatchResponse) -> None:
         if response.compact_revision:
@@ -231,7 +231,7 @@ class _Stream(Call):
         """Keep proxies from closing the stream, and give the client a newer ID, which survives later compactions."""
         self._heartbeat = self._streams.clock.callLater(HEARTBEAT_S, self._beat)
         if self.writable:
-            self._exchange.outlet.write(events.COMMENT)
+            self._exchange.writer.write(events.COMMENT)
             self._request(_PROGRESS)
 
     def _has_room(self) -> None:
@@ -249,8 +249,8 @@ class _Stream(Call):
     def _end(self, code: Code, last_event: bytes) -> None:
         self._close(code)
         self._exchange.is_over = True
-        self._exchange.outlet.write(last_event)
-        self._exchange.outlet.end()
+        self._exchange.writer.write(last_event)
+        self._exchange.writer.end()
 
     def _close(self, code: Code) -> None:
         self.done = True
