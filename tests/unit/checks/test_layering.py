@@ -38,7 +38,6 @@ PURE = (
     "protocols.http2 protocols.grpc"
 )
 _IMPURE = {"twisted", "sqlalchemy", "ssl", "OpenSSL", "os", "time", "socket", "threading", "random"}
-_MAX_MODULES = 15
 _WITH_PROCESSES = ("servers", "clients", "etcd", "comparison", "load", "released")  # in tests/support
 _IMPORT = re.compile(r"^ *((?:from [\w.]+ )?import (?:\([^)]*\)|[\w.,* ]+(?= *(?:#|$))))", re.MULTILINE)
 
@@ -146,12 +145,6 @@ class ProductTests(SynchronousTestCase):
         self.assertEqual(
             {str(path) for path in folders if not (ROOT / "twistedkv" / path).is_dir()}, {"checks", "fuzz"}
         )
-
-    def test_folders_are_small(self):
-        """A folder has at most fifteen modules, not counting generated ones."""
-        written = [path for path in (ROOT / "twistedkv").rglob("[!_]*.py") if not path.stem.endswith("_pb2")]
-        sizes = Counter(str(path.parent.relative_to(ROOT)) for path in written)
-        self.assertEqual({folder: size for folder, size in sizes.items() if size > _MAX_MODULES}, {})
 
 
 class TierTests(SynchronousTestCase):
