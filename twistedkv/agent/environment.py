@@ -13,13 +13,13 @@ from typing import Final, NoReturn
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.errors import CommandError
 from twistedkv.agent.messages import say
 from twistedkv.agent.reads import TrackedReads, text_of
 from twistedkv.agent.retries import RetryReporter
 from twistedkv.agent.supervisor import SignalForwarder
 from twistedkv.agent.supervisor.restarts import RestartLock, RestartTiming, Supervisor
 from twistedkv.client.transport.channel import Channel
+from twistedkv.commanderrors import CommandError
 from twistedkv.errors import KVError
 from twistedkv.keyspace.printable import printable
 from twistedkv.scheduling.deferreds import first_of

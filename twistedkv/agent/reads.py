@@ -9,11 +9,11 @@ from typing import Any, Final, NamedTuple
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from twistedkv.agent.errors import CommandError
 from twistedkv.agent.retries import PAUSES_S
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.channel import Channel
+from twistedkv.commanderrors import CommandError
 from twistedkv.errors import KVError, PermissionDeniedError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb.keys import prefix_range

@@ -7,7 +7,7 @@ import os
 from tests.support.memorycommands import MemoryCommandCase
 from twistedkv.agent import retries
 from twistedkv.agent.environment import ProgramEnvironment, variables_of
-from twistedkv.agent.errors import CommandError
+from twistedkv.commanderrors import CommandError
 
 
 class VariableTests(MemoryCommandCase):

@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Final
 
-from twistedkv.agent.errors import CommandError
 from twistedkv.agent.messages import say
 from twistedkv.agent.reads import text_of
 from twistedkv.agent.templates.filters import value_of
 from twistedkv.client.discovery.instances import Instance, is_service_name
+from twistedkv.commanderrors import CommandError
 from twistedkv.keyspace.prefixes import PrefixOverlap, slash_advice
 from twistedkv.keyspace.printable import printable
 

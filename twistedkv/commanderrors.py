@@ -1,4 +1,4 @@
-"""Errors that end the process with an exit status. ``tkv`` prints them, and its other commands raise them, too."""
+"""The exit statuses of ``tkv``, and the errors that end a command with one."""
 
 from __future__ import annotations
 
