@@ -39,7 +39,7 @@ COMMANDS: Final = {
     "lease": LazyCommand("kv.lease:lease", "Create, renew and revoke leases.", _KEYS),
     "compaction": LazyCommand("kv.keys:compaction", "Delete old revisions.", _KEYS),
     "curl": LazyCommand("curl.command:curl", "Run curl with the server and certificates of tkv.", _KEYS),
-    "ui": LazyCommand("admin.ui:ui", "Open the web console in a browser.", _BROWSE),
+    "ui": LazyCommand("ui:ui", "Open the web console in a browser.", _BROWSE),
     "ls": LazyCommand("keyspace.listing:ls", "List one level of keys, with counts and sizes.", _BROWSE),
     "tree": LazyCommand("keyspace.listing:tree", "Show keys as a tree, with counts and sizes.", _BROWSE),
     "edit": LazyCommand("keyspace.edit:edit", "Edit a value in your editor.", _BROWSE),
@@ -72,10 +72,8 @@ COMMANDS: Final = {
     "role": LazyCommand("admin.users:role", "Manage roles and their permissions.", _USERS),
     "quota": LazyCommand("quotas.commands:quota", "Limit the size of prefixes and the requests of users.", _USERS),
     "whoami": LazyCommand("admin.whoami:whoami", "Show your user, roles, certificate and server.", _USERS),
-    "lock": LazyCommand(
-        "admin.coordination:lock", "Acquire a lock, optionally while running a command.", _COORDINATION
-    ),
-    "elect": LazyCommand("admin.coordination:elect", "Campaign in an election, or observe it.", _COORDINATION),
+    "lock": LazyCommand("kv.coordination:lock", "Acquire a lock, optionally while running a command.", _COORDINATION),
+    "elect": LazyCommand("kv.coordination:elect", "Campaign in an election, or observe it.", _COORDINATION),
     "service": LazyCommand(
         "services.commands:service", "Register services, and discover them over DNS or HTTP.", _SERVICES
     ),

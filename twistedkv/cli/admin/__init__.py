@@ -1,1 +1,1 @@
-"""Commands for administrators: members, servers, users, roles, locks and elections."""
+"""Commands for administrators: servers, certificates, snapshots, storage, users and roles."""

@@ -1,1 +1,1 @@
-"""The commands of etcdctl for keys, watches and leases."""
+"""The commands of etcdctl for keys, watches, leases, locks and elections."""
