@@ -27,8 +27,8 @@ from twistedkv.pb.rpc_pb2 import Compare
 from twistedkv.protocols.http import JSON, CompleteResponse, HeaderFields
 from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.mvcc.chunks import pieces
+from twistedkv.storage.mvcc.directories import DirectoryPage
 from twistedkv.storage.mvcc.fetching import pairs_of
-from twistedkv.storage.mvcc.levels import DirectoryPage
 from twistedkv.storage.mvcc.store import Store
 
 PAGE_BYTES: Final = 4 << 20  # of keys and values; a page ends with the entry that exceeds this

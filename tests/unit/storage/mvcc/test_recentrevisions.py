@@ -31,7 +31,7 @@ from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
 from twistedkv.state.operations import Transaction
 from twistedkv.storage.backend import Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.memory import MemoryBackend
-from twistedkv.storage.mvcc import fetching, levels, recentrevisions
+from twistedkv.storage.mvcc import directories, fetching, recentrevisions
 from twistedkv.storage.mvcc.chunks import KEY_BYTES, REVISION, IndexChunk, length
 from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.mvcc.sizes import bytes_to_read
@@ -217,7 +217,7 @@ class CostTests(PastCase):
 
 class DirectoryTests(PastCase):
     def entries(self) -> tuple[list[bytes], list[int], list[bytes]]:
-        page = levels.DirectoryPage(b"d/", is_recursive=False, limit=100, limit_bytes=1 << 20)
+        page = directories.DirectoryPage(b"d/", is_recursive=False, limit=100, limit_bytes=1 << 20)
         self.backend.work = 0
         finished(page.read(self.store, self.old, b""), self.store, self.backend)
         return page.keys.keys, list(page.keys.column(REVISION)), page.folders
