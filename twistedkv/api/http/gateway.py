@@ -193,10 +193,10 @@ class GatewayCall(Call):
         "_feeding",
         "_gateway",
         "_incoming",
-        "_writer",
         "_paused",
         "_queue",
         "_work",
+        "_writer",
     )
 
     def __init__(

@@ -95,9 +95,9 @@ class RestExchange:
         "held_bytes",
         "is_over",
         "on_cancel",
-        "writer",
         "peer",
         "services",
+        "writer",
     )
 
     def __init__(

@@ -29,7 +29,7 @@ class KeyWatch:
         stream: whether to continue after the first event.
     """
 
-    __slots__ = ("_access", "_encode", "_fields", "_hub", "_writer", "_permit", "_since", "_stream", "_watcher")
+    __slots__ = ("_access", "_encode", "_fields", "_hub", "_permit", "_since", "_stream", "_watcher", "_writer")
 
     def __init__(
         self,
