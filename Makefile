@@ -164,7 +164,7 @@ etcd: .venv/.dev ## Build the releases of etcd that tests and benchmarks compare
 	$(PY) -m tests.support.etcd
 
 helm: .venv/.dev ## Install Helm for the tests of the chart with micromamba, unless it is there.
-	$(PY) -m tests.support.chart
+	$(PY) -m tests.support.servers.chart
 
 seaweedfs: .venv/.dev ## Install SeaweedFS, an S3 server for the tests of backups, with micromamba, unless it is there.
 	$(PY) -m tests.support.servers.s3

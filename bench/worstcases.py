@@ -17,13 +17,13 @@ from tempfile import TemporaryDirectory
 from google.protobuf.message import Message
 
 from bench.report import markdown
-from tests.support import worstcases
 from tests.support.clients.snapshots import buckets_of
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.cputime import cpu_seconds
-from tests.support.rest import Connection, RestMember
+from tests.support.measurement import worstcases
+from tests.support.measurement.cputime import cpu_seconds
+from tests.support.members.rest import Connection, RestMember
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
-from tests.support.treecase import NOON_NS, RecordingHub
+from tests.support.v2.treecase import NOON_NS, RecordingHub
 from twistedkv.gocompat.forms import FormReader
 from twistedkv.keyspace.linediff import line_diff
 from twistedkv.keyspace.redaction import looks_secret

@@ -13,7 +13,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from tests.support.cache import build_once, cached
+from tests.support.install.cache import build_once, cached
 from tests.support.programs import require
 
 # For each release of Spring Cloud Consul, the releases of Spring Boot and Spring Cloud.

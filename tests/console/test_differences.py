@@ -8,7 +8,7 @@ from typing import Any
 from playwright.sync_api import Locator, expect
 
 from tests.console.browser import SharedServerCase
-from tests.support.secrecy import PLAIN_NAMES, PLAIN_VALUES, SECRET_NAMES, SECRET_VALUES
+from tests.support.security.secrecy import PLAIN_NAMES, PLAIN_VALUES, SECRET_NAMES, SECRET_VALUES
 from twistedkv.pb import rpc_pb2 as pb
 
 URL = "postgres://app:hunter2@db/app"

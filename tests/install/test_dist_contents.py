@@ -9,7 +9,7 @@ from zipfile import ZipFile
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.dist import COMPILED_WHEEL, PLAIN_WHEEL, SOURCE_ARCHIVE, built
+from tests.support.install.dist import COMPILED_WHEEL, PLAIN_WHEEL, SOURCE_ARCHIVE, built
 
 
 def tracked(*paths: str) -> set[str]:

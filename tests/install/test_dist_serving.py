@@ -8,8 +8,8 @@ from pathlib import Path
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 from tests import ROOT
-from tests.support.dist import COMPILED_WHEEL, PLAIN_WHEEL, SOURCE_ARCHIVE, built
-from tests.support.installing import InstallCase, interpreters
+from tests.support.install.dist import COMPILED_WHEEL, PLAIN_WHEEL, SOURCE_ARCHIVE, built
+from tests.support.install.installing import InstallCase, interpreters
 from tests.support.programs import require
 from tests.support.servers.command import CommandProcess
 from tests.support.servers.processes import HANG_S

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import twistedkv
 from tests import ROOT
-from tests.support.documentation import DocumentationCase
-from tests.support.installing import InstallCase, interpreters
-from tests.support.pluginpage import copy_plugin
+from tests.support.install.installing import InstallCase, interpreters
+from tests.support.manual.documentation import DocumentationCase
+from tests.support.manual.pluginpage import copy_plugin
 from tools.lowest import CONSTRAINTS, DECLARED, PROJECT
 
 _PACKAGES = "venv/lib/*/site-packages"
@@ -107,7 +107,7 @@ class PluginTests(InstallCase):
         contract = project / "test_twistedkv_lmdb.py"
         self.assertIn("PASSED", self.run_in(self.python, "-m", "twisted.trial", str(contract)))
         storage = f"lmdb://{self.directory}/lmdb"
-        self.run_in(self.python, str(ROOT / "tests" / "support" / "mainjob.py"), storage)
+        self.run_in(self.python, str(ROOT / "tests" / "support" / "install" / "mainjob.py"), storage)
         self.assertTrue((self.directory / "lmdb" / "data.mdb").exists())
 
 
@@ -135,7 +135,7 @@ class DeclaredVersionsTests(InstallCase):
         """Run a program that uses a server and most of the dependencies."""
         self.pip("check")
         self.run_in(self.python, "-c", "import psycopg")
-        self.run_in(self.python, str(ROOT / "tests" / "support" / "mainjob.py"))
+        self.run_in(self.python, str(ROOT / "tests" / "support" / "install" / "mainjob.py"))
         used = self.run_in(self.python, "-c", "import sys; print(sys.version)").partition(" ")[0]
         packages = self.pip("list", "--format=freeze").split()
         print(f"\n{self.id().rpartition('.')[2]} used Python {used} with", *packages)

@@ -13,8 +13,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from tests.support.cache import build_once, cached
-from tests.support.conda import install
+from tests.support.install.cache import build_once, cached
+from tests.support.install.conda import install
 
 VERSION: Final = "1.34.3"
 _NAMES: Final = ("kube-apiserver", "kube-controller-manager", "kubectl", "kubeadm")

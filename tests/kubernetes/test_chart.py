@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.kubernetes.client import KubernetesClient
 from tests.kubernetes.processes import ApiServerProcess, kubeconfig
-from tests.support.chart import CHART, IMAGE, SHAPES, helm, render
 from tests.support.servers.case import ServerCase
+from tests.support.servers.chart import CHART, IMAGE, SHAPES, helm, render
 from tests.support.servers.processes import TwistedkvProcess
 
 _OPERATORS = (

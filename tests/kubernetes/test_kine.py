@@ -10,8 +10,8 @@ from bench import kine
 from tests import ROOT
 from tests.kubernetes.client import KubernetesClient, Object
 from tests.kubernetes.processes import ApiServerProcess
-from tests.support import mysql
 from tests.support.clients.v3 import GrpcioClient
+from tests.support.servers import mysql
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server

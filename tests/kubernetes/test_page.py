@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.kubernetes.programs import program
-from tests.support.documentation import blocks
+from tests.support.manual.documentation import blocks
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.localcluster import six_ports

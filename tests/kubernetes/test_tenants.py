@@ -15,7 +15,7 @@ from tests.kubernetes.client import ApiError, KubernetesClient, Object
 from tests.kubernetes.processes import ApiServerProcess
 from tests.support.clients.quotas import list_quotas, set_quota, use_of
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.pki import issue_user_certificate
+from tests.support.security.pki import issue_user_certificate
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.processes import TLSFiles, TwistedkvProcess

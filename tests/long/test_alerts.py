@@ -13,14 +13,14 @@ from typing import Any, ClassVar
 import yaml
 
 from tests import ROOT
-from tests.support.certificates import signed_pair
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.corruption import corrupt
-from tests.support.pki import ensure_certificates
+from tests.support.security.certificates import signed_pair
+from tests.support.security.pki import ensure_certificates
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
 from tests.support.servers.prometheus import PrometheusProcess, scrape_config
+from tests.support.storage.corruption import corrupt
 from twistedkv.pb.rpc_pb2 import NOSPACE, AlarmRequest, PutRequest, StatusRequest
 
 _QUOTA_BYTES = 32 << 20

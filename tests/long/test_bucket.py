@@ -13,8 +13,8 @@ from threading import Event
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.cluster import until
+from tests.support.servers.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
 from tests.support.servers.s3 import PLACE, start_s3
 from tests.support.storage.databases import sqlite_at

@@ -13,8 +13,8 @@ from datetime import UTC, datetime
 from cryptography.x509 import load_pem_x509_certificates
 
 from tests import ROOT
-from tests.support.chart import CERT_MANAGER, ChartCase, Pod
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
+from tests.support.servers.chart import CERT_MANAGER, ChartCase, Pod
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.processes import ServerFailed
 from tests.support.servers.s3 import PLACE, start_s3

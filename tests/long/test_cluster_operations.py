@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-from tests.support.clustercase import ClusterCase
 from tests.support.load.writing import Writer, missing
 from tests.support.servers.cluster import until
+from tests.support.servers.clustercase import ClusterCase
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.tcpproxy import Network
 

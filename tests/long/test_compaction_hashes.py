@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tests.support.corruption import corrupt
 from tests.support.etcd import V3_6, V3_7
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import ClusterOfProcesses, until
 from tests.support.servers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
+from tests.support.storage.corruption import corrupt
 
 CHECKS = ("--feature-gates", "CompactHashCheck=true", "--compact-hash-check-time", "1s")
 

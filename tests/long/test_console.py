@@ -8,11 +8,11 @@ from datetime import timedelta
 from playwright.sync_api import expect
 
 from tests.console.browser import BrowserCase, SharedServerCase, line_count
-from tests.support.certificates import signed_pair
-from tests.support.console import CHEAP_PASSWORDS, PASSWORD
-from tests.support.corruption import corrupt
-from tests.support.pki import ensure_certificates, issue_user_certificate
+from tests.support.security.certificates import signed_pair
+from tests.support.security.pki import ensure_certificates, issue_user_certificate
+from tests.support.servers.console import CHEAP_PASSWORDS, PASSWORD
 from tests.support.servers.processes import TwistedkvProcess, free_ports
+from tests.support.storage.corruption import corrupt
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.rpc_pb2 import (

@@ -10,9 +10,9 @@ from playwright.sync_api import expect
 
 from tests.console.browser import BrowserCase
 from tests.support.clients.v2 import V2Connection, V2Request
-from tests.support.console import PASSWORD
-from tests.support.corruption import corrupt
+from tests.support.servers.console import PASSWORD
 from tests.support.servers.processes import Etcd37Process, EtcdProcess
+from tests.support.storage.corruption import corrupt
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.rpc_pb2 import CompactionRequest

@@ -11,8 +11,8 @@ import pymysql
 
 from tests.long.databasecrashes import SEED, DatabaseCase
 from tests.support.load.crash import CrashTest
-from tests.support.mysql import Server, galera, new_database, run
 from tests.support.servers.cluster import until
+from tests.support.servers.mysql import Server, galera, new_database, run
 from tests.support.servers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.mysql.url import parse

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.mysql import galera, new_database, run
-from tests.support.storagecommands import StorageCase
+from tests.support.clientside.storagecommands import StorageCase
+from tests.support.servers.mysql import galera, new_database, run
 from twistedkv.app.data.urls import open_backend
 from twistedkv.cli.admin import storage
 from twistedkv.storage.backend import Batch, Bucket

@@ -9,9 +9,9 @@ from contextlib import closing
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.mysql import WAIT_S, galera, new_database, run
 from tests.support.servers.cluster import until
 from tests.support.servers.liveness import impatient
+from tests.support.servers.mysql import WAIT_S, galera, new_database, run
 from tests.support.servers.relay import Relay
 from twistedkv.storage.backend import Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, put

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import Place
-from tests.support.mysql import galera
+from tests.support.servers.mysql import galera
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql.log.table import WALDatabase
 from twistedkv.storage.wal.format import RecoveredLog

@@ -6,8 +6,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.mysql import Server, galera, run
 from tests.support.servers.cluster import until
+from tests.support.servers.mysql import Server, galera, run
 from tests.support.storage.primaries import fails
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import Batch, DatabaseUnavailableError

@@ -13,11 +13,11 @@ from pathlib import Path
 from random import Random
 
 from tests.long import scaled
-from tests.support.clustercase import QUICK, ClusterCase
-from tests.support.flips import flip_somewhere, flip_text
 from tests.support.servers.cluster import until
+from tests.support.servers.clustercase import QUICK, ClusterCase
 from tests.support.servers.processes import EtcdProcess, ServerProcess, TwistedkvProcess
 from tests.support.storage.databases import sqlite_at
+from tests.support.storage.flips import flip_somewhere, flip_text
 from twistedkv.config.load import load_config
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.snapshot.load import load_state

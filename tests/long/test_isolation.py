@@ -6,7 +6,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.long import scaled
-from tests.support.isolation import run_case
+from tests.support.security.isolation import run_case
 
 _SEEDS = range(1000, 1000 + scaled(500))
 

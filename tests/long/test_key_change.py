@@ -12,7 +12,7 @@ from itertools import count
 from pathlib import Path
 
 from tests.support.clients.v3 import GatewayClient
-from tests.support.encryption import MARKER, beginning, files_with
+from tests.support.security.encryption import MARKER, beginning, files_with
 from tests.support.servers.cluster import until
 from tests.support.servers.encryption import EncryptionCase
 from tests.support.servers.processes import HANG_S, TwistedkvProcess

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.clirunner import CliRunner
-from tests.support.etcdfiles import buckets, saved
+from tests.support.clientside.clirunner import CliRunner
+from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.cli.main import main
 from twistedkv.storage.wal.files import WAL
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.clustercase import SHORT_LOG, ClusterCase
 from tests.support.load.writing import Writer, missing
+from tests.support.servers.clustercase import SHORT_LOG, ClusterCase
 
 
 class LossTests(ClusterCase):

@@ -17,7 +17,7 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.crash import FAST_ELECTION, Violation
 from tests.support.load.writing import Writer, missing
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
 from tests.support.servers.cluster import until
 from tests.support.servers.network import NETWORKS, Machine, can_create_namespaces, run_in_new_network
 from tests.support.servers.postgresql import UNSAFE, Server

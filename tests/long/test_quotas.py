@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.support.clients.quotas import list_quotas, set_quota, use_of
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.load.manykeys import VALUE_BYTES, key_of, load_keys
-from tests.support.pauses import Pauses
+from tests.support.measurement.pauses import Pauses
 from tests.support.released.program import SecondReleaseProcess
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import TwistedkvProcess

@@ -13,9 +13,9 @@ from urllib.request import urlopen
 
 from tests.long.managedcase import ManagedCase, Member, files_in
 from tests.support.clients.programs import run
-from tests.support.encryption import OLD, write_keys
 from tests.support.released.make import CheckedClient, fill_database, fill_log, put_v2, request_v2, saved_keys
 from tests.support.released.program import EarlierProcess, EarlierTkv, FourthReleaseProcess, ThirdReleaseProcess
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TLSFiles
 from twistedkv.pb import rpc_pb2 as pb

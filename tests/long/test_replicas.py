@@ -11,7 +11,6 @@ from tests.long import scaled
 from tests.support.clients.twistedkvctl import CommandCase
 from tests.support.load.chaos import OPTIONS, Chaos
 from tests.support.released.program import EarlierProcess, SecondReleaseProcess
-from tests.support.replicas import ReplicaCase
 from tests.support.servers.cluster import Make, until
 from tests.support.servers.processes import (
     Etcd37Process,
@@ -20,6 +19,7 @@ from tests.support.servers.processes import (
     TwistedkvProcess,
     free_ports,
 )
+from tests.support.servers.replicas import ReplicaCase
 from tests.support.servers.tcpproxy import Fate, Network
 from twistedkv.pb import rpc_pb2 as pb
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from tests.long.managedcase import ManagedCase, Member, certificates_in, files_in
 from tests.support.etcd import etcd_binary
-from tests.support.pki import ensure_certificates, limit_path_length
 from tests.support.programs import require
+from tests.support.security.pki import ensure_certificates, limit_path_length
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
 

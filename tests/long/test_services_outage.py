@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import time
 
+from tests.support.manual.servicespage import ServicesPageCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import Etcd37Process, ServerProcess, TwistedkvProcess
-from tests.support.servicespage import ServicesPageCase
 
 
 class OutageTests(ServicesPageCase):

@@ -14,10 +14,10 @@ from contextlib import contextmanager
 from typing import Final
 
 from tests.long import scaled
+from tests.support.manual.servicespage import ServicesPageCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, Etcd37Process, ServerProcess, TwistedkvProcess
 from tests.support.servers.relay import Relay
-from tests.support.servicespage import ServicesPageCase
 from twistedkv.client.discovery.outages import GRACE_S
 
 _TTL_S: Final = 10  # the default

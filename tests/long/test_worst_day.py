@@ -9,8 +9,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from tests.long.managedcase import certificates_in
-from tests.support.encryption import NEW, OLD, write_keys
 from tests.support.programs import require
+from tests.support.security.encryption import NEW, OLD, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.drill import DrillCase, Machine, documented
 from tests.support.servers.postgresql import Server

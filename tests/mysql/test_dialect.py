@@ -8,8 +8,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.certificates import authority, signed_pair
-from tests.support.mysql import UNSAFE, OnMySQL, Server, new_database, run
+from tests.support.security.certificates import authority, signed_pair
+from tests.support.servers.mysql import UNSAFE, OnMySQL, Server, new_database, run
 from tests.support.servers.postgresql import refusing_port
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError, pack

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.mysql.logcase import Place
-from tests.support.encryption import NEW
+from tests.support.security.encryption import NEW
 from tests.support.servers.encryption import EncryptionCase
 from tests.support.servers.processes import TwistedkvProcess
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from tests.mysql.logcase import DURABLE, Place
-from tests.support.clustercase import QUICK
-from tests.support.mysql import MYSQLD, Server, run
 from tests.support.servers.case import ServerCase
+from tests.support.servers.clustercase import QUICK
 from tests.support.servers.healing import SHORT_LOG, HealingCases
+from tests.support.servers.mysql import MYSQLD, Server, run
 from tests.support.servers.processes import TwistedkvProcess
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import Place
-from tests.support.mysql import server_url
 from tests.support.servers.cluster import until
 from tests.support.servers.liveness import WAIT_S, LivenessMixin, impatient
+from tests.support.servers.mysql import server_url
 from tests.support.servers.relay import Relay
 from twistedkv.storage.mysql.log import MySQLWithLog
 from twistedkv.storage.mysql.url import parse

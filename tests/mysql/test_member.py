@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from random import Random
 
-from tests.support.clirunner import CliRunner
-from tests.support.etcdfiles import buckets, saved
+from tests.support.clientside.clirunner import CliRunner
+from tests.support.clientside.storagecommands import StorageCase
 from tests.support.load.crash import FAST_ELECTION, CrashTest
-from tests.support.mysql import new_database
 from tests.support.servers.case import ServerCase
 from tests.support.servers.laptop import LaptopCase
+from tests.support.servers.mysql import new_database
 from tests.support.servers.processes import TwistedkvProcess
-from tests.support.storagecommands import StorageCase
+from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.cli.main import main
 
 

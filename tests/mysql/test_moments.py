@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.mysql.logcase import Place
-from tests.support.healing import HealingCase
-from tests.support.mysql import OnMySQL
+from tests.support.members.healing import HealingCase
+from tests.support.servers.mysql import OnMySQL
 from tests.support.storage.moments import ServerMomentCases
 from twistedkv.storage.sql.backend import SQLBackend
 

@@ -7,8 +7,8 @@ from contextlib import closing
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.mysql.logcase import DURABLE
-from tests.support.mysql import MYSQLD, UNSAFE, Server, new_database, run
 from tests.support.servers.cluster import until
+from tests.support.servers.mysql import MYSQLD, UNSAFE, Server, new_database, run
 from tests.support.servers.postgresql import refusing_port
 from tests.support.storage import primaries
 from twistedkv.storage.backend import Batch

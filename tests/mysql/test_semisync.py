@@ -14,10 +14,10 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.mysql.logcase import Place
-from tests.support.mysql import MYSQLD, WAIT_S, Server, run
-from tests.support.pki import ensure_certificates, real_now
+from tests.support.security.pki import ensure_certificates, real_now
 from tests.support.servers.cluster import until
-from tests.support.walcase import entries
+from tests.support.servers.mysql import MYSQLD, WAIT_S, Server, run
+from tests.support.storage.walcase import entries
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mysql import semisync

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import closing
 
 from tests.mysql.logcase import OnServer
-from tests.support.replayed import fill
+from tests.support.members.replayed import fill
 from tests.support.servers import waltable
-from tests.support.walcase import entries
+from tests.support.storage.walcase import entries
 from twistedkv.server.integrity.check import check_database
 from twistedkv.server.integrity.faults import FaultCollector
 from twistedkv.storage.backend import BackendError

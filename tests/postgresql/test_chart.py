@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import os
 
-from tests.support.chart import PAIR, ChartCase
+from tests.support.servers.chart import PAIR, ChartCase
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server
 

@@ -6,12 +6,12 @@ import os
 import shutil
 from errno import ENOSPC
 
-from tests.support.clirunner import CliRunner, Result
-from tests.support.etcdfiles import buckets, saved
-from tests.support.pki import ensure_certificates, real_now
+from tests.support.clientside.clirunner import CliRunner, Result
+from tests.support.clientside.storagecommands import StorageCase
+from tests.support.security.pki import ensure_certificates, real_now
 from tests.support.servers.postgresql import new_schema
-from tests.support.storagecommands import StorageCase
-from tests.support.walcase import log_for
+from tests.support.storage.etcdfiles import buckets, saved
+from tests.support.storage.walcase import log_for
 from twistedkv.app.data.urls import recorded_storage
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.cli.main import main

@@ -8,7 +8,7 @@ from psycopg.errors import InsufficientPrivilege
 from sqlalchemy import NullPool, create_engine
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import ensure_certificates, real_now
+from tests.support.security.pki import ensure_certificates, real_now
 from tests.support.servers.postgresql import UNSAFE, Server, connect
 from tests.support.storage.migrations import create_version_1
 from twistedkv.app.pki.files.shared import shared_authority

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
-from tests.support.encryption import NEW, OLD, beginning
+from tests.support.security.encryption import NEW, OLD, beginning
 from tests.support.servers.cluster import until
 from tests.support.servers.encryption import SECRETS, EncryptionCase
 from tests.support.servers.owncertificates import OwnCertificatesProcess

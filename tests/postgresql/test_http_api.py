@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.support.clients.curl import WANTS_EVENTS
-from tests.support.httpapi import CREATE_ONLY, HTTPCase, if_match, when_available
 from tests.support.load.standbycase import StandbyCase
+from tests.support.servers.httpapi import CREATE_ONLY, HTTPCase, if_match, when_available
 
 
 class TakeoverTests(StandbyCase, HTTPCase):

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.postgresql.schemacase import OnPostgreSQL
 from tests.support.servers.postgresql import Server, connect, new_schema
 from tests.support.storage.checksums import ChecksumCases
-from tests.support.walcase import log_for
+from tests.support.storage.walcase import log_for
 from tests.unit.server.integrity.damage import FaultCase, SQLDamage
 from twistedkv.server.ids import META_MEMBER, owner_records
 from twistedkv.server.integrity.faults import RepairAction

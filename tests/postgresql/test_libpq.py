@@ -13,10 +13,10 @@ from sqlalchemy import text
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import ensure_certificates, real_now
+from tests.support.security.pki import ensure_certificates, real_now
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import WAIT_S, Server, connect, server_url
-from tests.support.walcase import entries
+from tests.support.storage.walcase import entries
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.postgresql import dialect as postgresql

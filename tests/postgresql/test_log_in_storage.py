@@ -7,8 +7,8 @@ from random import Random
 
 from tests.postgresql.membercase import DisklessProcess, LogInStorageCase
 from tests.support.clients.v3 import GatewayClient
-from tests.support.encryption import OLD, write_keys
 from tests.support.load.crash import CrashTest
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import connect
 from tests.support.servers.processes import HANG_S, TwistedkvProcess

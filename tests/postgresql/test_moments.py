@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.postgresql.schemacase import OnPostgreSQL
-from tests.support.healing import HealingCase
+from tests.support.members.healing import HealingCase
 from tests.support.storage.moments import ServerMomentCases
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import Backend

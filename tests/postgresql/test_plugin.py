@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pluginpage import source_of
+from tests.support.manual.pluginpage import source_of
 from tests.support.servers.cluster import until
 from tests.support.servers.plugins import PluginCase, tinypg_url
 from tests.support.servers.postgresql import Server, connect

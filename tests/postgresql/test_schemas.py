@@ -9,8 +9,8 @@ from uuid import uuid4
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.postgresql.logcase import Place
-from tests.support.pki import ensure_certificates, real_now
-from tests.support.walcase import entries
+from tests.support.security.pki import ensure_certificates, real_now
+from tests.support.storage.walcase import entries
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError, Batch, Bucket, DamagedError
 from twistedkv.storage.contract.log.case import persist

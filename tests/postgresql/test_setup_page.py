@@ -6,7 +6,7 @@ import re
 from contextlib import closing
 from urllib.parse import urlencode
 
-from tests.support.documentation import DocumentationCase, blocks
+from tests.support.manual.documentation import DocumentationCase, blocks
 from tests.support.servers.cluster import until
 from tests.support.servers.postgresql import Server, connect
 from twistedkv.cli.manual.pages import find_sections

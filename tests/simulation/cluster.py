@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.simulation.machines.machine import Machine
-from tests.support.encryption import write_keys
+from tests.support.security.encryption import write_keys
 from twistedkv.app.pki.files.issuing import ensure_certificates
 from twistedkv.app.pki.files.signing import date_of
 from twistedkv.config.invitations import InvitationToken

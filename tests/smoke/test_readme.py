@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from tests import ROOT
-from tests.support.documentation import DocumentationCase
+from tests.support.manual.documentation import DocumentationCase
 
 _PROGRAM = re.compile(r"^```python\n.*?^```$", re.DOTALL | re.MULTILINE)
 _WITH_CURL = re.compile(r"^```console\n\$ curl .*?^```$", re.DOTALL | re.MULTILINE)

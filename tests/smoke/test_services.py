@@ -14,8 +14,8 @@ from twisted.internet import reactor  # noqa: TID251 - trial's
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.trial.unittest import TestCase
 
-from tests.support.encryption import NEW, write_keys
-from tests.support.workers import WAIT_S
+from tests.support.members.workers import WAIT_S
+from tests.support.security.encryption import NEW, write_keys
 from twistedkv import embed
 from twistedkv.app.service import MemberService
 

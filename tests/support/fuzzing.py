@@ -14,14 +14,14 @@ from zlib import crc32
 from google.protobuf.message import DecodeError, Message
 from hypothesis import strategies as st
 
-from tests.support.calls import RecordedCall
-from tests.support.cputime import cpu_seconds
-from tests.support.etcdfiles import META, buckets, written
-from tests.support.grpcpeers import PUT, WATCH, H2Client, framed, put_bytes
-from tests.support.httpfakes import PEER, FakeTransport, Wire, request
-from tests.support.peernet import CLUSTER, Network
-from tests.support.rest import STREAM, Connection, RestMember
-from tests.support.services import ServingMember
+from tests.support.measurement.cputime import cpu_seconds
+from tests.support.members.peernet import CLUSTER, Network
+from tests.support.members.rest import STREAM, Connection, RestMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall
+from tests.support.protocols.grpcpeers import PUT, WATCH, H2Client, framed, put_bytes
+from tests.support.protocols.httpfakes import PEER, FakeTransport, Wire, request
+from tests.support.storage.etcdfiles import META, buckets, written
 from twistedkv.agent.http.consul.definitions import ServiceDefinition
 from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.api.http.jsonpb import from_json, to_json

@@ -1,7 +1,7 @@
 """Guesses whether a value is a secret, so that it can be kept off the screen. This is no access control.
 
-The console's page has the same rules in ``static/shared/secrets.js``. ``tests/support/secrecy.py`` has the cases that
-both must pass.
+The console's page has the same rules in ``static/shared/secrets.js``. ``tests/support/security/secrecy.py`` has the
+cases that both must pass.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests import ROOT
-from tests.support.cache import build_once, cached
+from tests.support.install.cache import build_once, cached
 from tests.support.programs import require
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import HANG_S, Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess

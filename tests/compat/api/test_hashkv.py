@@ -5,10 +5,10 @@ from __future__ import annotations
 from random import Random
 
 from tests.support.clients.v3 import GrpcioClient
-from tests.support.hashes import hash_kv
-from tests.support.requests import Requests
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import Etcd37Process, EtcdProcess
+from tests.support.storage.hashes import hash_kv
+from tests.support.storage.requests import Requests
 from tests.unit.storage.world import World, outcome, passes_check
 from twistedkv.pb.rpc_pb2 import CompactionRequest, HashKVRequest, HashKVResponse, PutRequest, RangeRequest, TxnRequest
 from twistedkv.server.persistence.sweeper import MAX_HASHES

@@ -13,7 +13,7 @@ from wsproto.frame_protocol import CloseReason, FrameProtocol
 from tests.support.comparison.allowed import Comparison, Kind, differing
 from tests.support.comparison.differential import COMPARED, http_parts
 from tests.support.etcd import REFERENCE, V3_7
-from tests.support.httpfakes import Wire, parse, request
+from tests.support.protocols.httpfakes import Wire, parse, request
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import HANG_S, ServerProcess, TwistedkvProcess
 from twistedkv.api.http.site import AccessRules

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.httpapi import PATIENT, HTTPCase, when_available
+from tests.support.servers.httpapi import PATIENT, HTTPCase, when_available
 from tests.support.servers.processes import Etcd37Process, EtcdProcess
 
 

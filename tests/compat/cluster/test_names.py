@@ -8,9 +8,9 @@ import ssl
 import subprocess
 import sys
 
-from tests.support.certificates import authority, signed_pair
 from tests.support.etcd import etcd_binary
-from tests.support.revocation import revocation_list
+from tests.support.security.certificates import authority, signed_pair
+from tests.support.security.revocation import revocation_list
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import start_together
 from tests.support.servers.processes import HANG_S, EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess, free_ports

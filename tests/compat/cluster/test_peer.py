@@ -9,7 +9,7 @@ from twisted.internet.defer import gatherResults, inlineCallbacks
 from twisted.trial.unittest import TestCase
 
 from tests.support.clients.etcdctl import answer_later
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
 from tests.support.servers.case import ServerCase
 from tests.support.servers.follower import Follower
 from tests.support.servers.processes import EtcdProcess, TLSFiles, free_ports

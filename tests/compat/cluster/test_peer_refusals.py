@@ -14,9 +14,9 @@ from twisted.internet.defer import inlineCallbacks
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
-from tests.support.certificates import signed_pair
-from tests.support.httpfakes import parse
-from tests.support.pki import ensure_certificates
+from tests.support.protocols.httpfakes import parse
+from tests.support.security.certificates import signed_pair
+from tests.support.security.pki import ensure_certificates
 from tests.support.servers.case import ServerCase
 from tests.support.servers.follower import Follower
 from tests.support.servers.processes import EtcdProcess, TLSFiles, free_ports

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.replicas import ReplicaCase
 from tests.support.servers.processes import Etcd37Process
+from tests.support.servers.replicas import ReplicaCase
 
 
 class ReplicaTests(ReplicaCase):

@@ -20,13 +20,13 @@ from twisted.trial.unittest import TestCase
 
 from tests.support.clients.v3 import GrpcioClient
 from tests.support.etcd import etcd_binary
-from tests.support.hashes import hash_kv
-from tests.support.replayed import Member
+from tests.support.members.replayed import Member
 from tests.support.servers.case import ServerCase
 from tests.support.servers.follower import Follower
 from tests.support.servers.processes import EtcdProcess, free_ports
 from tests.support.storage.databases import sqlite_at
-from tests.support.v2trees import content, new_store, told
+from tests.support.storage.hashes import hash_kv
+from tests.support.v2.trees import content, new_store, told
 from twistedkv.client.transport.connection import connect
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.config.load import load_config

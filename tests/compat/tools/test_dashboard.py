@@ -1,6 +1,6 @@
 """The dashboard in ``contrib/grafana.json`` works with etcd, too."""
 
-from tests.support.dashboard import DashboardCase
+from tests.support.manual.dashboard import DashboardCase
 from tests.support.servers.processes import EtcdProcess
 
 

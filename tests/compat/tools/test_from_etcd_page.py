@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests import ROOT
-from tests.support.documentation import Block, DocumentationCase
+from tests.support.manual.documentation import Block, DocumentationCase
 from tests.support.servers.processes import EtcdProcess
 from twistedkv.pb.rpc_pb2 import PutRequest
 

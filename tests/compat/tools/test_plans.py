@@ -9,7 +9,7 @@ from twisted.trial.unittest import TestCase
 
 from tests.support.clients.library import client_of
 from tests.support.clients.users import PASSWORD, enable_users
-from tests.support.plans import apply_all, batches, omitted
+from tests.support.clientside.plans import apply_all, batches, omitted
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TwistedkvProcess
 from tests.support.servers.production import AUTHENTICATION

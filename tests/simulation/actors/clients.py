@@ -12,7 +12,7 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.checks.history import Attempt
 from tests.simulation.checks.linearizability import OperationKind, Value
 from tests.simulation.checks.truth import KeyEvent, Violation
-from tests.support.encryption import MARKER
+from tests.support.security.encryption import MARKER
 from twistedkv.errors import CompactedError, KVError, LeaseNotFoundError, NoSpaceError
 from twistedkv.pb.methods import DELETE_RANGE, PUT, RANGE, TXN, Method
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest

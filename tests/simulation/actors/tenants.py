@@ -16,7 +16,7 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.connection import Connection
 from tests.simulation.checks.quotas import Demand
 from tests.simulation.checks.truth import Violation
-from tests.support.encryption import MARKER
+from tests.support.security.encryption import MARKER
 from twistedkv.errors import (
     KVError,
     LeaseNotFoundError,

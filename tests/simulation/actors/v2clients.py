@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred, TimeoutError
 
 from tests.simulation.actors.actor import Actor
 from tests.simulation.checks.truth import V2Facts, Violation
-from tests.support.encryption import MARKER
+from tests.support.security.encryption import MARKER
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.server.waiters import DeferredWaiter
 from twistedkv.state.v2.errors import V2Error

@@ -17,8 +17,8 @@ from tests.simulation.checks.trust import check_trust
 from tests.simulation.checks.truth import Violation
 from tests.simulation.checks.worstday import why_trust_not_backed_up
 from tests.simulation.machines.machine import Machine
-from tests.support.encryption import keyring
-from tests.support.hashes import hash_kv
+from tests.support.security.encryption import keyring
+from tests.support.storage.hashes import hash_kv
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import STATUS
 from twistedkv.pb.rpc_pb2 import StatusRequest

@@ -11,8 +11,8 @@ from typing import Any
 from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.bucket import SimulatedBucket
 from tests.simulation.machines.clock import EPOCH_S
-from tests.support.encryption import keyring
-from tests.support.replay import restore_moment
+from tests.support.security.encryption import keyring
+from tests.support.storage.replay import restore_moment
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.simulation.checks.truth import Violation
-from tests.support.encryption import MARKER
+from tests.support.security.encryption import MARKER
 
 _DESCRIPTORS = Path("/proc/self/fd")
 

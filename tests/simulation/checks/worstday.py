@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.simulation.machines.bucket import SimulatedBucket
-from tests.support.encryption import keyring
+from tests.support.security.encryption import keyring
 from twistedkv.app.pki.cluster.records import authorities_of
 from twistedkv.app.pki.files.signing import date_of
 from twistedkv.app.restore.trustplan import CAOutcome, TrustSources, plan_trust

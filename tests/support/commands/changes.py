@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 from collections.abc import Callable
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError
 from twistedkv.pb.methods import LEASE_GRANT, LEASE_REVOKE, RANGE
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest, RangeRequest

@@ -17,9 +17,9 @@ from tests.support.comparison.differential import (
     http_parts,
 )
 from tests.support.comparison.operations import Door, Step
-from tests.support.requests import Request, Requests, next_page
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import ServerProcess
+from tests.support.storage.requests import Request, Requests, next_page
 from twistedkv.pb import rpc_pb2 as pb
 
 # What the random requests leave out, or seldom have.

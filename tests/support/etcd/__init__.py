@@ -14,7 +14,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from tests.support.cache import build_once, cached
+from tests.support.install.cache import build_once, cached
 
 REFERENCE: Final = "3.5.33"  # the default for comparisons: the last release with the v2 API
 V3_6: Final = "3.6.14"

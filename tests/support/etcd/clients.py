@@ -8,8 +8,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from tests.support.cache import build_once, cached
 from tests.support.etcd import V3_7
+from tests.support.install.cache import build_once, cached
 from tests.support.programs import require
 
 _MODULE: Final = Path(__file__).parent / V3_7

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.cache import build_once, cached
+from tests.support.install.cache import build_once, cached
 
 _REQUIREMENTS = Path(__file__).with_name("requirements.txt")
 _INSTALL_TIMEOUT_S = 900

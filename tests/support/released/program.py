@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from tests import ROOT
-from tests.support.cache import build_once, cached
+from tests.support.install.cache import build_once, cached
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.warm import WarmProcess
 

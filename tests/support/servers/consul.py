@@ -17,8 +17,8 @@ from typing import Final
 from urllib.parse import urlsplit
 from urllib.request import urlopen
 
-from tests.support.cache import build_once, cached
-from tests.support.conda import install
+from tests.support.install.cache import build_once, cached
+from tests.support.install.conda import install
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports

@@ -21,8 +21,8 @@ from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 
 from tests.support.clients.twistedkvctl import environment_at
-from tests.support.documentation import blocks, section
-from tests.support.encryption import OLD, write_keys
+from tests.support.manual.documentation import blocks, section
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S

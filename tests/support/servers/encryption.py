@@ -7,7 +7,7 @@ from base64 import b64encode
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.encryption import MARKER, NEW, OLD, keyring, write_keys
+from tests.support.security.encryption import MARKER, NEW, OLD, keyring, write_keys
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import ServerProcess

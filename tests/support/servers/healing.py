@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.support.clustercase import QUICK
-from tests.support.encryption import OLD, write_keys
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
+from tests.support.servers.clustercase import QUICK
 from tests.support.servers.processes import TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.sql.schema import STATE, metadata

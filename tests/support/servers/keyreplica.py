@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.examples import examples
-from tests.support.replayed import CONFIG, FIRST, SECOND, Member, random_log
+from tests.support.members.replayed import CONFIG, FIRST, SECOND, Member, random_log
 from twistedkv.pb.auth_pb2 import UserAddOptions
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange

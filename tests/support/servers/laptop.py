@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 
-from tests.support.laptops import environment_of
+from tests.support.install.laptops import environment_of
 from tests.support.servers.localcluster import TIMEOUT_S, LocalClusterCase, ProcessOutput
 
 TKV = ("-m", "twistedkv.cli")

@@ -10,7 +10,7 @@ from typing import Any
 from tests.support.logs import logged_warnings
 from tests.support.servers.cluster import until
 from tests.support.servers.relay import Relay
-from tests.support.walcase import entries
+from tests.support.storage.walcase import entries
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.sql.backend import SQLBackend

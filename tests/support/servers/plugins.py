@@ -7,9 +7,9 @@ import subprocess
 import sys
 from random import Random
 
-from tests.support.encryption import NEW
 from tests.support.load.crash import FAST_ELECTION, CrashTest
-from tests.support.pluginpage import copy_plugin
+from tests.support.manual.pluginpage import copy_plugin
+from tests.support.security.encryption import NEW
 from tests.support.servers.encryption import EncryptionCase
 from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess

@@ -28,7 +28,7 @@ from twisted.scripts.twistd import run as run_twistd
 
 from tests import ROOT
 from tests.support.etcd import REFERENCE, V3_6, V3_7, etcd_binary
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
 from tests.support.servers import production
 from tests.support.servers.warm import WarmProcess
 

@@ -21,7 +21,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
-from tests.support.encryption import write_keys
+from tests.support.security.encryption import write_keys
 from twistedkv.protocols.tls.issued import CLIENT_NAME
 
 AUTHENTICATION, BACKUPS, ENCRYPTION, QUOTAS = "authentication", "backups", "encryption", "quotas"

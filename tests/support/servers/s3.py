@@ -17,8 +17,8 @@ from boto3.session import Session
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.support.cache import build_once, cached
-from tests.support.conda import install
+from tests.support.install.cache import build_once, cached
+from tests.support.install.conda import install
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import ServerFailed, TLSFiles, free_ports

@@ -8,7 +8,7 @@ from shutil import copytree
 
 from cryptography.x509 import load_pem_x509_certificate
 
-from tests.support.pki import ensure_certificates, issue_certificates, real_now
+from tests.support.security.pki import ensure_certificates, issue_certificates, real_now
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.app.pki.files.shared import shared_authority
 from twistedkv.storage.backend import BackendError

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from sqlalchemy import func, insert, select
 
 from tests.support.examples import examples
-from tests.support.walcontract import WALContract
+from tests.support.storage.walcontract import WALContract
 from twistedkv.raft.messages import HardState, SnapshotMeta
 from twistedkv.storage.contract.log.case import SMALL, LogCase, entries, persist
 from twistedkv.storage.sql.log import session as walsession

@@ -1,1 +1,1 @@
-"""Test cases for SQL databases, as mixins: tests/unit runs them on SQLite, tests/postgresql on PostgreSQL."""
+"""Models, sample files and test cases for storage. The cases are mixins, which each tier runs on its own database."""

@@ -7,7 +7,7 @@ from functools import cached_property, wraps
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
-from tests.support.work import LineCounter
+from tests.support.measurement.work import LineCounter
 from twistedkv.storage.contract.sql import SQLContract
 
 

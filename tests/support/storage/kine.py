@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from tests.support.clirunner import CliRunner, Result
+from tests.support.clientside.clirunner import CliRunner, Result
 from tests.support.storage.databases import OnDatabase
 from twistedkv.app.data import kine
 from twistedkv.app.data.urls import open_backend

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from tests.support.encryption import OLD, write_keys
-from tests.support.healing import SHORT_LOG, HealingCase, Machine
+from tests.support.members.healing import SHORT_LOG, HealingCase, Machine
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.storage.databases import OnDatabase
 from twistedkv.app.data.storagecopy import StorageLocation, copy_storage
 from twistedkv.pb import rpc_pb2 as pb

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
 from tests.support.servers.cluster import until
-from tests.support.walcase import entries
+from tests.support.storage.walcase import entries
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import BackendError, Batch, DatabaseUnavailableError
 from twistedkv.storage.contract import EVERYTHING, put

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from tests import ROOT
-from tests.support.documentation import blocks
-from tests.support.examplefiles import example
+from tests.support.manual.documentation import blocks
+from tests.support.manual.examplefiles import example
 from tests.support.storage.databases import Rows, WithBackend, with_unix_times
 from twistedkv.state.lease import StoredLease, encode_record, record_key
 from twistedkv.storage.backend import Batch, Bucket

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 
 from tests.support.clients.curl import WANTS_EVENTS
-from tests.support.httpapi import ABSENT, CREATE_ONLY, PATIENT, HTTPCase, if_match, when_available, when_served
 from tests.support.servers.cluster import until
+from tests.support.servers.httpapi import ABSENT, CREATE_ONLY, PATIENT, HTTPCase, if_match, when_available, when_served
 from tests.support.servers.processes import TwistedkvProcess
 
 

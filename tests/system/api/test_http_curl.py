@@ -7,10 +7,10 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
-from tests.support.console import PASSWORD, ConsoleCase
-from tests.support.encryption import NEW, write_keys
-from tests.support.httpapi import ABSENT, HTTPCase, if_none_match, when_available, when_served
-from tests.support.revocation import revocation_list
+from tests.support.security.encryption import NEW, write_keys
+from tests.support.security.revocation import revocation_list
+from tests.support.servers.console import PASSWORD, ConsoleCase
+from tests.support.servers.httpapi import ABSENT, HTTPCase, if_none_match, when_available, when_served
 from tests.support.servers.processes import TwistedkvProcess, free_ports
 from tests.support.servers.production import AUTHENTICATION
 from twistedkv.pb.auth_pb2 import Permission

@@ -10,7 +10,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from tests.support.clients.curl import Curl
-from tests.support.httpapi import HTTPCase, if_none_match, next_page
+from tests.support.servers.httpapi import HTTPCase, if_none_match, next_page
 from tests.support.servers.nginx import Nginx
 from tests.support.servers.processes import HANG_S, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb

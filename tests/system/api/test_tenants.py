@@ -5,10 +5,10 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
-from tests.support.console import PASSWORD, ConsoleCase
-from tests.support.httpapi import HTTPCase
-from tests.support.pki import issue_user_certificate
+from tests.support.security.pki import issue_user_certificate
 from tests.support.servers.cluster import until
+from tests.support.servers.console import PASSWORD, ConsoleCase
+from tests.support.servers.httpapi import HTTPCase
 from tests.support.servers.production import AUTHENTICATION, QUOTAS
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb

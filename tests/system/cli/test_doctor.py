@@ -7,7 +7,7 @@ from pathlib import Path
 from threading import Event
 
 from tests.support.clients.twistedkvctl import TWISTEDKVCTL, CommandCase, run
-from tests.support.encryption import NEW, OLD, keyring, write_keys
+from tests.support.security.encryption import NEW, OLD, keyring, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import TwistedkvProcess, free_ports
 from twistedkv.app.restore.verifyworker import run_verify_worker

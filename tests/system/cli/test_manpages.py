@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.clirunner import CliRunner
+from tests.support.clientside.clirunner import CliRunner
 from tests.support.programs import require
 from twistedkv.cli.main import main
 

@@ -8,7 +8,7 @@ import sys
 
 from twisted.trial.unittest import SkipTest
 
-from tests.support.acls import ACL, acl, rules_of
+from tests.support.security.acls import ACL, acl, rules_of
 from tests.system.client.programs import ProgramCase
 
 

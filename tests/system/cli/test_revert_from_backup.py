@@ -10,7 +10,7 @@ import sys
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.encryption import MARKER, NEW, OLD, write_keys
+from tests.support.security.encryption import MARKER, NEW, OLD, write_keys
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.owncertificates import OwnCertificatesProcess

@@ -11,7 +11,7 @@ import dns.zone
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.support.clients.twistedkvctl import CommandCase
-from tests.support.documentation import ROOT
+from tests.support.manual.documentation import ROOT
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TwistedkvProcess, free_ports

@@ -18,7 +18,7 @@ from random import Random
 from threading import Thread
 from time import monotonic
 
-from tests.support.blocks import BLOCKS, TTL_S
+from tests.support.clientside.blocks import BLOCKS, TTL_S
 from tests.support.servers.processes import HANG_S
 from twistedkv.client import BlockingClient, Client
 from twistedkv.client.methods import LEASE_LEASES

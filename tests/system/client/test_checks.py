@@ -12,7 +12,7 @@ from http.server import HTTPServer, SimpleHTTPRequestHandler
 
 from twisted.internet.defer import TimeoutError
 
-from tests.support.certificates import authority, signed_pair
+from tests.support.security.certificates import authority, signed_pair
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase

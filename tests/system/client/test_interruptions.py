@@ -3,7 +3,7 @@
 import signal
 
 from tests import ROOT
-from tests.support.blocks import BLOCKS
+from tests.support.clientside.blocks import BLOCKS
 from tests.support.servers.processes import HANG_S
 from tests.system.client.programs import ProgramCase
 

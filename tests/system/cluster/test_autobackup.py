@@ -8,8 +8,8 @@ from urllib.request import urlopen
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.clustercase import ClusterCase
 from tests.support.servers.cluster import until
+from tests.support.servers.clustercase import ClusterCase
 from tests.support.servers.processes import TwistedkvProcess
 
 

@@ -7,9 +7,9 @@ from datetime import UTC, datetime, timedelta
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.clustercase import ClusterCase
-from tests.support.encryption import MARKER, OLD, write_keys
+from tests.support.security.encryption import MARKER, OLD, write_keys
 from tests.support.servers.cluster import until
+from tests.support.servers.clustercase import ClusterCase
 from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.production import AUTHENTICATION, ENCRYPTION

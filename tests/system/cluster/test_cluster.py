@@ -12,8 +12,8 @@ from functools import partial
 
 from tests.support.clients.etcdctl import environment_for
 from tests.support.clients.programs import TWISTEDKVCTL, run
-from tests.support.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.cluster import start_together, until
+from tests.support.servers.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.processes import ServerFailed, ServerProcess, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
 

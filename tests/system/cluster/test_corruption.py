@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tests.support.clustercase import QUICK, ClusterCase
-from tests.support.corruption import corrupt
 from tests.support.servers.cluster import until
+from tests.support.servers.clustercase import QUICK, ClusterCase
 from tests.support.servers.processes import ServerFailed
 from tests.support.servers.production import ENCRYPTION
+from tests.support.storage.corruption import corrupt
 
 
 class CorruptionTests(ClusterCase):

@@ -5,8 +5,8 @@ from __future__ import annotations
 import sqlite3
 from contextlib import closing
 
-from tests.support.encryption import NEW, OLD, beginning, files_with, keyring
-from tests.support.pki import ensure_certificates
+from tests.support.security.encryption import NEW, OLD, beginning, files_with, keyring
+from tests.support.security.pki import ensure_certificates
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.encryption import SECRETS, EncryptionCase
 from tests.support.servers.processes import TwistedkvProcess

@@ -8,13 +8,13 @@ from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
-from tests.support.clustercase import ClusterCase
-from tests.support.encryption import OLD, write_keys
-from tests.support.flips import flip_text
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
+from tests.support.servers.clustercase import ClusterCase
 from tests.support.servers.lifecycle import LifecycleCase
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess, free_ports
 from tests.support.storage.databases import sqlite_at
+from tests.support.storage.flips import flip_text
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.storage.contract import EVERYTHING
 

@@ -26,8 +26,8 @@ from twisted.logger import globalLogPublisher
 
 from tests import ROOT
 from tests.support.clients.programs import TWISTD, TWISTEDKVCTL, Ended, run
-from tests.support.documentation import blocks
-from tests.support.encryption import MARKER, NEW, OLD, files_with, write_keys
+from tests.support.manual.documentation import blocks
+from tests.support.security.encryption import MARKER, NEW, OLD, files_with, write_keys
 from tests.support.servers import production
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.encryption import MARKER, files_with
+from tests.support.security.encryption import MARKER, files_with
 from tests.support.servers import production
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until

@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from tests.support.revocation import revocation_list
+from tests.support.security.revocation import revocation_list
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, ServerProcess, TLSFiles, TwistedkvProcess

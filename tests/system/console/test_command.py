@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from tests.support.console import PASSWORD, ConsoleCase
+from tests.support.servers.console import PASSWORD, ConsoleCase
 from tests.support.servers.processes import free_ports
 from tests.support.servers.production import AUTHENTICATION
 from twistedkv.console.site import PROOF

@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPResponse, HTTPSConnection
 from pathlib import Path
 
-from tests.support.console import PASSWORD, MemberConsoleCase
-from tests.support.pki import issue_user_certificate
+from tests.support.security.pki import issue_user_certificate
+from tests.support.servers.console import PASSWORD, MemberConsoleCase
 from tests.support.servers.production import AUTHENTICATION
 from twistedkv.console.loginlimit import MAX_FAILURES
 from twistedkv.pb.rpc_pb2 import PutRequest

@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 
 from tests import ROOT
-from tests.support.documentation import blocks
+from tests.support.manual.documentation import blocks
 from twistedkv import testing
 
 PROGRAM = re.compile(r"^(asyncio\.run|react|with BlockingClient)\(", re.MULTILINE)  # an example that is complete

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from tests.support.documentation import Block, DocumentationCase, section
+from tests.support.manual.documentation import Block, DocumentationCase, section
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
 

@@ -1,7 +1,7 @@
 """docs/from-consul.md moves keys from a real Consul."""
 
 from tests import ROOT
-from tests.support.documentation import Block, DocumentationCase
+from tests.support.manual.documentation import Block, DocumentationCase
 from tests.support.servers.consul import program, start_consul
 from tests.support.servers.processes import free_ports
 from tests.support.servers.serving import request

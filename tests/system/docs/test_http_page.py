@@ -15,8 +15,8 @@ from typing import Final
 from urllib.parse import quote
 
 from tests import ROOT
-from tests.support.documentation import Block, DocumentationCase, blocks
-from tests.support.examplefiles import example
+from tests.support.manual.documentation import Block, DocumentationCase, blocks
+from tests.support.manual.examplefiles import example
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports

@@ -8,7 +8,7 @@ from typing import Final
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.documentation import Block, DocumentationCase, blocks, section
+from tests.support.manual.documentation import Block, DocumentationCase, blocks, section
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S

@@ -6,7 +6,7 @@ import re
 from base64 import b64encode
 from datetime import UTC, datetime, timedelta
 
-from tests.support.documentation import blocks, section
+from tests.support.manual.documentation import blocks, section
 from tests.support.servers.cluster import until
 from tests.support.servers.hosts import TIMEOUT_S, TKV, HostsCase
 

@@ -4,10 +4,10 @@ import json
 import re
 
 from tests import ROOT
-from tests.support.documentation import Block, blocks
-from tests.support.examplefiles import example
+from tests.support.manual.documentation import Block, blocks
+from tests.support.manual.examplefiles import example
+from tests.support.manual.servicespage import PAGE, ServicesPageCase
 from tests.support.servers.cluster import until
-from tests.support.servicespage import PAGE, ServicesPageCase
 
 
 class PageTests(ServicesPageCase):

@@ -6,7 +6,7 @@ import re
 import sys
 
 from tests import ROOT
-from tests.support.documentation import Block, DocumentationCase
+from tests.support.manual.documentation import Block, DocumentationCase
 from tests.support.programs import require
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, free_ports

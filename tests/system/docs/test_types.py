@@ -12,8 +12,8 @@ from typing import Final
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.documentation import blocks
-from tests.support.examplefiles import EXAMPLES
+from tests.support.manual.documentation import blocks
+from tests.support.manual.examplefiles import EXAMPLES
 from tests.system.docs.examples import PROGRAM
 
 # The libraries in the last section have no annotations, or too few.

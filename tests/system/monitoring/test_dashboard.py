@@ -1,7 +1,7 @@
 """The dashboard in ``contrib/grafana.json``."""
 
 from tests.support.clients.quotas import set_quota
-from tests.support.dashboard import DashboardCase
+from tests.support.manual.dashboard import DashboardCase
 from tests.support.servers.processes import TwistedkvProcess
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.request import urlopen
 
 from tests.support.clients.quotas import set_quota
-from tests.support.console import ConsoleCase
+from tests.support.servers.console import ConsoleCase
 from tests.support.servers.processes import free_ports
 
 

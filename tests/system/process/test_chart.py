@@ -14,8 +14,8 @@ import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
 from tests.support.programs import require
+from tests.support.servers.chart import CERT_MANAGER, CHART, IMAGE, PAIR, SERVICE, SHAPES, ChartCase, Pod, helm, render
 from tests.support.servers.cluster import start_together, until
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.certificates import is_good_for

@@ -17,7 +17,7 @@ from twisted.internet.task import Clock, deferLater
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
 from tests.support.servers.processes import HANG_S
 from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.client.transport.connection import GrpcClient, connect

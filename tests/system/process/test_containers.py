@@ -16,7 +16,7 @@ from typing import Any
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests import ROOT
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.container import DATA, Container, as_user, compose_services, image_variables, instructions
 from tests.support.servers.network import Machine, can_create_namespaces, run_in_new_network

@@ -6,7 +6,7 @@ import http.client
 import ssl
 from contextlib import closing
 
-from tests.support.privacy import open_to_others, umask
+from tests.support.security.privacy import open_to_others, umask
 from tests.support.servers.case import ServerCase
 from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import HANG_S

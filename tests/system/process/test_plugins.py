@@ -8,8 +8,8 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.documentation import blocks
-from tests.support.pluginpage import PLUGINS, source_of
+from tests.support.manual.documentation import blocks
+from tests.support.manual.pluginpage import PLUGINS, source_of
 from tests.support.servers.plugins import PluginCase
 
 

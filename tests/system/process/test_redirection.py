@@ -14,7 +14,7 @@ from queue import Queue
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.examplefiles import example
+from tests.support.manual.examplefiles import example
 from tests.support.servers.processes import HANG_S
 from twistedkv import testing
 from twistedkv.client import BlockingClient, Client, Instance, KVError

@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.facts import member, probe_of
+from tests.support.clientside.facts import member, probe_of
 from twistedkv.admin import stuck
 from twistedkv.admin.checks import Severity, run_checks
 from twistedkv.admin.facts import ClusterFacts, MemberFacts

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.facts import member, probe_of
+from tests.support.clientside.facts import member, probe_of
 from twistedkv.admin.facts import ClusterFacts, Severity
 from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.production import check_exposure, check_production

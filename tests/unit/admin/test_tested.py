@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.facts import member, probe_of
+from tests.support.clientside.facts import member, probe_of
 from twistedkv.admin.backupverification import choose_members, verification_findings
 from twistedkv.admin.checks import run_checks
 from twistedkv.admin.encryption import check_keys

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.admin.users.creation import NewUser
 from twistedkv.admin.users.teams import team_grants
 from twistedkv.agent.supervisor.restarts import RESTARTS, group_of

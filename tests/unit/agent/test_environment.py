@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.agent import retries
 from twistedkv.agent.environment import ProgramEnvironment, variables_of
 from twistedkv.commanderrors import CommandError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.agent.reads import MAX_SETTLE_S, TrackedReads
 
 

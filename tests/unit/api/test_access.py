@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.access import REMEMBERED_S
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.methods import Method, RequiredAccess

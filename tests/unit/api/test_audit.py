@@ -10,9 +10,9 @@ from typing import Any
 from google.protobuf.message import Message
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.messages import filled
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall
+from tests.support.protocols.messages import filled
 from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.config.redaction import TOKEN_PREFIX

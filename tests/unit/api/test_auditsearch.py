@@ -9,8 +9,8 @@ from tempfile import TemporaryDirectory
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.api import auditsearch
 from twistedkv.api.audit import AuditRecorder
 from twistedkv.api.auditsearch import find_authors

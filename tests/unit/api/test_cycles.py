@@ -12,10 +12,10 @@ from contextlib import contextmanager
 
 from twisted.internet.defer import Deferred
 
-from tests.support.membercase import started
-from tests.support.rest import STREAM, RestCase
-from tests.support.services import ME
-from tests.support.v2keyscase import KeysCase
+from tests.support.members.membercase import started
+from tests.support.members.rest import STREAM, RestCase
+from tests.support.members.services import ME
+from tests.support.v2.keyscase import KeysCase
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.v3election_pb2 import CampaignRequest, LeaderRequest
 from twistedkv.pb.v3lock_pb2 import LockRequest

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.pki import ensure_certificates, issue_user_certificate
-from tests.support.reconcilers import peer_with
-from tests.support.services import ServingMember
+from tests.support.members.reconcilers import peer_with
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall
+from tests.support.security.pki import ensure_certificates, issue_user_certificate
 from twistedkv.app.pki.cluster.records import described
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.errors import InvalidAuthManagementError, PermissionDeniedError, UserEmptyError, UserNotFoundError

@@ -10,9 +10,9 @@ from google.protobuf.message import DecodeError
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.grpcpeers import LATER, WATCH, H2Client, ToyService
-from tests.support.httpfakes import Wire, parse, request
+from tests.support.protocols.calls import RecordedCall
+from tests.support.protocols.grpcpeers import LATER, WATCH, H2Client, ToyService
+from tests.support.protocols.httpfakes import Wire, parse, request
 from twistedkv.api.access import AccessControl
 from twistedkv.api.interceptor import Interceptor
 from twistedkv.errors import Code, KVError, NoLeaderError, NotForLearnerError, error_of

@@ -7,10 +7,10 @@ from google.protobuf.message import Message
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.isolation import run_case
-from tests.support.reconcilers import BEGIN, own_options, peer_with, redemption
-from tests.support.services import ServingMember
+from tests.support.members.reconcilers import BEGIN, own_options, peer_with, redemption
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall
+from tests.support.security.isolation import run_case
 from twistedkv.app.pki.files.authority import existing_issuer
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.issuing import ensure_certificates

@@ -9,10 +9,10 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.httpfakes import PEER, RecordingWriter
-from tests.support.membercase import started
-from tests.support.services import ME, ServingMember
+from tests.support.members.membercase import started
+from tests.support.members.services import ME, ServingMember
+from tests.support.protocols.calls import RecordedCall
+from tests.support.protocols.httpfakes import PEER, RecordingWriter
 from twistedkv.api.services import lease
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import PermissionDeniedError

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.opencalls import OpenCalls
 from twistedkv.errors import InvalidAuthTokenError, OldAuthRevisionError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb

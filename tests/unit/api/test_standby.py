@@ -7,8 +7,8 @@ import json
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.httpfakes import PEER, FakeTransport, parse, request
+from tests.support.protocols.calls import RecordedCall
+from tests.support.protocols.httpfakes import PEER, FakeTransport, parse, request
 from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.api.standby import StandbyEndpoints, refused_methods

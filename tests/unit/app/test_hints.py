@@ -13,7 +13,7 @@ from pathlib import Path
 from cryptography.x509 import DNSName, IPAddress, SubjectAlternativeName, load_pem_x509_certificate
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import with_own_certificates
+from tests.support.security.pki import with_own_certificates
 from twistedkv.app.hints import connection_lines
 from twistedkv.config.addresses import own_addresses
 from twistedkv.config.load import load_config

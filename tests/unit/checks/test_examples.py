@@ -8,8 +8,8 @@ from typing import Final
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.support.documentation import blocks
-from tests.support.examplefiles import EXAMPLES, is_excerpt
+from tests.support.manual.documentation import blocks
+from tests.support.manual.examplefiles import EXAMPLES, is_excerpt
 
 _LINK: Final = re.compile(r"\]\(([^)#]+)")
 _COMMENT: Final = re.compile(r'(#!.*\n)?("""|# |// |-- |\{# )')

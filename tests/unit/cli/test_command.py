@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.clirunner import CliRunner, Result
+from tests.support.clientside.clirunner import CliRunner, Result
 from twistedkv.cli.command import Command, Group
 from twistedkv.cli.main import main
 from twistedkv.cli.options import GlobalOption

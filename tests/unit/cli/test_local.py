@@ -8,7 +8,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.clirunner import CliRunner, Result
+from tests.support.clientside.clirunner import CliRunner, Result
 from twistedkv import __version__
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.main import main

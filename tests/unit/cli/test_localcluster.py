@@ -10,7 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import with_own_certificates
+from tests.support.security.pki import with_own_certificates
 from twistedkv.app.data.directory import DataDirectory
 from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.cli.localcluster import PORTS, ClusterMember, LocalCluster, LocalClusterError, is_running

@@ -5,8 +5,8 @@ from itertools import count
 
 from twisted.internet.defer import CancelledError, Deferred
 
-from tests.support.blocks import BLOCKS, TTL_S
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.blocks import BLOCKS, TTL_S
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, KVError
 from twistedkv.pb.methods import LEASE_LEASES, TXN
 from twistedkv.pb.rpc_pb2 import LeaseLeasesRequest

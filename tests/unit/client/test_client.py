@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Change, Client, Key
 from twistedkv.client.awaitable import AwaitableDeferred
 from twistedkv.client.kv.changes import Changes

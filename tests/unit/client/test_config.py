@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.options import GLOBAL_OPTIONS, GlobalSettings
 from twistedkv.client import Client, ConnectError, SetupError

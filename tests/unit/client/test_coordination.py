@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import CancelledError
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.concurrency.election import Election, NobodyElectedError, NotElectedError
 from twistedkv.client.concurrency.lock import Lock, LockLostError
 from twistedkv.errors import LeaseNotFoundError

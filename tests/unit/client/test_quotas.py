@@ -7,7 +7,7 @@ from functools import partial
 
 from twisted.internet.defer import CancelledError
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, KVError, QuotaExceededError, RateLimitedError
 from twistedkv.errors import Code
 from twistedkv.pb.auth_pb2 import Permission

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, assert_type
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, ContentionError, Key, KVError
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.methods import LEASE_LEASES, LEASE_REVOKE, TXN

@@ -5,7 +5,7 @@ from contextlib import aclosing
 
 from twisted.python.failure import Failure
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
 from twistedkv.console.actions.routes import ACTIONS, STREAMS
 from twistedkv.console.jobs.resources import JobResources

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import aclosing
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
 from twistedkv.console.actions.changes import watch_changes
 from twistedkv.console.actions.coordination import read_times_left

@@ -6,7 +6,7 @@ from base64 import b64decode
 from collections.abc import AsyncGenerator, Awaitable
 from typing import Any
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import methods
 from twistedkv.client.kv import replay
 from twistedkv.console.actions import latest, services

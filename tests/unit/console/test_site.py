@@ -13,7 +13,7 @@ from weakref import ref
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import RecordingWriter
+from tests.support.protocols.httpfakes import RecordingWriter
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.console.actions.routes import ACTIONS

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.privacy import open_to_others, umask
+from tests.support.security.privacy import open_to_others, umask
 from twistedkv.app.data.directory import DataDirectory
 from twistedkv.app.process.logging import ProcessLog
 from twistedkv.cli.localcluster import LocalCluster

@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.work import lines_of
-from tests.support.worstcases import large_forms
+from tests.support.measurement.work import lines_of
+from tests.support.measurement.worstcases import large_forms
 from twistedkv.gocompat.forms import (
     FORM_TYPE,
     MAX_BODY_BYTES,

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.worstcases import repetitive_values
+from tests.support.measurement.worstcases import repetitive_values
 from twistedkv.keyspace.linediff import PREVIEW, DiffMark, line_diff
 from twistedkv.keyspace.seqdiff import diff_hunks
 

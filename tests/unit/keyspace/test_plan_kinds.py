@@ -6,7 +6,7 @@ import time
 import tracemalloc
 from collections.abc import AsyncIterator
 
-from tests.support.plans import Content, PlanCase, apply_all, batches, omitted
+from tests.support.clientside.plans import Content, PlanCase, apply_all, batches, omitted
 from twistedkv.errors import CompactedError
 from twistedkv.keyspace.plans import kinds, units
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanStoppedError

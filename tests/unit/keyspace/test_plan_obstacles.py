@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.support.plans import Content, PlanCase, apply_all, batches, omitted
+from tests.support.clientside.plans import Content, PlanCase, apply_all, batches, omitted
 from twistedkv.errors import (
     Code,
     LeaderChangedError,

@@ -6,7 +6,7 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.plans import PlanCase, batches
+from tests.support.clientside.plans import PlanCase, batches
 from twistedkv.keyspace.plans import kinds
 from twistedkv.keyspace.plans.units import MAX_RUN_BYTES, AtomicUnits
 from twistedkv.pb.kv_pb2 import KeyValue

@@ -8,7 +8,7 @@ from functools import partial
 from random import Random
 from typing import Any, NamedTuple
 
-from tests.support.plans import Content, PlanCase, apply_all, batches
+from tests.support.clientside.plans import Content, PlanCase, apply_all, batches
 from twistedkv.errors import RequestTimeoutError
 from twistedkv.keyspace.plans import kinds
 from twistedkv.keyspace.plans.executor import PlanExecutor, PlanReceipt, PlanStoppedError

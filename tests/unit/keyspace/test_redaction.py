@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.secrecy import PLAIN_NAMES, PLAIN_VALUES, SECRET_NAMES, SECRET_VALUES
-from tests.support.worstcases import near_secrets
+from tests.support.measurement.worstcases import near_secrets
+from tests.support.security.secrecy import PLAIN_NAMES, PLAIN_VALUES, SECRET_NAMES, SECRET_VALUES
 from twistedkv.keyspace.redaction import looks_secret
 
 

@@ -9,7 +9,7 @@ from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.steps import answered
+from tests.support.storage.steps import answered
 from twistedkv.pb import raft_pb2
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.rpc_pb2 import (

@@ -8,7 +8,7 @@ from tempfile import mkdtemp
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
 from twistedkv.config.load import load_config
 from twistedkv.pod.authority import FirstAuthority
 

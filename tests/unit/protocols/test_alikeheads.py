@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.support.httpfakes import request
-from tests.support.rest import RestCase
+from tests.support.members.rest import RestCase
+from tests.support.protocols.httpfakes import request
 from twistedkv.api.http.site import AccessRules
 
 

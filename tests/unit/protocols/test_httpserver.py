@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, Wire, parse, request
+from tests.support.protocols.httpfakes import PEER, Wire, parse, request
 from tests.unit.protocols.requests import chunked
 from twistedkv.api.http.site import AccessRules
 from twistedkv.pb import rpc_pb2

@@ -15,9 +15,9 @@ from h2.settings import SettingCodes, Settings
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import Recorder, Wire
-from tests.support.grpcpeers import LATER, WATCH, ToyService, framed
-from tests.support.httpfakes import parse, request
+from tests.support.protocols.fakes import Recorder, Wire
+from tests.support.protocols.grpcpeers import LATER, WATCH, ToyService, framed
+from tests.support.protocols.httpfakes import parse, request
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http import NO_FIELDS, CompleteResponse, RequestHead, ResponseWriter, Route, sized_parts
 from twistedkv.protocols.http1.bodies import LAST_CHUNK, chunk

@@ -8,7 +8,7 @@ from itertools import count
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import Recorder, Wire
+from tests.support.protocols.fakes import Recorder, Wire
 from twistedkv.protocols import memory
 from twistedkv.protocols import port as port_module
 from twistedkv.protocols.grpc.server import GrpcServerConnection

@@ -10,10 +10,10 @@ from typing import Any
 
 from twisted.internet.interfaces import IProtocol
 
-from tests.support.fakes import FakeGrpc, Recorder, Wire
-from tests.support.pki import ensure_certificates
-from tests.support.portcase import PortCase
-from tests.support.revocation import revocation_list
+from tests.support.protocols.fakes import FakeGrpc, Recorder, Wire
+from tests.support.protocols.portcase import PortCase
+from tests.support.security.pki import ensure_certificates
+from tests.support.security.revocation import revocation_list
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.httpserver import HTTP1Server

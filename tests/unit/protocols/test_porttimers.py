@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from math import inf
 
-from tests.support.fakes import FakeGrpc, Recorder, Wire
-from tests.support.portcase import PortCase
+from tests.support.protocols.fakes import FakeGrpc, Recorder, Wire
+from tests.support.protocols.portcase import PortCase
 from twistedkv.protocols.port import (
     PREFACE,
 )

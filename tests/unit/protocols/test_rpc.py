@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.pb.methods import PUT, RANGE
 from twistedkv.protocols.rpc import Call, CallHeaders, Check, Handler, MethodTable, ServerMethod
 

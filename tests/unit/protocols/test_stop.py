@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.errors import StoppedError
 from twistedkv.pb.methods import LEASE_KEEP_ALIVE, LOCK, OBSERVE, WATCH, StreamingKind
 from twistedkv.protocols.port import STOP_TIMEOUT_S

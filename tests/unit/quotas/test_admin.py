@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.facts import member
+from tests.support.clientside.facts import member
 from twistedkv.admin.checks import run_checks
 from twistedkv.admin.facts import ClusterFacts, Severity
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, QuotaUse, Use, UserUse

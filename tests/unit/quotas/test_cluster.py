@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from tests.support.calls import RecordedCall
-from tests.support.wires import WiredCase, learner
+from tests.support.members.wires import WiredCase, learner
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.services.builder import key_methods
 from twistedkv.config.joining import REPLICA_SUFFIX
 from twistedkv.errors import Code, QuotaExceededError

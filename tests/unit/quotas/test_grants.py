@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
 from twistedkv.errors import LeaseTTLTooLargeError, QuotaExceededError
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest

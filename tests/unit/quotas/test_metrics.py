@@ -9,7 +9,7 @@ from twisted.internet.defer import CancelledError, ensureDeferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest

@@ -8,10 +8,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.compiled import needs_plain_build
 from tests.support.logs import logged_warnings
-from tests.support.requests import Requests
-from tests.support.rest import RestCase
-from tests.support.services import ServingMember
-from tests.support.steps import finished
+from tests.support.members.rest import RestCase
+from tests.support.members.services import ServingMember
+from tests.support.storage.requests import Requests
+from tests.support.storage.steps import finished
 from twistedkv.errors import Code, DuplicateKeyError, PermissionDeniedError, QuotaExceededError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission

@@ -6,7 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
 from twistedkv.api.audit import AuditRecorder
 from twistedkv.errors import Code, PermissionDeniedError, UserNotFoundError
 from twistedkv.pb import rpc_pb2 as pb

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.support.logs import logged_warnings
-from tests.support.rest import STREAM, RestCase
-from tests.support.steps import finished
+from tests.support.members.rest import STREAM, RestCase
+from tests.support.storage.steps import finished
 from twistedkv.api.http.gateway import error_answer
 from twistedkv.api.services.watch import HELD_S, PROMPT_REFUSALS
 from twistedkv.errors import Code, LeaseExistsError, QuotaExceededError, RateLimitedError, error_of

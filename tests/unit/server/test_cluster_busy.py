@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.support.station import RecordedResult, Station
-from tests.support.wires import DELAY_S, WiredCase, founder
+from tests.support.members.station import RecordedResult, Station
+from tests.support.members.wires import DELAY_S, WiredCase, founder
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.server.core.raftdriver import DEFER_MS

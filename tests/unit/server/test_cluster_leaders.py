@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import CancelledError
 
-from tests.support.wires import DELAY_S, WiredCase, learner
+from tests.support.members.wires import DELAY_S, WiredCase, learner
 from twistedkv.errors import (
     LeaderFailureTimeoutError,
     RequestTimeoutError,

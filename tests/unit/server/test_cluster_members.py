@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from tests.support.station import Station
-from tests.support.wires import WiredCase, added, learner, removed
+from tests.support.members.station import Station
+from tests.support.members.wires import WiredCase, added, learner, removed
 from twistedkv.errors import (
     LeaderFailureTimeoutError,
     LearnerNotReadyError,

@@ -8,8 +8,8 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from tests.support.station import HeldWorker, RefusingMemory, Station
-from tests.support.wires import WiredCase, founder
+from tests.support.members.station import HeldWorker, RefusingMemory, Station
+from tests.support.members.wires import WiredCase, founder
 from twistedkv.api.http.endpoints import ClientEndpoints
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.errors import BadLeaderTransfereeError, NoDatabaseError, RequestTimeoutError, TooManyRequestsError

@@ -7,9 +7,9 @@ from typing import Any
 from google.protobuf.message import DecodeError
 from twisted.internet.defer import CancelledError, Deferred
 
-from tests.support.membercase import ME, MemberCase
-from tests.support.nopeers import NoPeers
-from tests.support.station import RecordedResult, UnreadableMemory
+from tests.support.members.membercase import ME, MemberCase
+from tests.support.members.nopeers import NoPeers
+from tests.support.members.station import RecordedResult, UnreadableMemory
 from twistedkv.errors import LeaseNotFoundError, RemovedError, StoppedError, TooManyRequestsError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode

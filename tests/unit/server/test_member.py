@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from tests.support.membercase import ME, MemberCase
-from tests.support.station import RecordedResult, RefusingMemory
-from tests.support.watchworld import StreamCall, create
-from tests.support.workers import SteppedWorker
+from tests.support.members.membercase import ME, MemberCase
+from tests.support.members.station import RecordedResult, RefusingMemory
+from tests.support.members.watchworld import StreamCall, create
+from tests.support.members.workers import SteppedWorker
 from twistedkv.errors import KVError, NoSpaceError, RequestTimeoutError, RequestTooLargeError, StoppedError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 
 from tests.support.logs import logged_warnings
-from tests.support.membercase import START_S, PlayedCase, started
+from tests.support.members.membercase import START_S, PlayedCase, started
 from twistedkv.server.peersite import ask_others
 
 ME, CONNECTED, DOWN = 1, 2, 3

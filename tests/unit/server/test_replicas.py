@@ -6,8 +6,8 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.support.station import RecordedResult, Station
-from tests.support.wires import WiredCase, founder, learner
+from tests.support.members.station import RecordedResult, Station
+from tests.support.members.wires import WiredCase, founder, learner
 from twistedkv.errors import (
     LearnerNotReadyError,
     NoSpaceError,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.requests import Requests
+from tests.support.storage.requests import Requests
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import (
     CORRUPT,

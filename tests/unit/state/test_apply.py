@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.hashes import hash_kv
-from tests.support.requests import Requests
-from tests.support.steps import answered
+from tests.support.storage.hashes import hash_kv
+from tests.support.storage.requests import Requests
+from tests.support.storage.steps import answered
 from tests.unit.state.appliers import new_applier, random_entry
 from twistedkv.errors import (
     Code,

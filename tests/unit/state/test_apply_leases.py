@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.steps import answered
+from tests.support.storage.steps import answered
 from twistedkv.errors import (
     CorruptError,
     KVError,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.services import ServingMember
-from tests.support.steps import finished
+from tests.support.members.services import ServingMember
+from tests.support.storage.steps import finished
 from twistedkv.errors import CompactedError, FutureRevisionError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import (

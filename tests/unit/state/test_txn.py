@@ -9,7 +9,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 import twistedkv.state.txn as txn_module
-from tests.support.steps import answered
+from tests.support.storage.steps import answered
 from tests.unit.storage.world import World
 from twistedkv.errors import (
     CompactedError,

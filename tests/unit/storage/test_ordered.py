@@ -10,7 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pluginpage import copy_plugin
+from tests.support.manual.pluginpage import copy_plugin
 from tests.unit.storage.reference import ReferenceCase
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket
 from twistedkv.storage.contract import EVERYTHING, put

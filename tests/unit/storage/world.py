@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.support.kvmodel import Model
-from tests.support.requests import Request
-from tests.support.steps import TINY, answered
+from tests.support.storage.kvmodel import Model
+from tests.support.storage.requests import Request
+from tests.support.storage.steps import TINY, answered
 from twistedkv.errors import DuplicateKeyError, KVError
 from twistedkv.pb.rpc_pb2 import CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from twistedkv.scheduling.slices import SliceSize

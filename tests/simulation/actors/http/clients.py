@@ -19,7 +19,7 @@ from tests.simulation.actors.http.connection import (
 from tests.simulation.checks.history import Attempt
 from tests.simulation.checks.linearizability import UNSEEN, OperationKind, Value
 from tests.simulation.checks.truth import Violation
-from tests.support.rest import Response
+from tests.support.members.rest import Response
 from twistedkv.errors import KVError
 
 

@@ -13,8 +13,8 @@ from tests.simulation.actors.actor import Actor
 from tests.simulation.actors.connection import BaseConnection
 from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.machine import Machine
-from tests.support.httpfakes import request
-from tests.support.rest import STREAM, Event, Response, parse_events
+from tests.support.members.rest import STREAM, Event, Response, parse_events
+from tests.support.protocols.httpfakes import request
 from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.protocols.http1.bodies import ChunkedBody

@@ -20,7 +20,7 @@ from tests.simulation.actors.http.connection import (
 from tests.simulation.checks.locks import LOCK
 from tests.simulation.checks.truth import KeyEvent, Violation
 from tests.simulation.machines.machine import Machine
-from tests.support.rest import Event
+from tests.support.members.rest import Event
 from twistedkv.errors import KVError
 
 ENDLESS_S = 3600  # only a change ends such a poll

@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.simulation.actors.guests import PATIENCE_S, Guest
 from tests.simulation.actors.http.connection import HTTPConnection, pair_of_entry, pairs_of_key, with_status
-from tests.support.rest import Event, Response, basic
+from tests.support.members.rest import Event, Response, basic
 from twistedkv.errors import Code, RPCError
 from twistedkv.protocols.tls.contexts import TLSConfig
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.simulation.actors.http.connection import HTTPActor, path_of, revision_of
 from tests.simulation.checks.locks import LOCK, Tenure
-from tests.support.rest import Response
+from tests.support.members.rest import Response
 from twistedkv.errors import KVError
 
 

@@ -15,8 +15,8 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.testing import StringTransport
 from twisted.names import dns
 
+from tests.support.discovery.servedcatalog import ServedCatalogCase
 from tests.support.logs import logged_warnings
-from tests.support.servedcatalog import ServedCatalogCase
 from twistedkv.agent.dns import answers, hosts
 from twistedkv.agent.dns.responder import DNSResponder, TCPResponder
 from twistedkv.agent.dns.wire import Address

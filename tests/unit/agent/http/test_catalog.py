@@ -10,7 +10,7 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
-from tests.support.servedcatalog import ServedCatalogCase
+from tests.support.discovery.servedcatalog import ServedCatalogCase
 from twistedkv.agent.http import catalog, replies
 from twistedkv.agent.http.catalog import CatalogSite
 from twistedkv.client.discovery.catalog import Catalog

@@ -6,8 +6,8 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
-from tests.support.memoryagent import AgentCase
-from tests.support.statuses import gone, registered
+from tests.support.discovery.memoryagent import AgentCase
+from tests.support.discovery.statuses import gone, registered
 from twistedkv.agent.http.consul.answers import ListCache, ListFilter, ListKey, ListKind
 from twistedkv.client.discovery import catalog as catalog_module
 from twistedkv.client.discovery.catalog import Catalog

@@ -5,7 +5,7 @@ from base64 import b64decode
 from twisted.internet.error import ConnectionDone
 from twisted.python.failure import Failure
 
-from tests.support.memoryagent import AgentCase
+from tests.support.discovery.memoryagent import AgentCase
 from twistedkv.agent.http.consul import exposedkeys, resource
 from twistedkv.agent.http.consul.exposedkeys import ExposedKeys
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES

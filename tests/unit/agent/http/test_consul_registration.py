@@ -6,7 +6,7 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
-from tests.support.memoryagent import AgentCase
+from tests.support.discovery.memoryagent import AgentCase
 from twistedkv.agent.http.consul import checks, pending, registry, resource
 from twistedkv.agent.http.consul.registry import LEASE_TTL_S, AgentRegistry
 from twistedkv.agent.http.consul.resource import MAX_BODY_BYTES

@@ -10,7 +10,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.workers import SteppedReactor
+from tests.support.members.workers import SteppedReactor
 from twistedkv.agent.supervisor import SignalForwarder, run_until
 from twistedkv.agent.supervisor import signals as inbox
 

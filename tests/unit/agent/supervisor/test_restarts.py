@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.agent import retries
 from twistedkv.agent.supervisor import restarts
 from twistedkv.agent.supervisor.restarts import MAX_OUTAGE_S, RestartLock, group_of

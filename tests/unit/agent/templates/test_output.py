@@ -13,8 +13,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.acls import ACL, DEFAULT_ACL, acl, rules_of
-from tests.support.privacy import umask
+from tests.support.security.acls import ACL, DEFAULT_ACL, acl, rules_of
+from tests.support.security.privacy import umask
 from twistedkv.agent.templates import output
 from twistedkv.agent.templates.output import OutputFile
 from twistedkv.files.access import FilePermissions

@@ -11,7 +11,7 @@ from typing import Any, cast
 from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.internet.threads import blockingCallFromThread
 
-from tests.support.readers import ReaderCase, web
+from tests.support.discovery.readers import ReaderCase, web
 from twistedkv.agent import retries
 from twistedkv.agent.templates import Template, renderer
 from twistedkv.agent.templates.output import OutputFile

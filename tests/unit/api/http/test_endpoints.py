@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 import twistedkv
-from tests.support.httpfakes import View
+from tests.support.protocols.httpfakes import View
 from twistedkv.api.http.endpoints import ClientEndpoints, MonitoringEndpoints
 from twistedkv.errors import RequestTimeoutError
 from twistedkv.protocols.http import CompleteResponse

@@ -6,7 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import MAX_MESSAGE_BYTES, PEER, RecordingWriter, Wire
+from tests.support.protocols.httpfakes import MAX_MESSAGE_BYTES, PEER, RecordingWriter, Wire
 from twistedkv.api.http.gateway import HTTP_STATUS, GatewayCall, error_answer, request_head
 from twistedkv.errors import Code, CompactedError, NoLeaderError, RPCError
 from twistedkv.pb import rpc_pb2

@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.membercase import started
-from tests.support.services import ME, ServingMember
+from tests.support.members.membercase import started
+from tests.support.members.services import ME, ServingMember
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.errors import RequestTimeoutError, StoppedError
 from twistedkv.pb.rpc_pb2 import CORRUPT, NOSPACE, PutRequest

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.messages import filled
+from tests.support.protocols.messages import filled
 from twistedkv.api.http.jsonpb import MAX_NESTING, from_json, stream_from_json, to_json
 from twistedkv.gocompat.jsonparse import JSONError
 from twistedkv.pb import auth_pb2, kv_pb2, lease_pb2, membership_pb2, rpc_pb2, v3election_pb2, v3lock_pb2

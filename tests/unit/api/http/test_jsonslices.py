@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError, Message
 from twisted.trial.unittest import SynchronousTestCase
 from wsproto.frame_protocol import FrameProtocol
 
-from tests.support.httpfakes import Wire, parse, request
+from tests.support.protocols.httpfakes import Wire, parse, request
 from twistedkv.api.http.jsonpb import from_json, to_json
 from twistedkv.api.http.jsonslices import from_json_in_steps, to_json_parts
 from twistedkv.errors import KeyNotFoundError

@@ -9,8 +9,8 @@ from typing import Any
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import FORM, GET, PEER, Wire, parse, put, request
-from tests.support.work import lines_of
+from tests.support.measurement.work import lines_of
+from tests.support.protocols.httpfakes import FORM, GET, PEER, Wire, parse, put, request
 from twistedkv.api.http.site import AccessRules
 from twistedkv.gocompat.forms import MAX_BODY_BYTES
 from twistedkv.protocols.http import MAX_DISCARDED_BYTES, NO_FIELDS, CompleteResponse

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from twisted.trial.unittest import SynchronousTestCase
 from wsproto.frame_protocol import CloseReason, Frame, FrameProtocol, Opcode
 
-from tests.support.httpfakes import Wire, parse, request
+from tests.support.protocols.httpfakes import Wire, parse, request
 from twistedkv.pb import rpc_pb2
 
 OFFER = (

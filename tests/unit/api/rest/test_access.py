@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 
-from tests.support.rest import STREAM, Connection, RestCase, basic
+from tests.support.members.rest import STREAM, Connection, RestCase, basic
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.server.auth.tokens import DEFAULT_TTL_S

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
-from tests.support.rest import Response, RestCase
+from tests.support.members.rest import Response, RestCase
 from twistedkv.api.rest import directories
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.storage.mvcc.index import KeyIndex

@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 from urllib.parse import quote
 
 from tests.support.compiled import needs_plain_build
-from tests.support.membercase import started
-from tests.support.rest import RestCase
-from tests.support.services import ME
-from tests.support.worstcases import requests_with_long_runs
+from tests.support.measurement.worstcases import requests_with_long_runs
+from tests.support.members.membercase import started
+from tests.support.members.rest import RestCase
+from tests.support.members.services import ME
 from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.protocols.httpserver import REFUSAL_DELAY_S

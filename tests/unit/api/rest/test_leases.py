@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.rest import RestCase
+from tests.support.members.rest import RestCase
 from twistedkv.pb import rpc_pb2 as pb
 
 CREATE = "If-None-Match: *"

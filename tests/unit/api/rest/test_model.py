@@ -1,4 +1,4 @@
-"""Random requests by HTTP and gRPC to one member, compared with :mod:`tests.support.kvmodel` and HTTP's rules.
+"""Random requests by HTTP and gRPC to one member, compared with :mod:`tests.support.storage.kvmodel` and HTTP's rules.
 
 After each step, the member must have exactly the model's leases, each open long poll must be answered if and only if
 its state differs, and each stream that is read must have all changes. ``TWISTEDKV_SCALE`` multiplies the seeds.
@@ -23,9 +23,9 @@ from urllib.parse import quote, quote_plus
 from twisted.python.monkey import MonkeyPatcher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support import station
-from tests.support.kvmodel import KeyChange, Model
-from tests.support.rest import STREAM, STREAM_TYPE, Connection, Event, Response, RestMember
+from tests.support.members import station
+from tests.support.members.rest import STREAM, STREAM_TYPE, Connection, Event, Response, RestMember
+from tests.support.storage.kvmodel import KeyChange, Model
 from twistedkv.api.rest import directories
 from twistedkv.api.rest.watching import streams
 from twistedkv.pb import rpc_pb2 as pb

@@ -9,7 +9,7 @@ from importlib.resources import files
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from tests.support.rest import Response, RestCase
+from tests.support.members.rest import Response, RestCase
 from twistedkv import __version__
 from twistedkv.api.rest import site
 from twistedkv.api.rest.conditions import MAX_TAGS

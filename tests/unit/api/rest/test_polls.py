@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.support.membercase import started
-from tests.support.rest import Connection, RestCase
-from tests.support.services import ME
+from tests.support.members.membercase import started
+from tests.support.members.rest import Connection, RestCase
+from tests.support.members.services import ME
 from twistedkv.api.rest.watching import polls
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.core import readmemory

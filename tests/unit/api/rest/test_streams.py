@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.support.membercase import started
-from tests.support.rest import STREAM, STREAM_TYPE, Connection, Event, RestCase, parse_events
-from tests.support.services import ME
+from tests.support.members.membercase import started
+from tests.support.members.rest import STREAM, STREAM_TYPE, Connection, Event, RestCase, parse_events
+from tests.support.members.services import ME
 from twistedkv.api.rest.watching import events
 from twistedkv.api.rest.watching.streams import HEARTBEAT_S
 from twistedkv.pb import kv_pb2 as kv

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.support.rest import Response, RestCase
+from tests.support.members.rest import Response, RestCase
 from twistedkv.api.rest.transactions import parse_transaction
 from twistedkv.errors import TooManyOpsError
 

@@ -7,7 +7,7 @@ import base64
 from google.protobuf.message import Message
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import UserAddOptions
 

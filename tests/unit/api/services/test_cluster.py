@@ -6,9 +6,9 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.membercase import learner, started
-from tests.support.services import ServingMember
-from tests.support.station import CLUSTER
+from tests.support.members.membercase import learner, started
+from tests.support.members.services import ServingMember
+from tests.support.members.station import CLUSTER
 from twistedkv.errors import InvalidMemberURLsError, MemberNotFoundError, UnhealthyError
 from twistedkv.pb import rpc_pb2
 from twistedkv.pb.rpc_pb2 import (

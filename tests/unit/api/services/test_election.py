@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.errors import Code, KVError
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest
 from twistedkv.pb.v3election_pb2 import (

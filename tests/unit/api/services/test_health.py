@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.services.health import health_methods
 from twistedkv.errors import Code, KVError
 from twistedkv.pb.health_pb2 import HealthCheckRequest, HealthCheckResponse, HealthListResponse

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
+from tests.support.protocols.calls import RecordedCall
 from tests.unit.storage.soundbackends import UntimedBackend
 from twistedkv.api.services.history import MAX_NUMBERS, HistoryService
 from twistedkv.errors import Code, RPCError

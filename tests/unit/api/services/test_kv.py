@@ -5,10 +5,10 @@ from __future__ import annotations
 from google.protobuf.message import DecodeError
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
 from tests.support.compiled import needs_plain_build
-from tests.support.membercase import started
-from tests.support.services import ME, ServingMember
+from tests.support.members.membercase import started
+from tests.support.members.services import ME, ServingMember
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.errors import OldAuthRevisionError, PermissionDeniedError, RequestTimeoutError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.auth_pb2 import Permission

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
 from twistedkv.errors import StoppedError, TooManyOpsError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.scheduling.slices import SliceSize

@@ -5,9 +5,9 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.membercase import started
-from tests.support.services import ME, ServingMember
+from tests.support.members.membercase import started
+from tests.support.members.services import ME, ServingMember
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.errors import (
     LeaseExistsError,
     LeaseNotFoundError,

@@ -6,9 +6,9 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.membercase import learner, started, waiting
-from tests.support.services import ME, ServingMember
+from tests.support.members.membercase import learner, started, waiting
+from tests.support.members.services import ME, ServingMember
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.services import maintenance
 from twistedkv.api.services.maintenance import SIZE_TIMEOUT_S
 from twistedkv.errors import (

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import NarrowCall, RecordedCall
-from tests.support.membercase import started
-from tests.support.services import ME, ServingMember
+from tests.support.members.membercase import started
+from tests.support.members.services import ME, ServingMember
+from tests.support.protocols.calls import NarrowCall, RecordedCall
 from twistedkv.api.services import rangestream
 from twistedkv.api.services.rangestream import VIEW_S
 from twistedkv.errors import CompactedError, PermissionDeniedError, RequestTimeoutError

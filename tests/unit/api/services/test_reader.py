@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall, SlowCall
-from tests.support.grpcpeers import Counts, H2Client
-from tests.support.httpfakes import RecordingWriter
 from tests.support.logs import logged_warnings
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import RecordedCall, SlowCall
+from tests.support.protocols.grpcpeers import Counts, H2Client
+from tests.support.protocols.httpfakes import RecordingWriter
 from twistedkv.api.http.gateway import JSONGateway
 from twistedkv.errors import CompactedError, NoDatabaseError, PermissionDeniedError, UserEmptyError
 from twistedkv.pb import rpc_pb2 as pb

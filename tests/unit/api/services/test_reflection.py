@@ -8,7 +8,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.services.reflection import ReflectionService
 from twistedkv.errors import Code
 from twistedkv.pb import reflection_v1_pb2, reflection_v1alpha_pb2

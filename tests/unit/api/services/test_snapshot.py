@@ -8,8 +8,8 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import NarrowCall, RecordedCall
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.calls import NarrowCall, RecordedCall
 from twistedkv.api.services.snapshot import BLOB_BYTES, MAX_DOWNLOADS, READ_BYTES
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.membership_pb2 import ClusterVersionSetRequest

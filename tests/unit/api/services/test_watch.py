@@ -5,8 +5,8 @@ from __future__ import annotations
 from google.protobuf.message import DecodeError
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.watchworld import WatchWorld
+from tests.support.members.watchworld import WatchWorld
+from tests.support.protocols.calls import RecordedCall
 from twistedkv.api.services.watch import WatchService
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb.rpc_pb2 import (

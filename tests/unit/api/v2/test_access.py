@@ -10,7 +10,7 @@ import bcrypt
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.services import QUICK, Threads
+from tests.support.members.services import QUICK, Threads
 from twistedkv.api.v2.access import BasicCredentials, V2AccessControl, basic_credentials
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.protocols.rpc import CallPeer

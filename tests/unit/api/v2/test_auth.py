@@ -7,9 +7,9 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingWriter
-from tests.support.membercase import started
-from tests.support.services import ME, ServingMember
+from tests.support.members.membercase import started
+from tests.support.members.services import ME, ServingMember
+from tests.support.protocols.httpfakes import PEER, RecordingWriter
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.protocols.http import PAGE_NOT_FOUND, CompleteResponse
 

@@ -7,8 +7,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingWriter
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.protocols.httpfakes import PEER, RecordingWriter
 from twistedkv.api.v2.fastpath import _Reads, _Sets
 from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.protocols.http import RequestHandler

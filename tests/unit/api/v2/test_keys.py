@@ -7,10 +7,10 @@ import json
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, InstantLog, RecordingWriter
-from tests.support.membercase import started
-from tests.support.services import ME
-from tests.support.v2keyscase import KeysCase
+from tests.support.members.membercase import started
+from tests.support.members.services import ME
+from tests.support.protocols.httpfakes import PEER, InstantLog, RecordingWriter
+from tests.support.v2.keyscase import KeysCase
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.api.v2.parameters import expiration_ns
 from twistedkv.api.v2.site import V2Site

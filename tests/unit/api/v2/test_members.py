@@ -9,9 +9,9 @@ import bcrypt
 import orjson
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingWriter
-from tests.support.membercase import learner, started, waiting
-from tests.support.services import QUICK, ServingMember
+from tests.support.members.membercase import learner, started, waiting
+from tests.support.members.services import QUICK, ServingMember
+from tests.support.protocols.httpfakes import PEER, RecordingWriter
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.errors import MemberExistsError
 from twistedkv.protocols.http import CompleteResponse

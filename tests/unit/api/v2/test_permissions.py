@@ -7,10 +7,10 @@ from base64 import b64encode
 
 from twisted.internet.defer import Deferred
 
-from tests.support.httpfakes import PEER, RecordingWriter
-from tests.support.membercase import started
-from tests.support.services import ME
-from tests.support.v2keyscase import FORM, KeysCase
+from tests.support.members.membercase import started
+from tests.support.members.services import ME
+from tests.support.protocols.httpfakes import PEER, RecordingWriter
+from tests.support.v2.keyscase import FORM, KeysCase
 from twistedkv.api.v2.access import AccessGrant, V2AccessControl
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.state.v2.auth import V2Permissions, V2Role, V2User

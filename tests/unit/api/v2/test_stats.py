@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import PEER, RecordingWriter
-from tests.support.membercase import started
-from tests.support.services import ServingMember
+from tests.support.members.membercase import started
+from tests.support.members.services import ServingMember
+from tests.support.protocols.httpfakes import PEER, RecordingWriter
 from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.api.v2.site import v2_site
 from twistedkv.api.v2.stats import V2Stats, go_float, go_time

@@ -11,7 +11,7 @@ from pathlib import Path
 from twisted.logger import LogEvent, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
 from twistedkv.app.data.directory import DataDirectory, DataDirectoryError, warn_of_other_names
 from twistedkv.server.etcdfiles.bbolt import BoltWriter
 from twistedkv.storage.wal.files import WAL

@@ -8,7 +8,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.station import HeldWorker
+from tests.support.members.station import HeldWorker
 from twistedkv.app.data.lastindex import INTERVAL_S, STOP_S, LastIndex
 
 

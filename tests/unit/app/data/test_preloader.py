@@ -6,7 +6,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.workers import InlineWorker, SteppedWorker
+from tests.support.members.workers import InlineWorker, SteppedWorker
 from twistedkv.app.data.preloader import INTERVAL_S, KeyPreloader
 from twistedkv.storage.sql.log.keyreplica import ReplicaError
 

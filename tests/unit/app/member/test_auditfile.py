@@ -13,7 +13,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.workers import SteppedWorker
+from tests.support.members.workers import SteppedWorker
 from twistedkv.app.member import auditfile
 from twistedkv.app.member.auditfile import MAX_SEARCHES, STOP_TIMEOUT_S, AuditLogService
 from twistedkv.errors import TooManyRequestsError

@@ -7,8 +7,8 @@ from pathlib import Path
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import ensure_certificates, issue_user_certificate, with_own_certificates
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
+from tests.support.security.pki import ensure_certificates, issue_user_certificate, with_own_certificates
 from twistedkv.app.member.console import MemberLogin
 from twistedkv.app.pki.files.directory import KeyPairFiles
 from twistedkv.app.pki.files.options import tls_for_other_members

@@ -13,10 +13,10 @@ from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import Recorder, Wire, slicer_on
-from tests.support.grpcpeers import Counts, framed
-from tests.support.httpfakes import parse, request
-from tests.support.pki import issue_user_certificate, renew_certificates, with_own_certificates
+from tests.support.protocols.fakes import Recorder, Wire, slicer_on
+from tests.support.protocols.grpcpeers import Counts, framed
+from tests.support.protocols.httpfakes import parse, request
+from tests.support.security.pki import issue_user_certificate, renew_certificates, with_own_certificates
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles

@@ -6,7 +6,7 @@ from twisted.internet.error import CannotListenError
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import Counts
+from tests.support.protocols.grpcpeers import Counts
 from twistedkv.api.http.site import HTTPSite
 from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.member.probes import ProbesService

@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.workers import InlineWorker
+from tests.support.members.workers import InlineWorker
 from twistedkv.app.member.standby import CHECK_INTERVAL_S, RECONNECT_CHECKS, Standby
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql.log.dialect import MemberLock

@@ -13,7 +13,7 @@ from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.reconcilers import BEGIN, KeeperCase, SetPlatform, own_options
+from tests.support.members.reconcilers import BEGIN, KeeperCase, SetPlatform, own_options
 from twistedkv.app.pki.files.automatic import with_own_certificates
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.issuing import LOOPBACK, ensure_certificates

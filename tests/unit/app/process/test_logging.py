@@ -24,7 +24,7 @@ from twisted.python.filepath import FilePath
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import Interface, implementer
 
-from tests.support.workers import InlineWorker
+from tests.support.members.workers import InlineWorker
 from twistedkv.app.member.auditfile import AuditLogService
 from twistedkv.app.process.logging import ProcessLog, log_of_command, log_of_twistd
 from twistedkv.app.process.service import MemberProcess

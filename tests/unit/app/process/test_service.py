@@ -16,7 +16,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.logger import LogEvent, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import issue_certificates
+from tests.support.security.pki import issue_certificates
 from tests.unit.app.fakes import FakeAssembly, SlowService
 from twistedkv.app import service
 from twistedkv.app.data.directory import DataDirectory

@@ -9,11 +9,11 @@ from pathlib import Path
 
 from twisted.internet.defer import Deferred
 
-from tests.support.encryption import OLD, write_keys
-from tests.support.flips import flip_text
-from tests.support.healing import SHORT_LOG, HealingCase, Machine
-from tests.support.station import HeldWorker
-from tests.support.workers import InlineWorker
+from tests.support.members.healing import SHORT_LOG, HealingCase, Machine
+from tests.support.members.station import HeldWorker
+from tests.support.members.workers import InlineWorker
+from tests.support.security.encryption import OLD, write_keys
+from tests.support.storage.flips import flip_text
 from twistedkv.app.repair import repairer, state
 from twistedkv.app.repair.marker import MARKER_NAME
 from twistedkv.raft import learnersnapshot

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.encryption import OLD, keyring
-from tests.support.wires import WiredCase
+from tests.support.members.wires import WiredCase
+from tests.support.security.encryption import OLD, keyring
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.server.backup.names import Backup
 from twistedkv.state.cluster.levels import level_entry

@@ -8,7 +8,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from tests.support.encryption import OLD, keyring
+from tests.support.security.encryption import OLD, keyring
 from tests.unit.app.restore.support import SERIES, BackedUpCase
 from twistedkv.app.data.directory import DataDirectoryError
 from twistedkv.app.data.offline import locked_database

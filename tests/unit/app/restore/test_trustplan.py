@@ -13,11 +13,11 @@ from pathlib import Path
 from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.clirunner import CliRunner, Result
-from tests.support.encryption import NEW, OLD, files_with, keyring, write_keys
-from tests.support.etcdfiles import buckets, saved
-from tests.support.pki import ensure_certificates, issue_certificates, real_now
+from tests.support.clientside.clirunner import CliRunner, Result
+from tests.support.security.encryption import NEW, OLD, files_with, keyring, write_keys
+from tests.support.security.pki import ensure_certificates, issue_certificates, real_now
 from tests.support.storage.databases import sqlite_at
+from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.app.pki.cluster.records import authorities_of, described, id_of
 from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from tests.support.encryption import NEW, OLD, keyring
-from tests.support.pki import real_now
+from tests.support.security.encryption import NEW, OLD, keyring
+from tests.support.security.pki import real_now
 from tests.unit.app.restore.support import SERIES, BackedUpCase
 from twistedkv.app.pki.files.signing import Issuer
 from twistedkv.app.restore.verifyworker import verify_newest

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.reconcilers import KeeperCase, peer_with
+from tests.support.members.reconcilers import KeeperCase, peer_with
 from twistedkv.admin.users.invitations import proxies_among
 from twistedkv.app.member.client import own_endpoint
 from twistedkv.app.member.ports import log_failure

@@ -18,9 +18,9 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.clirunner import CliRunner, Result
-from tests.support.etcdfiles import buckets, saved
+from tests.support.clientside.clirunner import CliRunner, Result
 from tests.support.storage.databases import sqlite_at
+from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.app.data.urls import recorded_storage
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.main import main

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.clirunner import CliRunner
-from tests.support.encryption import OLD, write_keys
-from tests.support.etcdfiles import buckets, saved
+from tests.support.clientside.clirunner import CliRunner
+from tests.support.clientside.storagecommands import StorageCase
+from tests.support.security.encryption import OLD, write_keys
 from tests.support.storage.databases import sqlite_at
-from tests.support.storagecommands import StorageCase
+from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.app.data import offline, storagecopy
 from twistedkv.cli.main import main
 from twistedkv.storage.backend import Backend, Batch, Bucket

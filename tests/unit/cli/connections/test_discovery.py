@@ -10,7 +10,7 @@ from twisted.names.client import Resolver
 from twisted.names.server import DNSServerFactory
 from twisted.trial.unittest import TestCase
 
-from tests.support.zones import Zone, srv
+from tests.support.discovery.zones import Zone, srv
 from twistedkv.cli.connections.discovery import discover
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import GlobalSettings

@@ -11,8 +11,8 @@ from twisted.internet import reactor as trial_reactor  # noqa: TID251  the one t
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
-from tests.support.fakes import record_http1
-from tests.support.pki import ensure_certificates
+from tests.support.protocols.fakes import record_http1
+from tests.support.security.pki import ensure_certificates
 from twistedkv.cli.connections.oneshot import BlockingConnection
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, EmptyKeyError, RPCError

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.facts import member
+from tests.support.clientside.facts import member
 from twistedkv.admin.facts import ClusterFacts, MemberFacts, Severity
 from twistedkv.cli.diagnosis import health
 from twistedkv.cli.diagnosis.doctor import diagnose

@@ -6,7 +6,7 @@ import os
 import time
 from datetime import UTC, datetime
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.keyspace import history
 from twistedkv.pb.rpc_pb2 import PutRequest
 

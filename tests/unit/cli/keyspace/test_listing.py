@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.keyspace import listing
 from twistedkv.client.kv import rangereader
 from twistedkv.errors import PermissionDeniedError

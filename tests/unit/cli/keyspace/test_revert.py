@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.support.commands.changes import ChangeCase, Terminal
-from tests.support.etcdfiles import buckets, saved
+from tests.support.storage.etcdfiles import buckets, saved
 from twistedkv.errors import KVError
 from twistedkv.keyspace.plans import units
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest

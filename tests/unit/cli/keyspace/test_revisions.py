@@ -6,7 +6,7 @@ import os
 import time
 from datetime import UTC, datetime
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.keyspace import diff, transfer
 from twistedkv.cli.kv import keys

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest

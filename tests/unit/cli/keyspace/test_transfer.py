@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.keyspace import transfer
 

@@ -1,6 +1,6 @@
 """``quota``, against a member in memory."""
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError, ExitStatus, hint
 from twistedkv.cli.options import GlobalSettings
 from twistedkv.cli.quotas import commands

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services import listing
 from twistedkv.client import Client, Instance

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from tests.support.memorycommands import MemoryCommandCase
+from tests.support.clientside.memorycommands import MemoryCommandCase
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.services import serve
 

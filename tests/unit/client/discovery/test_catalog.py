@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from tests.support.discovery.readers import ReaderCase, ports, web
 from tests.support.logs import logged_warnings
-from tests.support.readers import ReaderCase, ports, web
-from tests.support.services import ServingMember, methods_for_keys
+from tests.support.members.services import ServingMember, methods_for_keys
 from twistedkv.client.discovery import catalog, entries
 from twistedkv.client.discovery.catalog import PERMISSION_CHECK_S, Catalog
 from twistedkv.client.discovery.instances import SERVICES

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from tests.support.logs import logged_warnings
-from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, Instance
 
 

@@ -6,8 +6,8 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from tests.support.logs import logged_warnings
-from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import Check, Client
 from twistedkv.errors import PermissionDeniedError
 from twistedkv.pb.methods import LEASE_KEEP_ALIVE, TXN

@@ -7,8 +7,8 @@ from functools import partial
 from itertools import count
 from typing import Any
 
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from tests.support.logs import logged_warnings
-from tests.support.memorycluster import MemoryClusterCase
 from twistedkv.client import Check, Client, Instance
 from twistedkv.client.discovery.registration import RegistrationSet, RegistrationSpec
 from twistedkv.client.discovery.statuses import HealthReport, maintenance_key, parse_entry, report_key

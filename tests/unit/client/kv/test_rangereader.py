@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.client import Client
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.errors import CompactedError, KVError, OldAuthRevisionError, PermissionDeniedError, StoppedError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.api.services.history import find_times
 from twistedkv.client import Client
 from twistedkv.client.kv.times import NoTimesError, TooEarlyError

@@ -7,7 +7,7 @@ from typing import assert_type
 
 from twisted.logger import LogLevel, capturedLogs, formatEvent
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, InvalidSettingsError, Key
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.transport.autosync import INTERVAL_S, KnownMembers
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.pb.methods import MEMBER_LIST, PUT

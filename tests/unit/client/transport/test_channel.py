@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred, gatherResults
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.transport.channel import TIMEOUT_S, Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint
 from twistedkv.client.transport.stream import StreamingCall

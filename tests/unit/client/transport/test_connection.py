@@ -10,8 +10,8 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import FakeSocket, Wire, record_http1
-from tests.support.pki import ensure_certificates
+from tests.support.protocols.fakes import FakeSocket, Wire, record_http1
+from tests.support.security.pki import ensure_certificates
 from twistedkv.client.transport.connection import CALL_TIMEOUT_S, GrpcClient, connect
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, EmptyKeyError, RPCError

@@ -10,8 +10,8 @@ from twisted.internet.endpoints import HostnameEndpoint, TCP4ClientEndpoint, TCP
 from twisted.internet.error import ConnectionAborted, ConnectionRefusedError, DNSLookupError, NoRouteError, TimeoutError
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.memorycluster import MemoryClusterCase
-from tests.support.pki import ensure_certificates
+from tests.support.clientside.memorycluster import MemoryClusterCase
+from tests.support.security.pki import ensure_certificates
 from twistedkv.app.pki.files.directory import CertificateFiles
 from twistedkv.client.transport.channel import Channel
 from twistedkv.client.transport.endpoints import ConnectError, Endpoint, SettingNames

@@ -18,8 +18,8 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.certificates import authority, signed_pair
-from tests.support.fakes import Recorder, Wire
+from tests.support.protocols.fakes import Recorder, Wire
+from tests.support.security.certificates import authority, signed_pair
 from twistedkv.app.pki.files.directory import KeyPairFiles
 from twistedkv.client.transport.channel import CONNECT_TIMEOUT_S, TIMEOUT_S, Channel
 from twistedkv.client.transport.endpoints import Endpoint

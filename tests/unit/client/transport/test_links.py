@@ -6,7 +6,7 @@ from itertools import product
 
 from twisted.internet.defer import Deferred
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.client import Client
 from twistedkv.client.kv.watcher import Watcher
 from twistedkv.client.transport.endpoints import ConnectError

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client import Client, Instance
 from twistedkv.client.discovery.statuses import STATUSES, maintenance_key
 from twistedkv.client.transport import refusals

@@ -13,10 +13,10 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.certificates import authority
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from tests.support.logs import logged_warnings
-from tests.support.memorycluster import MemoryClusterCase
-from tests.support.pki import ensure_certificates
+from tests.support.security.certificates import authority
+from tests.support.security.pki import ensure_certificates
 from twistedkv.app.pki.files.clockrange import ClockRange
 from twistedkv.app.pki.files.directory import CertificateFiles, own_key, read_certificate
 from twistedkv.app.pki.files.signing import Issuer, subject_of

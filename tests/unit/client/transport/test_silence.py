@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.memorycluster import MemoryClusterCase
+from tests.support.clientside.memorycluster import MemoryClusterCase
 from twistedkv.client.client import Client
 from twistedkv.errors import KVError
 from twistedkv.pb.methods import RANGE

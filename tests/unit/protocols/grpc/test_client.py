@@ -13,7 +13,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import BROKEN, COLLECT, LATER, PEER, PUT, SNAPSHOT, WATCH, ToyService, framed, put_bytes
+from tests.support.protocols.grpcpeers import (
+    BROKEN,
+    COLLECT,
+    LATER,
+    PEER,
+    PUT,
+    SNAPSHOT,
+    WATCH,
+    ToyService,
+    framed,
+    put_bytes,
+)
 from twistedkv.errors import UnexpectedError
 from twistedkv.protocols.grpc.client import GrpcClientConnection
 from twistedkv.protocols.grpc.server import GrpcServerConnection

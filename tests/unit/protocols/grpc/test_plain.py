@@ -10,7 +10,7 @@ import h2.events
 import h2.settings
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import MAX_MESSAGE_BYTES, PEER, Wire, parse, request
+from tests.support.protocols.httpfakes import MAX_MESSAGE_BYTES, PEER, Wire, parse, request
 from twistedkv.api.http.site import AccessRules
 from twistedkv.api.v2.site import V2Site
 from twistedkv.gocompat.forms import FORM_TYPE
@@ -25,7 +25,7 @@ PUT = b'{"key":"Zm9v","value":"YmFy"}'
 
 
 class Client:
-    """One HTTP/2 connection to the site of a :class:`~tests.support.httpfakes.Wire`."""
+    """One HTTP/2 connection to the site of a :class:`~tests.support.protocols.httpfakes.Wire`."""
 
     def __init__(self, wire: Wire | None = None) -> None:
         self.wire = wire or Wire()

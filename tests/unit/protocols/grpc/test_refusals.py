@@ -6,7 +6,7 @@ import gzip
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import (
+from tests.support.protocols.grpcpeers import (
     BROKEN,
     PUT,
     WATCH,

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import (
+from tests.support.protocols.grpcpeers import (
     COLLECT,
     LATER,
     PUT,

@@ -6,7 +6,7 @@ from math import inf
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import (
+from tests.support.protocols.grpcpeers import (
     LATER,
     PUT,
     WATCH,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import (
+from tests.support.protocols.grpcpeers import (
     LATER,
     PUT,
     WATCH,

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import LATER, PUT, WATCH, H2Client, framed, put_bytes
+from tests.support.protocols.grpcpeers import LATER, PUT, WATCH, H2Client, framed, put_bytes
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode, ProtocolError
 from twistedkv.protocols.http2.keepalive import (

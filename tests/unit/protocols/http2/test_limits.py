@@ -7,7 +7,7 @@ from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import (
+from tests.support.protocols.grpcpeers import (
     LATER,
     PUT,
     WATCH,

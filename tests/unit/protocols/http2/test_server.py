@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.grpcpeers import LATER, PEER, PUT, WATCH, H2Client, framed, put_bytes
+from tests.support.protocols.grpcpeers import LATER, PEER, PUT, WATCH, H2Client, framed, put_bytes
 from twistedkv.protocols.grpc.server import GrpcServerConnection
 from twistedkv.protocols.http2 import frames
 from twistedkv.protocols.http2.frames import ErrorCode

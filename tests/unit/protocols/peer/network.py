@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.peernet import Network
+from tests.support.members.peernet import Network
 from twistedkv.raft.messages import ConfState, Entry, Message, MessageType, Snapshot, SnapshotMeta
 
 APPEND, VOTE, HEARTBEAT = MessageType.APPEND, MessageType.VOTE, MessageType.HEARTBEAT

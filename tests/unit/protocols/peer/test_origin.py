@@ -10,7 +10,7 @@ from twisted.internet.defer import inlineCallbacks
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from tests.support.certificates import certificate
+from tests.support.security.certificates import certificate
 from twistedkv.protocols.peer.origin import belongs_to_name, check_origin
 
 

@@ -9,8 +9,8 @@ from twisted.internet.protocol import ClientFactory
 from twisted.logger import ILogObserver, formatEvent, globalLogPublisher
 from zope.interface import provider
 
-from tests.support.fakes import Recorder
-from tests.support.peernet import CLUSTER, Network, answer_later
+from tests.support.members.peernet import CLUSTER, Network, answer_later
+from tests.support.protocols.fakes import Recorder
 from tests.unit.protocols.peer.network import NetworkCase, snapshot
 from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.http import JSON, CompleteResponse, HeaderFields

@@ -10,10 +10,10 @@ from twisted.internet.protocol import ServerFactory
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import FakeSocket, Recorder
-from tests.support.peernet import CLUSTER, Network, pieces
-from tests.support.pki import ensure_certificates
-from tests.support.revocation import revocation_list
+from tests.support.members.peernet import CLUSTER, Network, pieces
+from tests.support.protocols.fakes import FakeSocket, Recorder
+from tests.support.security.pki import ensure_certificates
+from tests.support.security.revocation import revocation_list
 from tests.unit.protocols.peer.network import APPEND, HEARTBEAT, VOTE, NetworkCase, append, snapshot
 from twistedkv.protocols.http1.bodies import chunk
 from twistedkv.protocols.peer import context, pipeline, streams

@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.peernet import CLUSTER, Network
-from tests.support.pki import ensure_certificates
+from tests.support.members.peernet import CLUSTER, Network
+from tests.support.security.pki import ensure_certificates
 from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.contexts import TLSConfig

@@ -9,7 +9,7 @@ from twisted.internet import reactor as trial_reactor  # noqa: TID251  the one t
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
-from tests.support.peernet import CLUSTER, FakeReceiver
+from tests.support.members.peernet import CLUSTER, FakeReceiver
 from tests.unit.protocols.peer.network import snapshot
 from twistedkv.config.urls import MemberURL
 from twistedkv.protocols.http1.bodies import chunk

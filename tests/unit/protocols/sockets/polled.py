@@ -16,7 +16,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 from twisted.trial.unittest import TestCase
 
-from tests.support.fakes import Recorder
+from tests.support.protocols.fakes import Recorder
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import DirectTransport
 from twistedkv.protocols.sockets.writebatch import WriteBatch

@@ -7,7 +7,7 @@ from twisted.internet.interfaces import IProtocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import Recorder
+from tests.support.protocols.fakes import Recorder
 from twistedkv.protocols.sockets.loopback import MAX_UNREAD_BYTES, LoopbackEndpoint
 from twistedkv.protocols.sockets.transport import ProtocolFactory
 

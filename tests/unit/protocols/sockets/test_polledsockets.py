@@ -8,8 +8,8 @@ from twisted.internet.protocol import ClientFactory
 from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
 
-from tests.support.fakes import FakeGrpc, Recorder, record_http1
-from tests.support.pki import ensure_certificates
+from tests.support.protocols.fakes import FakeGrpc, Recorder, record_http1
+from tests.support.security.pki import ensure_certificates
 from tests.unit.protocols.sockets.polled import BIG, MAX_TURNS, Client, Link, PlainCase, RealCase, Scripted, reactor
 from tests.unit.protocols.tls.configs import client_config, server_config
 from twistedkv.app.pki.files.directory import CertificateFiles

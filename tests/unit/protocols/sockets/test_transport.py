@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import FakeSocket, Recorder, Wire
+from tests.support.protocols.fakes import FakeSocket, Recorder, Wire
 from twistedkv.protocols.sockets.transport import CLOSE_TIMEOUT_S, DirectTransport
 
 

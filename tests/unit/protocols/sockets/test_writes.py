@@ -11,7 +11,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.httpfakes import FORM, GET, Wire, parse, put
+from tests.support.protocols.httpfakes import FORM, GET, Wire, parse, put
 from tests.unit.protocols.requests import chunked
 from twistedkv.gocompat.forms import FORM_TYPE
 from twistedkv.protocols.http import CORS, JSON, MEASURED_BYTES, STATUS_LINES, CompleteResponse

@@ -14,11 +14,11 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.certificates import authority, certificate, signed_pair
 from tests.support.logs import logged_warnings
-from tests.support.peernet import Network
-from tests.support.pki import ensure_certificates, with_own_certificates
-from tests.support.revocation import revocation_list
+from tests.support.members.peernet import Network
+from tests.support.security.certificates import authority, certificate, signed_pair
+from tests.support.security.pki import ensure_certificates, with_own_certificates
+from tests.support.security.revocation import revocation_list
 from twistedkv.app.pki.files.directory import CertificateFiles, KeyPairFiles
 from twistedkv.config.load import load_config
 from twistedkv.protocols.peer import origin

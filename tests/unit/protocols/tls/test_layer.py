@@ -16,11 +16,11 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.certificates import authority, signed_pair
-from tests.support.fakes import FakeSocket, Recorder, Wire
 from tests.support.logs import logged_warnings
-from tests.support.pki import ensure_certificates
-from tests.support.revocation import revocation_list
+from tests.support.protocols.fakes import FakeSocket, Recorder, Wire
+from tests.support.security.certificates import authority, signed_pair
+from tests.support.security.pki import ensure_certificates
+from tests.support.security.revocation import revocation_list
 from tests.unit.protocols.tls.configs import client_config, server_config
 from twistedkv.protocols.tls.contexts import CertificateError, TLSConfig, client_context, server_context
 from twistedkv.protocols.tls.layer import ClientContext, HandshakeLimiter, ServerContext, TLSTransport, Wrap

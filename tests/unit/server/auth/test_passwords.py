@@ -11,7 +11,7 @@ import bcrypt
 from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.services import QUICK, Threads
+from tests.support.members.services import QUICK, Threads
 from twistedkv.errors import RPCError, TooManyRequestsError
 from twistedkv.server.auth.passwords import (
     MAX_AT_ONCE,

@@ -9,10 +9,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 
-from tests.support.clirunner import CliRunner, Result
-from tests.support.station import HeldWorker, Station
+from tests.support.clientside.clirunner import CliRunner, Result
+from tests.support.members.station import HeldWorker, Station
+from tests.support.members.wires import WiredCase
 from tests.support.storage.databases import sqlite_at
-from tests.support.wires import WiredCase
 from tests.unit.server.backup.support import tasks_of
 from twistedkv.cli.main import main
 from twistedkv.config.load import load_config

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from tests.support.station import HeldWorker, Station
+from tests.support.members.station import HeldWorker, Station
 from twistedkv.server.backup.archive import open_store
 from twistedkv.server.backup.store import BackupError, BackupStore
 from twistedkv.server.tasks.background import DataTasks, data_tasks

@@ -9,8 +9,8 @@ from pathlib import Path
 from twisted.internet.defer import Deferred
 from twisted.logger import globalLogPublisher
 
-from tests.support.station import HeldWorker, Station
-from tests.support.wires import WiredCase, founder
+from tests.support.members.station import HeldWorker, Station
+from tests.support.members.wires import WiredCase, founder
 from tests.unit.server.backup.support import tasks_of
 from twistedkv.server.backup import automatic
 from twistedkv.server.backup.automatic import AutoBackup

@@ -10,7 +10,7 @@ from threading import Thread
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.pki import ensure_certificates
+from tests.support.security.pki import ensure_certificates
 from twistedkv.server.backup import s3
 from twistedkv.server.backup.s3 import S3Store
 from twistedkv.server.backup.store import BackupError

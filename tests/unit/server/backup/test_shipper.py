@@ -11,9 +11,9 @@ from pathlib import Path
 
 from twisted.logger import LogLevel, capturedLogs
 
-from tests.support.replay import restore_moment
+from tests.support.members.wires import WiredCase, founder
 from tests.support.storage.databases import sqlite_at
-from tests.support.wires import WiredCase, founder
+from tests.support.storage.replay import restore_moment
 from tests.unit.server.backup.shippingcase import OPTIONS, ShippingCase, state_in
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.cli.admin import restorepoints

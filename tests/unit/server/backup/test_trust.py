@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.encryption import NEW, OLD, keyring
-from tests.support.wires import WiredCase
+from tests.support.members.wires import WiredCase
+from tests.support.security.encryption import NEW, OLD, keyring
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.server.backup import trust

@@ -13,7 +13,7 @@ from twisted.names.client import Resolver
 from twisted.names.server import DNSServerFactory
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from tests.support.zones import Zone, srv
+from tests.support.discovery.zones import Zone, srv
 from twistedkv.config.load import load_config
 from twistedkv.config.urls import InitialCluster
 from twistedkv.server.bootstrap import dns as discovery

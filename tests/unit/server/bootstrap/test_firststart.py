@@ -15,10 +15,10 @@ from twisted.names.error import DomainError
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.peernet import Network
-from tests.support.pki import ensure_certificates
-from tests.support.station import SEGMENT_BYTES
-from tests.support.walcase import FaultyDisk
+from tests.support.members.peernet import Network
+from tests.support.members.station import SEGMENT_BYTES
+from tests.support.security.pki import ensure_certificates
+from tests.support.storage.walcase import FaultyDisk
 from tests.unit.server.bootstrap.changes import THREE, Replay, log, remove, urls
 from twistedkv.config.load import load_config
 from twistedkv.config.options import Config

@@ -8,9 +8,9 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.nopeers import NoPeers
-from tests.support.station import Station
-from tests.support.wires import founder
+from tests.support.members.nopeers import NoPeers
+from tests.support.members.station import Station
+from tests.support.members.wires import founder
 from twistedkv.raft.messages import Entry, Message, MessageType
 from twistedkv.storage.wal.files import WAL
 

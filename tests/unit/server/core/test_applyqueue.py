@@ -9,8 +9,8 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import slicer_on
-from tests.support.station import HeldWorker, RecordedResult
+from tests.support.members.station import HeldWorker, RecordedResult
+from tests.support.protocols.fakes import slicer_on
 from twistedkv.errors import InvariantError, LeaseNotFoundError, MemberNotFoundError, NoSpaceError, RequestTimeoutError
 from twistedkv.pb.encode import HeaderEncoder
 from twistedkv.pb.etcdserver_pb2 import Request

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.support.wires import learner
+from tests.support.members.wires import learner
 from tests.unit.server.core.drivingcase import LEADER, ME, DrivingCase
 from twistedkv.raft import confchange
 from twistedkv.raft.messages import Entry, Message, MessageType

@@ -9,9 +9,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.nopeers import NoPeers
-from tests.support.station import SEGMENT_BYTES, FaultyDisk, RecordedResult, RefusingMemory, Station
-from tests.support.wires import founder
+from tests.support.members.nopeers import NoPeers
+from tests.support.members.station import SEGMENT_BYTES, FaultyDisk, RecordedResult, RefusingMemory, Station
+from tests.support.members.wires import founder
 from twistedkv.errors import InvariantError, StoppedError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import CompactionRequest, Compare, PutRequest, RequestOp, TxnRequest

@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import slicer_on
+from tests.support.protocols.fakes import slicer_on
 from twistedkv.errors import LeaseNotFoundError, TooManyRequestsError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.scheduling.slices import SliceSize, at_once

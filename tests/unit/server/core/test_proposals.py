@@ -7,8 +7,8 @@ from random import Random
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.nopeers import NoPeers
-from tests.support.station import RecordedResult
+from tests.support.members.nopeers import NoPeers
+from tests.support.members.station import RecordedResult
 from twistedkv.errors import (
     ConnectionLostTimeoutError,
     KVError,

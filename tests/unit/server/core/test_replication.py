@@ -9,9 +9,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.nopeers import NoPeers
-from tests.support.station import Station
-from tests.support.wires import founder
+from tests.support.members.nopeers import NoPeers
+from tests.support.members.station import Station
+from tests.support.members.wires import founder
 from twistedkv.errors import RemovedError
 from twistedkv.pb.raft_pb2 import (
     ConfChange,

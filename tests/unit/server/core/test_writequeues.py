@@ -1,7 +1,7 @@
 """Clients take turns with their writes, on a real member whose disk or database the test holds up."""
 
-from tests.support.membercase import MemberCase
-from tests.support.station import RecordedResult
+from tests.support.members.membercase import MemberCase
+from tests.support.members.station import RecordedResult
 from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest

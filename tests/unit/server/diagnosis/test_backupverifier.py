@@ -6,8 +6,8 @@ from pathlib import Path
 
 from twisted.internet.defer import CancelledError, Deferred
 
-from tests.support.station import HeldWorker
-from tests.support.wires import WiredCase
+from tests.support.members.station import HeldWorker
+from tests.support.members.wires import WiredCase
 from twistedkv.errors import StoppedError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal
 from twistedkv.server.diagnosis.backupverifier import DIRECTORY_NAME, HANGS_S, RECENT_S, BackupVerifier

@@ -7,7 +7,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.error import ConnectionDone
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.wires import founder
+from tests.support.members.wires import founder
 from twistedkv.protocols.peer.interfaces import PeerReply
 from twistedkv.server.diagnosis.links import LinkTester
 

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.etcdfiles import written
 from tests.support.examples import examples
+from tests.support.storage.etcdfiles import written
 from twistedkv.server.etcdfiles.bbolt import HEAD_BYTES, LEAF_BYTES, PAGE_BYTES, BoltError, BoltReader, BoltWriter
 
 Buckets = Mapping[bytes, Mapping[bytes, bytes]]

@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.etcdfiles import (
+from tests.support.examples import examples
+from tests.support.storage.etcdfiles import (
     MEMBERSHIP,
     META,
     NEW,
@@ -23,8 +24,7 @@ from tests.support.etcdfiles import (
     revision,
     written,
 )
-from tests.support.examples import examples
-from tests.support.v2trees import START_NS, change_tree, content, text_of, told
+from tests.support.v2.trees import START_NS, change_tree, content, text_of, told
 from twistedkv.config.load import load_config
 from twistedkv.pb.auth_pb2 import Role, User
 from twistedkv.pb.kv_pb2 import KeyValue

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.etcdfiles import ROWS, buckets, encode_row, revision, saved, written
-from tests.support.hashes import hash_kv
+from tests.support.storage.etcdfiles import ROWS, buckets, encode_row, revision, saved, written
+from tests.support.storage.hashes import hash_kv
 from twistedkv.errors import CompactedError, FutureRevisionError
 from twistedkv.server.etcdfiles.database import EtcdFile, SnapshotDamagedError
 from twistedkv.server.etcdfiles.saved import hash_kv_of, snapshot_status, verify_checksum

@@ -14,9 +14,9 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.etcdfiles import encode_row
 from tests.support.examples import examples
-from tests.support.workers import SteppedWorker
+from tests.support.members.workers import SteppedWorker
+from tests.support.storage.etcdfiles import encode_row
 from twistedkv.raft.messages import ConfState, SnapshotMeta
 from twistedkv.scheduling.slices import at_once
 from twistedkv.server.etcdfiles import writer as snapshot

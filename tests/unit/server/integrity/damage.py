@@ -5,7 +5,7 @@ from __future__ import annotations
 from sqlalchemy import create_engine
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.replayed import fill
+from tests.support.members.replayed import fill
 from twistedkv.server.integrity.check import DatabaseSummary, check_database
 from twistedkv.server.integrity.faults import FaultCollector, RepairAction
 from twistedkv.state.cluster.levels import OWN_LEVEL

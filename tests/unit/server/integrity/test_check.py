@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from sqlalchemy import make_url
 
 from tests.support.examples import examples
-from tests.support.replayed import founded, random_log
+from tests.support.members.replayed import founded, random_log
 from tests.unit.server.integrity.damage import FaultCase, SQLDamage
 from twistedkv.server.integrity.faults import RepairAction
 from twistedkv.storage.backend import BackendError

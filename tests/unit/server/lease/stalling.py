@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.membercase import PlayedCase
-from tests.support.station import HeldWorker
+from tests.support.members.membercase import PlayedCase
+from tests.support.members.station import HeldWorker
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.server.persistence import database
 

@@ -6,8 +6,8 @@ from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.askedpeers import Asked
-from tests.support.membercase import PlayedCase, started
+from tests.support.members.askedpeers import Asked
+from tests.support.members.membercase import PlayedCase, started
 from twistedkv.errors import LeaseNotFoundError, NoLeaderError, RequestTimeoutError, StoppedError
 from twistedkv.pb.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from twistedkv.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from tests.support.membercase import PlayedCase, started
+from tests.support.members.membercase import PlayedCase, started
 from tests.unit.server.lease.stalling import stall_applying
 from twistedkv.errors import NoLeaderError
 from twistedkv.pb.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse

@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.support.membercase import PlayedCase, started
+from tests.support.members.membercase import PlayedCase, started
 from tests.unit.server.lease.stalling import stall_applying
 from twistedkv.errors import LeaderChangedError, LeaseNotFoundError, RequestTimeoutError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest

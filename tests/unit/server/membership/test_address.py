@@ -6,8 +6,8 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.support.pki import ensure_certificates
-from tests.support.wires import WiredCase
+from tests.support.members.wires import WiredCase
+from tests.support.security.pki import ensure_certificates
 from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.membership.address import DIAL_WAIT_S, PeerAddress
 from twistedkv.server.membership.reconfiguration import Reconfiguration

@@ -6,7 +6,7 @@ from functools import partial
 
 from twisted.internet.defer import Deferred, succeed
 
-from tests.support.membercase import PlayedCase, learner, started, waiting
+from tests.support.members.membercase import PlayedCase, learner, started, waiting
 from twistedkv.protocols.http import ERROR_TEXT, PAGE_NOT_FOUND, CompleteResponse
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.server.peersite import MAX_BODY_BYTES, PeerRequest

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 
-from tests.support.membercase import START_S, PlayedCase, learner, started, waiting
+from tests.support.members.membercase import START_S, PlayedCase, learner, started, waiting
 from twistedkv.errors import (
     InvalidMemberURLsError,
     KVError,

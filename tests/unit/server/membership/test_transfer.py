@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import CancelledError, Deferred
 
-from tests.support.membercase import PlayedCase, learner, started
+from tests.support.members.membercase import PlayedCase, learner, started
 from twistedkv.errors import LeaderTransferTimeoutError, NotLeaderError
 from twistedkv.raft.messages import MessageType
 from twistedkv.server.membership.transfer import hand_over, transfer

@@ -5,8 +5,8 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry, Counter
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.calls import RecordedCall
-from tests.support.httpfakes import ToyMember
+from tests.support.protocols.calls import RecordedCall
+from tests.support.protocols.httpfakes import ToyMember
 from tests.unit.server.metrics.samples import samples
 from twistedkv.errors import Code
 from twistedkv.pb.methods import DEFRAGMENT

@@ -8,7 +8,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.workers import InlineWorker, SteppedWorker
+from tests.support.members.workers import InlineWorker, SteppedWorker
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.database import MAX_CALLS, STOP_FLUSH_S, MemberDatabase
 from twistedkv.server.persistence.timerecorder import TimeRecorder

@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.station import RecordedResult
+from tests.support.members.station import RecordedResult
 from twistedkv.errors import NoSpaceError, RequestTimeoutError
 from twistedkv.server.persistence.quota import MAX_REFUSED_BYTES, DatabaseQuota
 from twistedkv.storage.backend import BackendError, Size

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.services import ServingMember
+from tests.support.members.services import ServingMember
 from twistedkv.errors import RequestTooLargeError
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.storage.memory import MemoryBackend

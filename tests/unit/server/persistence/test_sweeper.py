@@ -11,7 +11,7 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.hashes import hash_kv
+from tests.support.storage.hashes import hash_kv
 from twistedkv.errors import RequestTimeoutError
 from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence import sweeper

@@ -8,8 +8,8 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.fakes import slicer_on
-from tests.support.station import FaultyDisk, HeldWorker
+from tests.support.members.station import FaultyDisk, HeldWorker
+from tests.support.protocols.fakes import slicer_on
 from twistedkv.raft.log import RaftLog
 from twistedkv.raft.messages import ConfState, Entry, HardState, Ready, Snapshot, SnapshotMeta
 from twistedkv.scheduling.slices import SliceSize

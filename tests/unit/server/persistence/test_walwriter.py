@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tests.support.membercase import MemberCase
-from tests.support.station import HeldWorker
+from tests.support.members.membercase import MemberCase
+from tests.support.members.station import HeldWorker
 from tests.unit.server.core.drivingcase import DrivingCase
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.errors import MustStopError, RPCError, StoppedError

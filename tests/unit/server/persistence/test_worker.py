@@ -9,7 +9,7 @@ from weakref import ref
 from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.workers import WAIT_S, SteppedReactor
+from tests.support.members.workers import WAIT_S, SteppedReactor
 from twistedkv.server.persistence.worker import StorageWorker, WorkerStoppedError
 
 

@@ -10,7 +10,7 @@ from twisted.logger import globalLogPublisher
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.workers import InlineWorker, SteppedReactor
+from tests.support.members.workers import InlineWorker, SteppedReactor
 from twistedkv.errors import InvariantError
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.server.persistence.writebehind import DELAY_S, FIRST_RETRY_S, FULL_ROWS, MAX_RETRY_S, WriteBehind

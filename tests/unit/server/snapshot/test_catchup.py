@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.station import HeldWorker
-from tests.support.wires import WiredCase
+from tests.support.members.station import HeldWorker
+from tests.support.members.wires import WiredCase
 from twistedkv.server.persistence import walcompaction
 from twistedkv.server.snapshot.catchup import CHECK_S, SETTLED_S, STALLED_S
 

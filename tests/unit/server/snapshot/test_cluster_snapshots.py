@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.station import HeldWorker, RefusingMemory, Station
-from tests.support.wires import WiredCase, added
+from tests.support.members.station import HeldWorker, RefusingMemory, Station
+from tests.support.members.wires import WiredCase, added
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import (
     ConfChange,

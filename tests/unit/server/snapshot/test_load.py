@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.replayed import CONFIG, FIRST, SECOND, Member, random_log
-from tests.support.v2trees import content, told
+from tests.support.members.replayed import CONFIG, FIRST, SECOND, Member, random_log
+from tests.support.v2.trees import content, told
 from tests.unit.storage.soundbackends import UntimedBackend
 from twistedkv.errors import InvariantError
 from twistedkv.pb.etcdserver_pb2 import Request

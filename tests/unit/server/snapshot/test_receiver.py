@@ -7,8 +7,8 @@ from pathlib import Path
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.privacy import open_to_others, umask
-from tests.support.station import HeldWorker
+from tests.support.members.station import HeldWorker
+from tests.support.security.privacy import open_to_others, umask
 from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError

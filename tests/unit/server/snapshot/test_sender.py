@@ -11,9 +11,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.nopeers import NoPeers
-from tests.support.station import HeldWorker, Station, UnreadableMemory
-from tests.support.wires import founder
+from tests.support.members.nopeers import NoPeers
+from tests.support.members.station import HeldWorker, Station, UnreadableMemory
+from tests.support.members.wires import founder
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.server.etcdfiles.bbolt import BoltReader
 from twistedkv.server.etcdfiles.database import TIMES

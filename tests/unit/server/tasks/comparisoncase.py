@@ -6,8 +6,8 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.support.askedpeers import Asked
-from tests.support.membercase import PlayedCase, started
+from tests.support.members.askedpeers import Asked
+from tests.support.members.membercase import PlayedCase, started
 from twistedkv.pb.rpc_pb2 import CORRUPT, CompactionRequest, PutRequest
 from twistedkv.server.tasks.background import BackgroundTasks
 from twistedkv.server.tasks.corruption import HASHKV_PATH, MemberHash, hash_at

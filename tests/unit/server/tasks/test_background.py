@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import CancelledError, Deferred
 
-from tests.support.membercase import PlayedCase, started
+from tests.support.members.membercase import PlayedCase, started
 from twistedkv.pb.rpc_pb2 import PutRequest
 from twistedkv.server.tasks.background import BackgroundTasks
 

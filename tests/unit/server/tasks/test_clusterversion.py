@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.askedpeers import Asked
 from tests.support.logs import logged_warnings
-from tests.support.membercase import PlayedCase, started
+from tests.support.members.askedpeers import Asked
+from tests.support.members.membercase import PlayedCase, started
 from twistedkv.pb.membership_pb2 import DowngradeInfoSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.server.tasks.background import BackgroundTasks

@@ -5,9 +5,9 @@ from __future__ import annotations
 import platform
 
 import twistedkv
-from tests.support.membercase import MemberCase
-from tests.support.nopeers import NoPeers
-from tests.support.station import RefusingMemory
+from tests.support.members.membercase import MemberCase
+from tests.support.members.nopeers import NoPeers
+from tests.support.members.station import RefusingMemory
 from tests.unit.server.metrics.samples import samples
 from twistedkv.pb.rpc_pb2 import CORRUPT
 from twistedkv.server.membership.reconfiguration import Reconfiguration

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.support.askedpeers import Asked
+from tests.support.members.askedpeers import Asked
 from tests.unit.server.tasks.comparisoncase import ME, B, C, ComparisonCase
 from twistedkv.server.tasks.corruption import MemberHash
 

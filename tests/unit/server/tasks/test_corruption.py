@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from twisted.internet.defer import Deferred
 
-from tests.support.hashes import hash_kv
+from tests.support.storage.hashes import hash_kv
 from tests.unit.server.tasks.comparisoncase import ME, B, C, ComparisonCase
 from twistedkv.errors import CompactedError, FutureRevisionError
 from twistedkv.protocols.http import CompleteResponse

@@ -8,11 +8,11 @@ from typing import Any
 
 from twisted.logger import LogLevel, capturedLogs, formatEvent
 
-from tests.support.encryption import MARKER, NEW, OLD, beginning, files_with, keyring, write_keys
-from tests.support.replay import restore_moment
-from tests.support.station import Station
+from tests.support.members.station import Station
+from tests.support.members.wires import WiredCase, added, founder
+from tests.support.security.encryption import MARKER, NEW, OLD, beginning, files_with, keyring, write_keys
 from tests.support.storage.databases import sqlite_at
-from tests.support.wires import WiredCase, added, founder
+from tests.support.storage.replay import restore_moment
 from tests.unit.server.backup.support import MemoryPlace, tasks_of
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.windows import RestoreTarget

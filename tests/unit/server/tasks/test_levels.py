@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from tests.support.station import Station
-from tests.support.wires import WiredCase
+from tests.support.members.station import Station
+from tests.support.members.wires import WiredCase
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import CompactionRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 from twistedkv.server.tasks.background import BackgroundTasks

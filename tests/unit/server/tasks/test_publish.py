@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import globalLogPublisher
 
-from tests.support.station import Station
-from tests.support.wires import WiredCase, founder
+from tests.support.members.station import Station
+from tests.support.members.wires import WiredCase, founder
 from twistedkv.errors import KVError, StoppedError
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeAddLearnerNode, ConfChangeAddNode
 from twistedkv.server.bootstrap.plan import BootstrapError

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.members.wires import WiredCase
 from tests.support.storage.databases import sqlite_at
-from tests.support.wires import WiredCase
 from twistedkv.server.tasks.revisiontimes import CHECK_S, TimeCorrection, correct_times
 from twistedkv.storage.backend import MAX_MAIN, Batch, RevisionTime
 from twistedkv.storage.memory import MemoryBackend

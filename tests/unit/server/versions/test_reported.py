@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.askedpeers import AskedPeers
+from tests.support.members.askedpeers import AskedPeers
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.membership_pb2 import ClusterVersionSetRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest, RequestHeader

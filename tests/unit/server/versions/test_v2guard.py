@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 from twisted.internet.defer import Deferred
 
-from tests.support.station import RecordedResult, Station
-from tests.support.wires import WiredCase, founder, removed
+from tests.support.members.station import RecordedResult, Station
+from tests.support.members.wires import WiredCase, founder, removed
 from twistedkv.errors import RPCError
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.pb.membership_pb2 import Attributes, ClusterMemberAttrSetRequest

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.watchworld import StreamCall, WatchWorld, create, events_of
+from tests.support.members.watchworld import StreamCall, WatchWorld, create, events_of
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.watch import hub
 from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S, SHARED_CLIENT

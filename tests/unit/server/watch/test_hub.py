@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.watchworld import WatchWorld, create, events_of
+from tests.support.members.watchworld import WatchWorld, create, events_of
 from twistedkv.errors import CompactedError
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.server.watch.catchup import LARGE_GROUP_WAIT_S, RETRY_S

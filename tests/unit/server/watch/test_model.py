@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.watchworld import NODELETE, NOPUT, PastChange, WatchWorld, create
+from tests.support.members.watchworld import NODELETE, NOPUT, PastChange, WatchWorld, create
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
 from twistedkv.scheduling.slices import SliceSize

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.watchworld import StreamCall, WatchWorld, create, events_of
+from tests.support.members.watchworld import StreamCall, WatchWorld, create, events_of
 from twistedkv.server.watch.catchup import RETRY_S
 from twistedkv.server.watch.stream import WatchStream
 from twistedkv.storage.mvcc.store import KeyChange

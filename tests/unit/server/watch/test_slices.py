@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.watchworld import StreamCall, WatchWorld, create, events_of
+from tests.support.members.watchworld import StreamCall, WatchWorld, create, events_of
 from twistedkv.scheduling.slices import SliceSize
 from twistedkv.server.watch.catchup import LARGE_GROUP, LARGE_GROUP_WAIT_S
 from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.watchworld import NODELETE, NOPUT, WatchWorld, create, events_of
+from tests.support.members.watchworld import NODELETE, NOPUT, WatchWorld, create, events_of
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest, WatchResponse
 from twistedkv.server.watch.hub import PROGRESS_INTERVAL_S

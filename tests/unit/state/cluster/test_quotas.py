@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.steps import finished
+from tests.support.storage.steps import finished
 from tests.unit.state.appliers import new_applier
 from twistedkv.pb.quotas_pb2 import Quota, SetQuotaRequest
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.v2trees import new_store
+from tests.support.v2.trees import new_store
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.clusternodes import (
     add_member,

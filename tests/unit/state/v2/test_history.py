@@ -7,7 +7,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.v2trees import told
+from tests.support.v2.trees import told
 from twistedkv.state.v2 import history as v2history
 from twistedkv.state.v2 import watch as v2watch
 from twistedkv.state.v2.errors import V2Code, V2Error

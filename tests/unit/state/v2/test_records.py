@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.v2trees import START_NS, change_tree, content, new_store, told
+from tests.support.v2.trees import START_NS, change_tree, content, new_store, told
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.clusternodes import read_cluster
 from twistedkv.state.v2.errors import V2Error

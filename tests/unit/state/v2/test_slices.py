@@ -7,7 +7,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.treecase import NOON_NS
+from tests.support.v2.treecase import NOON_NS
 from twistedkv.pb.etcdserver_pb2 import Request
 from twistedkv.scheduling.slices import SLICE, SliceSize, at_once
 from twistedkv.state.apply import Alarms, Applier

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.v2trees import START_NS, change_tree, content, new_store, text_of, told
+from tests.support.v2.trees import START_NS, change_tree, content, new_store, text_of, told
 from twistedkv.gocompat.jsontext import timestamp
 from twistedkv.state.cluster.members import MemberInfo, Membership
 from twistedkv.state.v2.text import _ns, decode, encode

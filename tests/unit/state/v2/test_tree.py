@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.support.treecase import NOON_NS, SECOND_NS, DirectoryCase
+from tests.support.v2.treecase import NOON_NS, SECOND_NS, DirectoryCase
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import PERMANENT, NodeView, V2Action, V2Event
 from twistedkv.state.v2.tree import CLUSTER, KEYS

@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from tests.support.treecase import NOON_NS, SECOND_NS, DirectoryCase, RecordingHub, copied
-from tests.support.work import lines_of
+from tests.support.measurement.work import lines_of
+from tests.support.v2.treecase import NOON_NS, SECOND_NS, DirectoryCase, RecordingHub, copied
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import PERMANENT, V2Event
 from twistedkv.state.v2.tree import CLUSTER, KEYS, V2Store

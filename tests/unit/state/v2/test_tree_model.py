@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.treecase import NOON_NS, RecordingHub, copied
-from tests.support.v2model import MODEL_SETTINGS, YEAR_2000_NS, Model, Refused, Shown
+from tests.support.v2.model import MODEL_SETTINGS, YEAR_2000_NS, Model, Refused, Shown
+from tests.support.v2.treecase import NOON_NS, RecordingHub, copied
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import NodeView, V2Event
 from twistedkv.state.v2.tree import V2Store

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.treecase import NOON_NS, copied
-from tests.support.work import lines_of
+from tests.support.measurement.work import lines_of
+from tests.support.v2.treecase import NOON_NS, copied
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.history import CAPACITY, V2History

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.treecase import NOON_NS
-from tests.support.v2model import MODEL_SETTINGS, Model, ModelWatcher, Refused
+from tests.support.v2.model import MODEL_SETTINGS, Model, ModelWatcher, Refused
+from tests.support.v2.treecase import NOON_NS
 from twistedkv.state.v2 import history as v2history
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import V2Event

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.encryption import MARKER, NEW, OLD, beginning, files_with, keyring
+from tests.support.security.encryption import MARKER, NEW, OLD, beginning, files_with, keyring
 from tests.support.storage.contract import CountsLines, without_sql
 from tests.unit.storage.soundbackends import BasicBackend, LastingBackend
 from twistedkv.app.data.urls import open_backend

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.encryption import MARKER, NEW, OLD, files_with, keyring, write_keys
+from tests.support.security.encryption import MARKER, NEW, OLD, files_with, keyring, write_keys
 from twistedkv.raft.messages import Entry, HardState
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.store import BackupError, DirectoryStore

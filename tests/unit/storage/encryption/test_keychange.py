@@ -8,7 +8,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.encryption import MARKER, NEW, OLD, keyring
+from tests.support.security.encryption import MARKER, NEW, OLD, keyring
 from twistedkv.app.data.urls import open_backend
 from twistedkv.storage.backend import Backend, BackendError, Batch, Bucket, RevisionTime
 from twistedkv.storage.contract import EVERYTHING, put, tombstone

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.steps import entries_of
+from tests.support.storage.steps import entries_of
 from twistedkv.scheduling.slices import SliceSize, at_once
 from twistedkv.storage.backend import FROM_KEY
 from twistedkv.storage.mvcc.chunks import LEASE, REVISION, EvictedValue, pieces

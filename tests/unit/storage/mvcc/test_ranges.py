@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.requests import Requests
-from tests.support.steps import answered
+from tests.support.storage.requests import Requests
+from tests.support.storage.steps import answered
 from tests.unit.storage.soundbackends import BasicBackend
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 from twistedkv.state.lease import Lessor

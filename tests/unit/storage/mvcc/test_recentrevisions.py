@@ -13,10 +13,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.compiled import needs_plain_build
 from tests.support.examples import examples
-from tests.support.kvmodel import Model
-from tests.support.requests import Request, next_page
-from tests.support.steps import TINY, answered, finished
-from tests.support.work import LineCounter
+from tests.support.measurement.work import LineCounter
+from tests.support.storage.kvmodel import Model
+from tests.support.storage.requests import Request, next_page
+from tests.support.storage.steps import TINY, answered, finished
 from tests.unit.storage.world import LEASES, World, answer_of, outcome
 from twistedkv.pb.rpc_pb2 import (
     CompactionRequest,

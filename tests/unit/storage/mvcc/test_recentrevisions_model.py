@@ -7,10 +7,10 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.kvmodel import Model
-from tests.support.requests import Request, next_page
-from tests.support.steps import TINY, finished
 from tests.support.storage.databases import OnSQLite, WithBackend
+from tests.support.storage.kvmodel import Model
+from tests.support.storage.requests import Request, next_page
+from tests.support.storage.steps import TINY, finished
 from tests.unit.storage.world import LEASES, World, answer_of, outcome, passes_check
 from twistedkv.pb.rpc_pb2 import (
     CompactionRequest,

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.hashes import hash_kv
-from tests.support.requests import Requests
-from tests.support.steps import TINY, answered, entries_of
+from tests.support.storage.hashes import hash_kv
+from tests.support.storage.requests import Requests
+from tests.support.storage.steps import TINY, answered, entries_of
 from tests.unit.storage.soundbackends import BasicBackend
 from tests.unit.storage.world import World, outcome
 from twistedkv.errors import CompactedError, FutureRevisionError, InvariantError

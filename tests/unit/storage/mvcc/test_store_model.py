@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.examples import examples
-from tests.support.kvmodel import Model
-from tests.support.requests import Request, Requests, next_page
-from tests.support.steps import TINY
+from tests.support.storage.kvmodel import Model
+from tests.support.storage.requests import Request, Requests, next_page
+from tests.support.storage.steps import TINY
 from tests.unit.storage.world import LEASES, World, answer_of, outcome, passes_check
 from twistedkv.errors import KVError
 from twistedkv.pb.rpc_pb2 import (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.support.healing import HealingCase
+from tests.support.members.healing import HealingCase
 from tests.support.storage.databases import OnSQLite
 from tests.support.storage.moments import MomentCases
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.walcase import SMALL, FaultyDisk, WALCase, entries, fill
+from tests.support.storage.walcase import SMALL, FaultyDisk, WALCase, entries, fill
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
 from twistedkv.storage.wal.disk import Disk, UnsafeDisk, read_written, reserve_nothing
 from twistedkv.storage.wal.files import WAL, ZEROS_BYTES, DiskFullError, WALDamagedError, WALFailedError

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from tests.support.examples import examples
 from tests.support.logs import logged_warnings
-from tests.support.walcase import SMALL, WALCase, entries, fill
-from tests.support.walcontract import WALContract
+from tests.support.storage.walcase import SMALL, WALCase, entries, fill
+from tests.support.storage.walcontract import WALContract
 from twistedkv.raft.messages import Entry, HardState, SnapshotMeta
 from twistedkv.storage.wal.disk import UnsafeDisk
 from twistedkv.storage.wal.files import WAL, DamagedEndError, RecoveredLog, WALDamagedError

@@ -6,7 +6,7 @@ from zlib import crc32
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.walcase import entries
+from tests.support.storage.walcase import entries
 from twistedkv.raft.messages import ConfState, HardState, SnapshotMeta
 from twistedkv.storage.wal import format as walformat
 from twistedkv.storage.wal.format import (

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.reconcilers import NEW_URL, KeeperCase, redemption
-from tests.support.wires import removed
+from tests.support.members.reconcilers import NEW_URL, KeeperCase, redemption
+from tests.support.members.wires import removed
 from twistedkv.app.pki.cluster.joining import asks_for_vote, remember_replica
 from twistedkv.config.invitations import InvitationToken
 from twistedkv.config.load import load_config

@@ -9,8 +9,8 @@ from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.reconcilers import BEGIN, KeeperCase
-from tests.support.wires import removed
+from tests.support.members.reconcilers import BEGIN, KeeperCase
+from tests.support.members.wires import removed
 from twistedkv.app.pki.cluster import records, rotation
 from twistedkv.app.pki.cluster.reconciler import INTERVAL_S, ReconcilerState
 from twistedkv.app.pki.cluster.records import authorities_of, id_of

@@ -8,8 +8,8 @@ from functools import partial
 from cryptography import x509
 from twisted.internet.defer import Deferred
 
-from tests.support.reconcilers import BEGIN, KeeperCase, peer_with, redemption
-from tests.support.wires import removed
+from tests.support.members.reconcilers import BEGIN, KeeperCase, peer_with, redemption
+from tests.support.members.wires import removed
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.reconciler import ReconcilerState
 from twistedkv.app.pki.cluster.records import described, id_of

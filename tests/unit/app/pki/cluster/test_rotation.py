@@ -8,8 +8,8 @@ from datetime import timedelta
 from cryptography import x509
 
 from tests.simulation.machines.tls import shake_hands, without_date_checks
-from tests.support.pki import limit_path_length
-from tests.support.reconcilers import KeeperCase
+from tests.support.members.reconcilers import KeeperCase
+from tests.support.security.pki import limit_path_length
 from twistedkv.app.pki.cluster.owncertificates import ProgressReporter
 from twistedkv.app.pki.cluster.records import id_of
 from twistedkv.app.pki.files import crosssigning

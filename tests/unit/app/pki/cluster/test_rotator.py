@@ -8,7 +8,7 @@ from datetime import timedelta
 
 from cryptography import x509
 
-from tests.support.reconcilers import KeeperCase
+from tests.support.members.reconcilers import KeeperCase
 from twistedkv.app.pki.cluster.records import authorities_of, id_of
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import new_key

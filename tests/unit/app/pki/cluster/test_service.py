@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from cryptography import x509
 from twisted.internet.defer import Deferred
 
-from tests.support.reconcilers import BEGIN, NEW_URL, KeeperCase, own_options, peer_with, redemption
-from tests.support.wires import removed
+from tests.support.members.reconcilers import BEGIN, NEW_URL, KeeperCase, own_options, peer_with, redemption
+from tests.support.members.wires import removed
 from twistedkv.app.pki.cluster.records import RegistryWriter, id_of
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.issuing import ensure_certificates, issue_user_certificate

@@ -8,7 +8,12 @@ from cryptography.x509 import load_pem_x509_certificate
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.pki import ensure_certificates, issue_certificates, renew_certificates, with_own_certificates
+from tests.support.security.pki import (
+    ensure_certificates,
+    issue_certificates,
+    renew_certificates,
+    with_own_certificates,
+)
 from twistedkv.app.data.directory import is_ours
 from twistedkv.app.pki.files.directory import CertificateFileError
 from twistedkv.config.load import load_config

@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.reconcilers import BEGIN, SetPlatform
+from tests.support.members.reconcilers import BEGIN, SetPlatform
 from twistedkv.app.pki.files.automatic import with_own_certificates
 from twistedkv.app.pki.files.clock import clock_range_at
 from twistedkv.app.pki.files.clockrange import ClockRange

@@ -19,8 +19,8 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.certificates import authority
-from tests.support.pki import real_now
+from tests.support.security.certificates import authority
+from tests.support.security.pki import real_now
 from twistedkv.app.pki.files.authority import has_authority, keeps_key_elsewhere
 from twistedkv.app.pki.files.directory import CertificateFileError, CertificateFiles, KeyPairFiles
 from twistedkv.app.pki.files.issuing import (

@@ -1,0 +1,1 @@
+"""Instances, catalogs, agents and DNS zones for the tests of service discovery."""

@@ -1,0 +1,1 @@
+"""Installs the package and other programs, and imitates other operating systems."""

@@ -1,0 +1,1 @@
+"""Measures work, CPU time and the pauses of the machine."""

@@ -1,0 +1,1 @@
+"""Real members in memory, whose clock, disk and network the test controls."""
