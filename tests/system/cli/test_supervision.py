@@ -350,10 +350,13 @@ class TerminalTests(Case):
 
     def test_job_control(self) -> None:
         """The program reads from the terminal, and is suspended and continued with tkv."""
-        self.type("./supervise 600 sh -c 'read a; echo $a$a; read a; echo $a$a; exit 3' &\n", then="Stopped")
+        self.type("./supervise 600 sh -c 'read a; echo $a$a $$.; read a; echo $a$a; exit 3' &\n", then="Stopped")
         self.type("fg\n", then="supervise")
-        self.type("x\n", then="xx")
+        os.write(self.keyboard, b"x\n")
+        status = Path("/proc", self.output.expect(r"xx (\d+)\.")[1], "status")
         self.type("\x1a", then="Stopped")
+        # The shell waits only for tkv. Until the program has stopped, too, it could read the next line.
+        until("the program is stopped", lambda: "State:\tT" in status.read_text(), HANG_S)
         self.type("fg; echo status $?\n", then="supervise")
         self.type("y\n", then="yy")
         self.output.expect("status 3")
