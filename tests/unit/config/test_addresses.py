@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 
 import ifaddr
-from twisted.trial.unittest import SynchronousTestCase
+from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from twistedkv.config import addresses
 from twistedkv.config.addresses import own_addresses, reachable
@@ -33,7 +33,10 @@ class AddressTests(SynchronousTestCase):
 
     def test_own_addresses_can_be_listened_on(self) -> None:
         """The addresses of the machine that runs this test are in a form that sockets accept."""
-        for address in own_addresses("0.0.0.0"):
+        found = own_addresses("0.0.0.0")
+        if not found:
+            raise SkipTest("this machine has only loopback and link-local addresses")
+        for address in found:
             family = socket.AF_INET if ip_address(address).version == 4 else socket.AF_INET6
             with socket.socket(family) as listener:
                 listener.bind((address, 0))
