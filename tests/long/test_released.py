@@ -14,7 +14,13 @@ from urllib.request import urlopen
 from tests.long.managedcase import ManagedCase, Member, files_in
 from tests.support.clients.programs import run
 from tests.support.released.make import CheckedClient, fill_database, fill_log, put_v2, request_v2, saved_keys
-from tests.support.released.program import EarlierProcess, EarlierTkv, FourthReleaseProcess, ThirdReleaseProcess
+from tests.support.released.program import (
+    EarlierProcess,
+    EarlierTkv,
+    FifthReleaseProcess,
+    FourthReleaseProcess,
+    ThirdReleaseProcess,
+)
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S, TLSFiles
@@ -239,4 +245,25 @@ class FourthReleaseTests(ThirdReleaseTests):
 
 
 class EncryptedFourthReleaseTests(FourthReleaseTests):
+    is_encrypted = True
+
+
+class FifthReleaseTests(FourthReleaseTests):
+    """The member also has quotas, and therefore feature level 4."""
+
+    release = FifthReleaseProcess.release
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.earlier_admin("quota", "set", "limited/", "--keys=1")
+        self.earlier_admin("quota", "set", "--user=alice", "--leases=7")
+        self.earlier_admin("put", "limited/first", "x")
+
+    def check(self, member: Member, expected: dict[str, Any]) -> None:
+        super().check(member, expected)
+        self.assertIn("quota", self.ask(self.admin_files, "put", "limited/second", "x", status=1))
+        self.assertRegex(self.ask(self.admin_files, "quota", "list"), r"alice .*leases .*\b7\b")
+
+
+class EncryptedFifthReleaseTests(FifthReleaseTests):
     is_encrypted = True

@@ -8,6 +8,7 @@ from tests.support.load.writing import Writer, missing
 from tests.support.released.make import put_v2, request_v2
 from tests.support.released.program import (
     EarlierProcess,
+    FifthReleaseProcess,
     FourthReleaseProcess,
     SecondReleaseProcess,
     ThirdReleaseProcess,
@@ -83,3 +84,7 @@ class ThirdReleaseUpgradeTests(UpgradeTests):
 
 class FourthReleaseUpgradeTests(UpgradeTests):
     earlier = FourthReleaseProcess
+
+
+class FifthReleaseUpgradeTests(UpgradeTests):
+    earlier = FifthReleaseProcess

@@ -19,7 +19,14 @@ from tests.support.install.cache import build_once, cached
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.warm import WarmProcess
 
-COMMITS: Final = {"0.1.0": "7b2782e", "0.1.1": "ac89dbc", "0.8.0": "27f6853e", "0.15.0": "ac89e85f"}  # of each release
+# The commit of each release that later releases are tested against.
+COMMITS: Final = {
+    "0.1.0": "7b2782e",
+    "0.1.1": "ac89dbc",
+    "0.8.0": "27f6853e",
+    "0.15.0": "ac89e85f",
+    "1.0.0": "4d4a38c1",
+}
 _INSTALL_TIMEOUT_S: Final = 900
 
 
@@ -68,6 +75,12 @@ class FourthReleaseProcess(EarlierProcess):
     """A member that runs 0.15.0 until :meth:`upgrade`. Its backups also have trust files."""
 
     release = "0.15.0"
+
+
+class FifthReleaseProcess(EarlierProcess):
+    """A member that runs 1.0.0 until :meth:`upgrade`. It also has quotas."""
+
+    release = "1.0.0"
 
 
 @dataclass(frozen=True, slots=True)
