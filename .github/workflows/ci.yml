@@ -1,0 +1,56 @@
+# Runs the CI gate on GitHub Actions. This workflow has been checked with actionlint, but has not run yet.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+    inputs:
+      newest-dependencies:
+        description: Test with the newest Python packages instead of those in constraints/.
+        type: boolean
+        default: false
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  gate:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    container:
+      image: debian:12 # .ci/run installs Debian's packages, for which it must run as root.
+      options: --init # Some tests leave orphaned processes, which process 1 has to reap.
+    steps:
+      - name: Install the prerequisites of .ci/run
+        run: |
+          apt-get -qq update
+          apt-get -qq install --no-install-recommends ca-certificates git make procps python3-venv
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Upgrade the constraints
+        if: inputs.newest-dependencies
+        run: |
+          make lock
+          git diff constraints
+      - run: bash .ci/run
+      - name: Run all tests of the database drivers
+        if: inputs.newest-dependencies
+        run: python3 -m tools.ci --keep-going test-mysql test-postgresql
