@@ -246,7 +246,8 @@ generate: .venv/.dev .venv/.protoc ## Regenerate the protobuf modules, docs/conf
 	$(PY) -m tools.openapi > twistedkv/api/rest/openapi.json.new
 	mv twistedkv/api/rest/openapi.json.new twistedkv/api/rest/openapi.json
 
-# This target has an environment of its own, so that PYTHON also counts if .venv exists.
+# This target has an environment of its own, so that PYTHON also counts if .venv exists. PyPI refuses the platform tag
+# linux, so auditwheel replaces it by the manylinux tag of the oldest glibc that the wheel works with.
 dist: | .venv/.pip ## Build the source archive, the plain wheel and the compiled wheel for PYTHON in dist/. Needs gcc.
 	rm -rf dist
 	"$(PYTHON)" -m venv --clear --without-pip build/dist
@@ -254,6 +255,10 @@ dist: | .venv/.pip ## Build the source archive, the plain wheel and the compiled
 	$(BUILD) --sdist
 	env -u HATCH_BUILD_HOOKS_ENABLE $(BUILD) --wheel dist/*.tar.gz
 	HATCH_BUILD_HOOKS_ENABLE=1 $(BUILD) --wheel dist/*.tar.gz
+ifeq ($(shell uname),Linux)
+	build/dist/bin/auditwheel repair --patcher=none --wheel-dir=dist dist/*-linux_*.whl
+	rm dist/*-linux_*.whl
+endif
 
 # This target has an environment of its own, because .venv cannot be installed while the constraints are outdated.
 lock: ## Pin the newest version of each Python package in constraints/, for all supported versions of Python.

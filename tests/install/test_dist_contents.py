@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import tarfile
 from zipfile import ZipFile
@@ -21,15 +22,15 @@ def tracked(*paths: str) -> set[str]:
 def files_of(wheel: str) -> set[str]:
     """The files in a wheel of ``dist/``."""
     with ZipFile(built(wheel)) as archive:
-        return set(archive.namelist())
+        return {each.filename for each in archive.infolist() if not each.is_dir()}
 
 
 class ContentsTests(SynchronousTestCase):
     def test_source_archive(self) -> None:
-        """It has what git tracks, except the CI script. So it has no keys, data or caches of the checkout."""
+        """It has what git tracks, except the files for CI. So it has no keys, data or caches of the checkout."""
         with tarfile.open(built(SOURCE_ARCHIVE)) as archive:
             files = {name.partition("/")[2] for name in archive.getnames()}
-        self.assertEqual(files ^ tracked(":!.ci"), {"PKG-INFO"})
+        self.assertEqual(files ^ tracked(":!.ci", ":!.github"), {"PKG-INFO"})
 
     def test_plain_wheel(self) -> None:
         """Its package has the tracked files and the pages of the manual."""
@@ -41,3 +42,15 @@ class ContentsTests(SynchronousTestCase):
         """It has the files of the plain wheel, and libraries."""
         sources = {name for name in files_of(COMPILED_WHEEL) if not name.endswith(".so")}
         self.assertEqual(sources ^ files_of(PLAIN_WHEEL), set())
+
+    def test_no_package_has_a_tag_that_pypi_refuses(self) -> None:
+        """``dist/`` has only the three packages, so all of it can be uploaded."""
+        packages = {built(pattern) for pattern in (SOURCE_ARCHIVE, PLAIN_WHEEL, COMPILED_WHEEL)}
+        self.assertEqual(set((ROOT / "dist").iterdir()), packages)
+
+    def test_description_has_only_absolute_links(self) -> None:
+        """A package index shows the description without the files of the checkout."""
+        with ZipFile(built(PLAIN_WHEEL)) as archive:
+            (name,) = (each for each in archive.namelist() if each.endswith(".dist-info/METADATA"))
+            targets = re.findall(r"\]\(([^)]*)\)", archive.read(name).decode())
+        self.assertEqual({target.partition(":")[0] for target in targets}, {"https"})

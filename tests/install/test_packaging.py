@@ -90,8 +90,7 @@ class InstallPageTests(DocumentationCase):
     def test_install(self) -> None:
         """The commands in ``docs/install.md`` install the server, use it, and remove it."""
         shutil.copytree(ROOT / "twistedkv", self.directory / "twistedkv", ignore=shutil.ignore_patterns("__pycache__"))
-        for name in ("LICENSE", "README.md"):
-            shutil.copy(ROOT / name, self.directory)
+        shutil.copy(ROOT / "LICENSE", self.directory)
         self.run_page((ROOT / "docs" / "install.md").read_text())
         self.assertEqual(list(self.home.glob("twistedkv*")), [])
 

@@ -8,7 +8,7 @@ from tests import ROOT
 _NAME = f"twistedkv-{twistedkv.__version__}"
 SOURCE_ARCHIVE = f"{_NAME}.tar.gz"
 PLAIN_WHEEL = f"{_NAME}-py3-none-any.whl"
-COMPILED_WHEEL = f"{_NAME}-cp3*-linux_*.whl"
+COMPILED_WHEEL = f"{_NAME}-cp3*-manylinux*.whl"
 
 
 def built(pattern: str) -> Path:

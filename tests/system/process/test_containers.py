@@ -75,7 +75,7 @@ class LastingTests(SynchronousTestCase):
         first, *rules = (line for line in (ROOT / ".dockerignore").read_text().splitlines() if line[:1] != "#")
         allowed = {rule[1:] for rule in rules if rule.startswith("!")}
         self.assertEqual(first, "*")
-        self.assertLessEqual({"LICENSE", "README.md", "docs", "man", "pyproject.toml", "tap", "twistedkv"}, allowed)
+        self.assertLessEqual({"LICENSE", "docs", "man", "pyproject.toml", "tap", "twistedkv"}, allowed)
         self.assertEqual(allowed & {"certs", "data", "data-cluster"}, set())
         wheel = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]["wheel"]
         self.assertIn(wheel["hooks"]["custom"]["path"], allowed)
