@@ -16,7 +16,7 @@ from tests.support.clients.programs import TWISTEDKVCTL, run
 from tests.support.servers.cluster import until
 from tests.support.servers.clustercase import SHORT_LOG, ClusterCase
 from tests.support.servers.processes import ServerProcess, TwistedkvProcess
-from tests.support.servers.s3 import PLACE, start_s3
+from tests.support.servers.s3 import BACKUP_URL, start_s3
 from tests.support.storage.databases import sqlite_at
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.server.backup.archive import BackupArchive
@@ -77,7 +77,7 @@ class DrillTests(ClusterCase):
         return leader
 
     def restore(self, *options: str) -> None:
-        ended = run(TWISTEDKVCTL, ("snapshot", "restore", PLACE, *options), os.environ, ROOT)
+        ended = run(TWISTEDKVCTL, ("snapshot", "restore", BACKUP_URL, *options), os.environ, ROOT)
         self.assertEqual(ended.status, 0, ended.stderr)
 
     def restored_count(self, *options: str) -> int:
@@ -96,10 +96,10 @@ class DrillTests(ClusterCase):
     def test_all_members_are_destroyed(self) -> None:
         """After changes of leader, compactions and an outage, at most 15 s are lost, and any moment can be restored."""
         server = start_s3(self)
-        options = ("--backup-dir", PLACE, "--backup-every", "30s", *SHORT_LOG)
+        options = ("--backup-dir", BACKUP_URL, "--backup-every", "30s", *SHORT_LOG)
         cluster = self.cluster = self.cluster_of(*[TwistedkvProcess] * 3, options=options)
         cluster.start()
-        until("there is a snapshot", lambda: bool(BackupArchive(S3Store(PLACE), None).backups()))
+        until("there is a snapshot", lambda: bool(BackupArchive(S3Store(BACKUP_URL), None).backups()))
         self.sent_s, self.acknowledged_s, stop = [0.0], [0.0], Event()
         with ThreadPoolExecutor(1) as thread:
             writing = thread.submit(self.write, stop)
@@ -138,5 +138,5 @@ class DrillTests(ClusterCase):
         self.assertEqual(self.value_at(cluster.members[0], "count"), str(newest))
         until(
             "a new series begins",
-            lambda: len({each.series for each in BackupArchive(S3Store(PLACE), None).backups()}) > 1,
+            lambda: len({each.series for each in BackupArchive(S3Store(BACKUP_URL), None).backups()}) > 1,
         )

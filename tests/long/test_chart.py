@@ -17,7 +17,7 @@ from tests.support.security.pki import ensure_certificates
 from tests.support.servers.chart import CERT_MANAGER, ChartCase, Pod
 from tests.support.servers.cluster import start_together, until
 from tests.support.servers.processes import ServerFailed
-from tests.support.servers.s3 import PLACE, start_s3
+from tests.support.servers.s3 import BACKUP_URL, start_s3
 from twistedkv.app.pki.files.directory import CertificateFiles, read_certificate
 from twistedkv.protocols.tls.certificates import is_good_for
 
@@ -92,16 +92,16 @@ class ReleaseTests(ChartCase):
         """All pods restore the same earlier moment, also if they are killed, and a revoked client stays out."""
         start_s3(self)
         self.secret("keys", {"keys": base64.b64encode(os.urandom(32))})
-        values = f"--set=backup.bucket={PLACE},encryption.secret=keys"
+        values = f"--set=backup.bucket={BACKUP_URL},encryption.secret=keys"
         (old,) = self.pods(values, "--set=members=1")
         old.start()
         for user in ("shop", "thief"):
             old.tkv("login", old.tkv("user", "invite", user).split()[-1], f"--directory={self.directory / user}")
         old.tkv("certs", "revoke", "thief")
         old.tkv("put", "greeting", "hello")
-        until("there is a backup", lambda: bool(old.tkv("snapshot", "list", PLACE)))
+        until("there is a backup", lambda: bool(old.tkv("snapshot", "list", BACKUP_URL)))
         moment = datetime.now(UTC).isoformat()
-        old.tkv("snapshot", "list", PLACE)  # takes longer than the resolution of the changes' times
+        old.tkv("snapshot", "list", BACKUP_URL)  # takes longer than the resolution of the changes' times
         old.tkv("put", "greeting", "mistake")
         self.uninstall([old])
 

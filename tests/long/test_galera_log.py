@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.mysql.logcase import Place
+from tests.mysql.logcase import ScratchDatabase
 from tests.support.servers.mysql import galera
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql.log.table import WALDatabase
@@ -15,6 +15,6 @@ class GaleraTests(SynchronousTestCase):
     def test_refused(self) -> None:
         """A node of a Galera cluster gets no log, and the error says why."""
         with galera(1) as (node,):
-            location = WALDatabase(Place(node.url).dialect(), keyring=None)
+            location = WALDatabase(ScratchDatabase(node.url).dialect(), keyring=None)
             self.assertIn("Galera", str(self.assertRaises(BackendError, location.create, RecoveredLog(b"meta"))))
             self.assertFalse(location.exists())

@@ -15,7 +15,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.drill import DrillCase, Machine, documented
 from tests.support.servers.postgresql import Server
 from tests.support.servers.processes import HANG_S
-from tests.support.servers.s3 import PLACE, start_s3
+from tests.support.servers.s3 import BACKUP_URL, start_s3
 from twistedkv.server.backup.archive import BackupArchive, open_store
 
 MAX_LOSS_S = 15
@@ -28,7 +28,7 @@ class WorstDayTests(DrillCase):
     def setUp(self) -> None:
         super().setUp()
         start_s3(self)
-        self.place = PLACE
+        self.location = BACKUP_URL
         self.first = self.machines[0]
         self.acknowledged_s: list[float] = []  # of each value of the counter
         require("faketime", package="faketime")
@@ -44,7 +44,7 @@ class WorstDayTests(DrillCase):
     def test_encrypted(self) -> None:
         """The bucket and the newest key are all that is left."""
         restore, start, invite = documented("Disaster recovery")
-        verify = f"tkv snapshot verify {PLACE} {KEYS} --max-age=3h"
+        verify = f"tkv snapshot verify {BACKUP_URL} {KEYS} --max-age=3h"
         self.found(start, KEYS)
         self.live(self.machines, is_encrypted=True)
         self.assertIn("The CA can be restored", self.shell(verify, self.first))
@@ -60,7 +60,7 @@ class WorstDayTests(DrillCase):
         restore = restore.replace(KEYS, "--ca=pki")
         self.found(start.replace(KEYS, ""), "")
         self.live(self.machines, is_encrypted=False)
-        self.assertIn("--ca", self.shell(f"tkv snapshot verify {PLACE}", self.first))
+        self.assertIn("--ca", self.shell(f"tkv snapshot verify {BACKUP_URL}", self.first))
         shutil.copytree(self.directory / "first-ca", self.first.directory / "pki")
         self.assertIn("current CA", self.attempt(restore, self.first).stderr)
         shutil.copytree(self.directory / "second-ca", self.first.directory / "pki", dirs_exist_ok=True)
@@ -112,7 +112,7 @@ class WorstDayTests(DrillCase):
             self.join(self.as_member(f"member invite {machine.name}"), machine, options)
 
     def join(self, invitation: str, machine: Machine, options: str) -> None:
-        own = f"--address={machine.address} --backup-dir={PLACE} {options}"
+        own = f"--address={machine.address} --backup-dir={BACKUP_URL} {options}"
         command = f"twistedkv --join {invitation.split()[-1]} {own}"
         try:
             self.serve(command, machine)
@@ -173,7 +173,7 @@ class WorstDayTests(DrillCase):
         self.check_shut_out("thief")
         self.check_shut_out("late")
         self.assertEqual((self.is_peer(self.first.pki), self.is_peer(self.directory / "second-ca")), (True, False))
-        archive = BackupArchive(open_store(PLACE), None)
+        archive = BackupArchive(open_store(BACKUP_URL), None)
         until("a second series has a backup", lambda: len({each.series for each in archive.backups()}) > 1, HANG_S)
 
         self.command_variables = self.member_variables

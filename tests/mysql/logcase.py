@@ -27,7 +27,7 @@ def _shared_url() -> str:
     return server.url
 
 
-class Place:
+class ScratchDatabase:
     """A new database, by default on a server that these tests share."""
 
     def __init__(self, server_url: str | None = None) -> None:
@@ -56,7 +56,7 @@ class Place:
             until("the session has ended", lambda: self.execute(holder) != found)
 
 
-class LogServer(Place):
+class LogServer(ScratchDatabase):
     """A database on a server of its own, with the methods of PostgreSQL's test server."""
 
     def __init__(self) -> None:
@@ -81,5 +81,5 @@ class LogServer(Place):
 
 
 class OnServer(SynchronousTestCase):
-    new_place = Place
+    new_scratch = ScratchDatabase
     new_server = LogServer

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.mysql.logcase import Place
+from tests.mysql.logcase import ScratchDatabase
 from tests.support.security.encryption import NEW
 from tests.support.servers.encryption import EncryptionCase
 from tests.support.servers.processes import TwistedkvProcess
@@ -11,7 +11,7 @@ from tests.support.servers.processes import TwistedkvProcess
 class EncryptionTests(EncryptionCase):
     def test_existing_data(self) -> None:
         """After a change of the key, the new one is enough for all tables."""
-        url = Place().storage
+        url = ScratchDatabase().storage
         (member,) = self.start(TwistedkvProcess, options=(f"--storage={url}", "--log-in-storage"), plaintext=True)
         self.switch_on_and_change(member)
         member.stop()

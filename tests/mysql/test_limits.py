@@ -7,7 +7,7 @@ from contextlib import closing
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.mysql.logcase import Place
+from tests.mysql.logcase import ScratchDatabase
 from tests.support.servers.cluster import until
 from tests.support.servers.mysql import MYSQLD, OnMySQL, connect
 from twistedkv.raft.messages import Entry, HardState
@@ -34,16 +34,16 @@ def _value(size_bytes: int) -> bytes:
 
 class PacketTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.place = Place()
-        ((usual,),) = self.place.execute("SELECT @@global.max_allowed_packet")
+        self.scratch = ScratchDatabase()
+        ((usual,),) = self.scratch.execute("SELECT @@global.max_allowed_packet")
         self.addCleanup(self.set_packet, usual)
         self.set_packet(PACKET_BYTES)
-        self.backend = SQLBackend(self.place.dialect())
+        self.backend = SQLBackend(self.scratch.dialect())
         self.backend.open()
         self.addCleanup(self.backend.close)
 
     def set_packet(self, size_bytes: object) -> None:
-        self.place.execute(f"SET GLOBAL max_allowed_packet = {size_bytes}")
+        self.scratch.execute(f"SET GLOBAL max_allowed_packet = {size_bytes}")
 
     def follow_advice(self, message: object) -> None:
         self.set_packet(re.findall(r"max_allowed_packet .*set it to (\d+)", str(message))[0])
@@ -76,7 +76,7 @@ class PacketTests(SynchronousTestCase):
 
     def test_entry_from_elsewhere(self) -> None:
         """The WAL takes the largest entry, and a larger one as soon as the setting is raised."""
-        location = WALDatabase(self.place.dialect(), None)
+        location = WALDatabase(self.scratch.dialect(), None)
         location.create(RecoveredLog(b"member"))
         entries = [Entry(1, index, _value(size)) for index, size in ((1, LARGEST), (2, PACKET_BYTES))]
         wal, _ = location.open()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.mysql.logcase import Place
+from tests.mysql.logcase import ScratchDatabase
 from tests.support.servers.cluster import until
 from tests.support.servers.liveness import WAIT_S, LivenessMixin, impatient
 from tests.support.servers.mysql import server_url
@@ -23,13 +23,13 @@ class LivenessTests(LivenessMixin, SynchronousTestCase):
     CANCEL = "KILL QUERY {}"
 
     def setUp(self) -> None:
-        place = Place()
-        self.execute = place.execute
-        self.name = place.name
-        self.user = place.name[:30]
+        scratch = ScratchDatabase()
+        self.execute = scratch.execute
+        self.name = scratch.name
+        self.user = scratch.name[:30]
         self.execute(f"CREATE USER {self.user}@'%'")
         self.execute(f"GRANT ALL ON {self.name}.* TO {self.user}@'%'")
-        self.target = parse(place.storage).servers[0]
+        self.target = parse(scratch.storage).servers[0]
         super().setUp()
 
     def dialect(self, *relays: Relay) -> MySQLWithLog:

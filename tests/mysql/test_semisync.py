@@ -13,7 +13,7 @@ import pymysql
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
-from tests.mysql.logcase import Place
+from tests.mysql.logcase import ScratchDatabase
 from tests.support.security.pki import ensure_certificates, real_now
 from tests.support.servers.cluster import until
 from tests.support.servers.mysql import MYSQLD, WAIT_S, Server, run
@@ -59,8 +59,8 @@ class SemiSyncTests(SynchronousTestCase):
         self.primary, self.replica = _servers()
         self.threads = ThreadPoolExecutor()
         self.addCleanup(self.threads.shutdown)
-        self.place = Place(self.primary.url)
-        self.location = WALDatabase(self.place.dialect(), keyring=None)
+        self.scratch = ScratchDatabase(self.primary.url)
+        self.location = WALDatabase(self.scratch.dialect(), keyring=None)
         self.location.create(RecoveredLog(b"meta"))
         self.wal, _ = self.location.open()
         self.addCleanup(self.wal.close)
@@ -81,25 +81,27 @@ class SemiSyncTests(SynchronousTestCase):
 
     def stop_replica(self) -> None:
         run(self.replica.url, "STOP REPLICA")
-        for (dump,) in self.place.execute("SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog%'"):
+        for (dump,) in self.scratch.execute(
+            "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog%'"
+        ):
             with contextlib.suppress(pymysql.Error):  # it has just ended
-                self.place.execute(f"KILL {dump}")
+                self.scratch.execute(f"KILL {dump}")
         until("the replica has gone", lambda: self.status("clients") == "0")
 
     def waiting_session(self) -> int:
-        until("a commit waits", lambda: bool(self.place.execute(WAITING)))
-        return int(self.place.execute(WAITING)[0][0])
+        until("a commit waits", lambda: bool(self.scratch.execute(WAITING)))
+        return int(self.scratch.execute(WAITING)[0][0])
 
     def kill_query(self) -> None:
-        self.place.execute(f"KILL QUERY {self.waiting_session()}")
+        self.scratch.execute(f"KILL QUERY {self.waiting_session()}")
 
     def append(self, index: int) -> Future[None]:
         return self.threads.submit(self.wal.append, None, entries(index, 1))
 
     def assert_fails(self, call: Future[Any], error: type[Exception] = WALUnavailableError) -> None:
         self.assertRaises(error, call.result, WAIT_S)
-        holder = f"SELECT IS_USED_LOCK('{self.place.dialect().lock_name(WAL_LOCK)}')"
-        until("the session has ended", lambda: self.place.execute(holder) == [(None,)])
+        holder = f"SELECT IS_USED_LOCK('{self.scratch.dialect().lock_name(WAL_LOCK)}')"
+        until("the session has ended", lambda: self.scratch.execute(holder) == [(None,)])
 
     def times_logged(self, text: str) -> int:
         return sum(text in formatEvent(event) for event in self.events)
@@ -124,9 +126,9 @@ class SemiSyncTests(SynchronousTestCase):
         """The counter of unconfirmed commits may return to its former value."""
         self.needs_mariadb()
         self.configure(enabled="OFF")
-        self.place.execute("FLUSH LOCAL STATUS")
+        self.scratch.execute("FLUSH LOCAL STATUS")
         self.configure(enabled="ON")
-        other = self.threads.submit(self.place.execute, "CREATE TABLE other (number int)")
+        other = self.threads.submit(self.scratch.execute, "CREATE TABLE other (number int)")
         self.kill_query()
         other.exception(WAIT_S)
         self.start_replica()
@@ -135,7 +137,7 @@ class SemiSyncTests(SynchronousTestCase):
         self.stop_replica()
         appending = self.append(2)
         self.waiting_session()
-        self.place.execute("FLUSH LOCAL STATUS")
+        self.scratch.execute("FLUSH LOCAL STATUS")
         self.kill_query()
         self.assert_fails(appending)
 
@@ -145,12 +147,12 @@ class SemiSyncTests(SynchronousTestCase):
         directory = Path(self.mktemp())
 
         def start() -> None:
-            with shared_authority(self.place.dialect(), directory, None, now=real_now()):
+            with shared_authority(self.scratch.dialect(), directory, None, now=real_now()):
                 ensure_certificates(directory)
 
         self.configure(enabled="OFF")
         start()
-        self.place.execute("DELETE FROM certificate_authority")
+        self.scratch.execute("DELETE FROM certificate_authority")
         self.configure(enabled="ON")
         starting = self.threads.submit(start)
         self.kill_query()
@@ -209,8 +211,8 @@ class SemiSyncTests(SynchronousTestCase):
         self.configure(enabled="OFF")
         self.patch(semisync, "NOTICE_S", 3_600.0)
         shows = "SHOW GLOBAL STATUS LIKE 'Com_show_status'"
-        ((_, before),) = self.place.execute(shows)
+        ((_, before),) = self.scratch.execute(shows)
         self.wal.append(None, entries(1, 1))
         self.wal.confirm_owner()
-        ((_, after),) = self.place.execute(shows)
+        ((_, after),) = self.scratch.execute(shows)
         self.assertEqual(int(after), int(before) + 1)  # the test's own

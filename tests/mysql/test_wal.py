@@ -38,14 +38,14 @@ class LocationTests(waltable.WALTableCase, OnServer):
 
     def test_check_of_an_empty_table(self) -> None:
         """It is a fault if a member has used the table, but not after an interrupted creation."""
-        with closing(SQLBackend(self.place.dialect())) as backend:
+        with closing(SQLBackend(self.scratch.dialect())) as backend:
             backend.open()
             fill(backend)
         self.create().close()
         for emptied, count in (("raft_log", 1), ("raft_log_owner", 0)):
             self.execute(f"DELETE FROM {emptied}")
             faults = FaultCollector()
-            check_database("kv", SQLBackend(self.place.dialect()), faults, lambda *_: None, keyring=None)
+            check_database("kv", SQLBackend(self.scratch.dialect()), faults, lambda *_: None, keyring=None)
             self.assertEqual(faults.count, count, faults.lines())
 
     def test_table_without_transactions(self) -> None:
@@ -56,13 +56,13 @@ class LocationTests(waltable.WALTableCase, OnServer):
 
     def test_database_whose_name_differs_in_case(self) -> None:
         """It has the same locks, so it is refused before a takeover could end the session of the other's member."""
-        running = SQLBackend(self.place.dialect())
+        running = SQLBackend(self.scratch.dialect())
         running.open()
         self.addCleanup(running.close)
-        name = self.place.name.upper()
+        name = self.scratch.name.upper()
         self.execute(f"CREATE DATABASE {name}")
-        namesake = WALDatabase(MySQLWithLog(parse(self.place.storage.replace(self.place.name, name))), keyring=None)
-        self.assertIn(self.place.name, str(self.assertRaises(BackendError, namesake.create, RecoveredLog(b"meta"))))
+        namesake = WALDatabase(MySQLWithLog(parse(self.scratch.storage.replace(self.scratch.name, name))), keyring=None)
+        self.assertIn(self.scratch.name, str(self.assertRaises(BackendError, namesake.create, RecoveredLog(b"meta"))))
 
 
 class SessionTests(waltable.WALTableCase, OnServer):

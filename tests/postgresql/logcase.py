@@ -11,7 +11,7 @@ from twistedkv.storage.postgresql.locks import LOCKS, WAL_LOCK, keys_of
 from twistedkv.storage.postgresql.log import PostgreSQLWithLog
 
 
-class Place:
+class ScratchDatabase:
     """A new schema on the shared server."""
 
     def __init__(self) -> None:
@@ -38,5 +38,5 @@ class LogServer(Server):
 
 
 class OnServer(SynchronousTestCase):
-    new_place = Place
+    new_scratch = ScratchDatabase
     new_server = LogServer

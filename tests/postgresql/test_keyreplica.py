@@ -21,7 +21,7 @@ class KeyReplicaTests(KeyReplicaMixin, OnServer):
         member.catch_up()
         row = member.backend.scan(0, 1 << 62, 1)[0]
         records = {(Bucket.META, META_REVISION): b"2", (Bucket.META, META_INSTALLED): b"5"}
-        with connect(member.place.url) as reader:
+        with connect(member.scratch.url) as reader:
             self.patch(postgresql, "WHOLE_TABLE_WAIT_S", 0.01)
             reader.execute("BEGIN")
             reader.execute("TABLE revisions")  # prevents TRUNCATE
@@ -35,7 +35,7 @@ class KeyReplicaTests(KeyReplicaMixin, OnServer):
         member = self.member()
         member.put(b"a")
         member.catch_up()
-        with connect(member.place.url) as other:
+        with connect(member.scratch.url) as other:
             other.execute("CREATE TABLE copy AS TABLE revisions")
             other.execute("TRUNCATE revisions")
             other.execute("INSERT INTO revisions TABLE copy")
@@ -49,7 +49,7 @@ class KeyReplicaTests(KeyReplicaMixin, OnServer):
         member = self.member()
         member.put(b"a")
         member.catch_up()
-        with connect(member.place.url) as other:
+        with connect(member.scratch.url) as other:
             readers = "FROM pg_stat_activity WHERE query LIKE '%bucket_meta%' AND query NOT LIKE '%pg_stat%'"
             other.execute(f"SELECT pg_terminate_backend(pid, 5000) {readers} AND state = 'idle'")
         self.assertRaises(ReplicaError, member.catch_up)
@@ -61,6 +61,6 @@ class KeyReplicaTests(KeyReplicaMixin, OnServer):
         replica = KeyReplica(PostgreSQLWithLog(new_schema()), 0, META_INSTALLED)
         self.assertRaises(ReplicaError, replica.update)
         member = self.member()
-        with connect(member.place.url) as other:
+        with connect(member.scratch.url) as other:
             other.execute("UPDATE schema_version SET version = version - 1")
         self.assertIn("another release", str(self.assertRaises(ReplicaError, member.catch_up)))

@@ -8,7 +8,7 @@ from contextlib import closing
 import psycopg
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.postgresql.logcase import Place
+from tests.postgresql.logcase import ScratchDatabase
 from tests.support.servers.postgresql import connect
 from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.postgresql.locks import ADVISORY_LOCK, WAL_LOCK
@@ -24,23 +24,23 @@ from twistedkv.storage.wal.format import RecoveredLog
 class SchemaTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(session, "LOCK_WAIT_S", 0.01)
-        self.place = Place()
-        WALDatabase(self.place.dialect(), keyring=None).create(RecoveredLog(b"meta"))
+        self.scratch = ScratchDatabase()
+        WALDatabase(self.scratch.dialect(), keyring=None).create(RecoveredLog(b"meta"))
 
-    def open_state(self, place: Place) -> SQLBackend:
-        backend = SQLBackend(PostgreSQLWithLog(place.url, lock_wait_s=0.5))
+    def open_state(self, scratch: ScratchDatabase) -> SQLBackend:
+        backend = SQLBackend(PostgreSQLWithLog(scratch.url, lock_wait_s=0.5))
         self.addCleanup(backend.close)
         backend.open()
         return backend
 
-    def open_wal(self, place: Place) -> WALTable:
-        wal, _ = WALDatabase(place.dialect(), keyring=None).open()
+    def open_wal(self, scratch: ScratchDatabase) -> WALTable:
+        wal, _ = WALDatabase(scratch.dialect(), keyring=None).open()
         self.addCleanup(wal.close)
         return wal
 
-    def earlier_release(self, place: Place) -> psycopg.Connection[tuple[object, ...]]:
+    def earlier_release(self, scratch: ScratchDatabase) -> psycopg.Connection[tuple[object, ...]]:
         """A session with both locks of an earlier release."""
-        connection = connect(place.url)
+        connection = connect(scratch.url)
         self.addCleanup(connection.close)
         self.addCleanup(connection.execute, "SELECT pg_advisory_unlock_all()")
         connection.execute("SET lock_timeout = '10s'")
@@ -49,49 +49,49 @@ class SchemaTests(SynchronousTestCase):
 
     def test_other_schemas(self) -> None:
         """Members of this and of an earlier release run side by side, and a takeover ends no session of the others."""
-        other = Place()
+        other = ScratchDatabase()
         WALDatabase(other.dialect(), keyring=None).create(RecoveredLog(b"meta"))
         self.open_wal(other)
-        state, earlier = self.open_state(other), self.earlier_release(Place())
-        self.place.execute("INSERT INTO raft_log_owner VALUES ('killed')")
-        self.open_wal(self.place)
-        self.open_state(self.place)
+        state, earlier = self.open_state(other), self.earlier_release(ScratchDatabase())
+        self.scratch.execute("INSERT INTO raft_log_owner VALUES ('killed')")
+        self.open_wal(self.scratch)
+        self.open_state(self.scratch)
         state.sync()
         earlier.execute("SELECT")
-        self.assertRaises(DatabaseInUseError, self.open_state, self.place)
-        self.assertRaises(DatabaseInUseError, self.open_wal, self.place)
+        self.assertRaises(DatabaseInUseError, self.open_state, self.scratch)
+        self.assertRaises(DatabaseInUseError, self.open_wal, self.scratch)
 
     def test_tables_of_an_earlier_release(self) -> None:
         """If an earlier release can use the tables, its locks exclude this one, and a standby sees them."""
-        self.open_state(self.place).close()
-        self.place.execute("UPDATE schema_version SET version = 4")
-        self.earlier_release(self.place)
-        self.assertRaises(DatabaseInUseError, self.open_state, self.place)
-        self.assertRaises(DatabaseInUseError, self.open_wal, self.place)
-        monitor = LockMonitor(self.place.dialect())
+        self.open_state(self.scratch).close()
+        self.scratch.execute("UPDATE schema_version SET version = 4")
+        self.earlier_release(self.scratch)
+        self.assertRaises(DatabaseInUseError, self.open_state, self.scratch)
+        self.assertRaises(DatabaseInUseError, self.open_wal, self.scratch)
+        monitor = LockMonitor(self.scratch.dialect())
         self.addCleanup(monitor.close)
         self.assertEqual(monitor.held(), set(MemberLock))
 
     def test_earlier_release_comes_second(self) -> None:
         """An earlier release cannot register as the owner of a log in use, also if it has created that log."""
-        self.place.execute("DROP FUNCTION raft_log_lock CASCADE")
-        self.open_wal(self.place).close()
-        self.open_wal(self.place)
-        earlier = self.earlier_release(self.place)
+        self.scratch.execute("DROP FUNCTION raft_log_lock CASCADE")
+        self.open_wal(self.scratch).close()
+        self.open_wal(self.scratch)
+        earlier = self.earlier_release(self.scratch)
         self.assertRaises(psycopg.errors.RaiseException, earlier.execute, "DELETE FROM raft_log_owner")
 
     def test_earlier_release_comes_first(self) -> None:
         """An earlier release that has registered as the owner of a new log excludes this one."""
-        self.earlier_release(self.place).execute("DELETE FROM raft_log_owner")
-        self.assertRaises(DatabaseInUseError, self.open_wal, self.place)
+        self.earlier_release(self.scratch).execute("DELETE FROM raft_log_owner")
+        self.assertRaises(DatabaseInUseError, self.open_wal, self.scratch)
 
     def test_interrupt_of_the_first_query(self) -> None:
         """A member can stop while its first query waits, as it does in a pooler without a free session."""
-        place = Place()
-        place.execute("CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT pg_sleep(20)::text $$")
-        url = place.url.update_query_dict({"options": f"-csearch_path={place.name},pg_catalog"})
+        scratch = ScratchDatabase()
+        scratch.execute("CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT pg_sleep(20)::text $$")
+        url = scratch.url.update_query_dict({"options": f"-csearch_path={scratch.name},pg_catalog"})
         backend = SQLBackend(PostgreSQLWithLog(url))
-        with ThreadPoolExecutor() as threads, closing(connect(place.url)) as other:
+        with ThreadPoolExecutor() as threads, closing(connect(scratch.url)) as other:
             opening = threads.submit(backend.open)
             sleeps = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = 'SELECT version()'"
             while not (opening.done() or other.execute(sleeps).rowcount):
@@ -102,7 +102,7 @@ class SchemaTests(SynchronousTestCase):
     def test_other_servers(self) -> None:
         """Servers that only speak the protocol are refused by their name."""
         for name, version in (("CockroachDB", "CockroachDB CCL v24.3.1"), ("YugabyteDB", "PostgreSQL 15.2-YB-2.25.0")):
-            place = Place()
-            place.execute(f"CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT '{version}' $$")
-            place.url = place.url.update_query_dict({"options": f"-csearch_path={place.name},pg_catalog"})
-            self.assertIn(name, str(self.assertRaises(BackendError, self.open_state, place)))
+            scratch = ScratchDatabase()
+            scratch.execute(f"CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT '{version}' $$")
+            scratch.url = scratch.url.update_query_dict({"options": f"-csearch_path={scratch.name},pg_catalog"})
+            self.assertIn(name, str(self.assertRaises(BackendError, self.open_state, scratch)))

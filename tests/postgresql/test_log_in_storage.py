@@ -37,7 +37,7 @@ class LogInStorageTests(LogInStorageCase):
         self.assertEqual(self.member_id(member), before)
         self.assertFalse((member.directory / "data" / "wal").exists())
 
-    def test_healing(self) -> None:
+    def test_repair(self) -> None:
         """A member fills its damaged tables again from the log in the same database, also with a new data directory,
         and although the check of its encryption key reads the damaged row."""
         (member,) = self.start(DisklessProcess, options=(*self.options(), write_keys(self.directory / "keys", OLD)))

@@ -8,7 +8,7 @@ from uuid import uuid4
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.postgresql.logcase import Place
+from tests.postgresql.logcase import ScratchDatabase
 from tests.support.security.pki import ensure_certificates, real_now
 from tests.support.storage.walcase import entries
 from twistedkv.app.pki.files.shared import shared_authority
@@ -27,7 +27,7 @@ class SearchPathTests(SynchronousTestCase):
     """Another member has its state, its WAL and its CA in a schema."""
 
     def setUp(self) -> None:
-        self.own, self.other = Place(), Place()
+        self.own, self.other = ScratchDatabase(), ScratchDatabase()
         self.other_authority = self.authority(self.other.dialect())
         WALDatabase(self.other.dialect(), keyring=None).create(RecoveredLog(b"other"))
         self.other_state = self.open_state(self.other.dialect())
@@ -101,7 +101,7 @@ class SearchPathTests(SynchronousTestCase):
 
     def test_tables_of_another_program(self) -> None:
         """In a later schema, they are no obstacle even with a member's names."""
-        foreign = Place()
+        foreign = ScratchDatabase()
         foreign.execute("CREATE TABLE revisions (page int); CREATE TABLE schema_version (version int)")
         self.open_state(self.with_path(self.own.name, foreign.name))
         self.assertEqual(foreign.execute("SELECT * FROM schema_version"), [])

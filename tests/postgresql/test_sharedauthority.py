@@ -17,7 +17,7 @@ class SharedAuthorityTests(SharedAuthorityMixin, OnServer):
     def test_database_is_away(self) -> None:
         """Without the database there is an error, and no CA is created."""
         directory = self.new_directory()
-        self.place.url = URL.create(
+        self.scratch.url = URL.create(
             "postgresql+psycopg", database="none", query={"host": str(Path(self.mktemp()).absolute())}
         )
         with self.assertRaises(BackendError):

@@ -23,7 +23,7 @@ class LocationTests(waltable.WALTableCase, OnServer):
 
     def test_an_unreachable_server(self) -> None:
         """The error names the server but not the password."""
-        url = self.place.url.set(host="127.0.0.1", port=refusing_port(self), password="secret", query={})
+        url = self.scratch.url.set(host="127.0.0.1", port=refusing_port(self), password="secret", query={})
         location = WALDatabase(PostgreSQLWithLog(url), keyring=None)
         for call in (location.exists, location.open, lambda: location.create(RecoveredLog(b"meta"))):
             error = str(self.assertRaises(BackendError, call))
@@ -36,8 +36,8 @@ class LogContractTests(waltable.WALTableCase, LogContract, OnServer):
     """The contract of a dialect that holds the log, with a default under which a transaction sees no later commits."""
 
     def make_dialect(self) -> PostgreSQLWithLog:
-        options = f"{self.place.url.query['options']} -cdefault_transaction_isolation=serializable"
-        return PostgreSQLWithLog(self.place.url.update_query_dict({"options": options}))
+        options = f"{self.scratch.url.query['options']} -cdefault_transaction_isolation=serializable"
+        return PostgreSQLWithLog(self.scratch.url.update_query_dict({"options": options}))
 
 
 class ServerLossTests(waltable.ServerLossMixin, OnServer):

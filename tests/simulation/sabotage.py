@@ -12,7 +12,7 @@ from typing import Any
 from twisted.internet.defer import succeed
 from twisted.python.monkey import MonkeyPatcher
 
-from tests.simulation.machines.observed import ObservedLog, ObservedReactions, Parts
+from tests.simulation.machines.observed import ObservedLog, ObservedMemberEvents, Parts
 from twistedkv.api.access import AccessControl
 from twistedkv.api.opencalls import OpenCalls
 from twistedkv.api.rest.leases import KeyLeases
@@ -95,7 +95,7 @@ class HastyReads(ReadIndexQueue):
         """Ignores the value."""
 
 
-class HastyReader(ObservedReactions):
+class HastyReader(ObservedMemberEvents):
     """Uses a :class:`HastyReads`."""
 
     def start(self) -> None:
@@ -117,7 +117,7 @@ class SilentHub(WatchHub):
             feed.recent.drop_taken(self.revision + 1)
 
 
-class SilentMember(ObservedReactions):
+class SilentMember(ObservedMemberEvents):
     """Uses a :class:`SilentHub`."""
 
     def restored(self, loaded: LoadedState) -> None:
@@ -133,7 +133,7 @@ class CertainClock(LeaseClock):
         return self.leading
 
 
-class CertainMember(ObservedReactions):
+class CertainMember(ObservedMemberEvents):
     """Uses a :class:`CertainClock`, which behaves like etcd 3.5 (etcd-io/etcd#20813)."""
 
     def start(self) -> None:

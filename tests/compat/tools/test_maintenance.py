@@ -18,7 +18,7 @@ from tests.support.clients.programs import TWISTEDKVCTL, Binary, run
 from tests.support.clients.snapshots import buckets_of
 from tests.support.clients.v3 import GrpcioClient, connect_http
 from tests.support.comparison.differential import equal
-from tests.support.comparison.operations import Door, Step
+from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.etcd import V3_7, etcd_binary
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
@@ -165,7 +165,7 @@ class AnswersTests(ToolCase):
         for request in requests:
             each = [request(me) if callable(request) else request for me in self.ids]
             expected, found = (client.call(asked) for client, asked in zip(self.clients, each, strict=True))
-            self.assertTrue(equal(Step(Door.GRPC, each[1]), expected, found), f"{each[1]}: {expected} {found}")
+            self.assertTrue(equal(Step(EntryPoint.GRPC, each[1]), expected, found), f"{each[1]}: {expected} {found}")
 
     def get(self, path: str) -> list[tuple[int, bytes]]:
         """Return status and body of a plain HTTP path from both servers."""

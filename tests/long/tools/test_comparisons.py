@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.clients.v2 import Unreadable, V2Connection, V2Request
 from tests.support.clients.v3 import CallResult
 from tests.support.comparison.differential import equal
-from tests.support.comparison.operations import Door, Step
+from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.comparison.v2comparison import same_body
 from tests.support.comparison.watchshape import misshapen
 from tests.support.servers.processes import EtcdProcess
@@ -29,7 +29,7 @@ class OpenOrderTests(SynchronousTestCase):
             )
             for text in (left, right)
         ]
-        return equal(Step(Door.GRPC, request), *(CallResult(0, "", answer) for answer in answers))
+        return equal(Step(EntryPoint.GRPC, request), *(CallResult(0, "", answer) for answer in answers))
 
     def test_equal_sort_keys_may_come_in_any_order(self) -> None:
         """Keys with equal versions may be swapped; keys with different versions may not."""

@@ -54,32 +54,32 @@ def unsettled(world: Any) -> str | None:
 
 def needs_new_cluster(world: Any) -> bool:
     """Whether all voters run, and cannot elect a leader because of :func:`blocks_election`."""
-    sound, healing = [], []
+    intact, repairing = [], []
     for voter in world.truth.membership.voters():
         machine = world.machines.get(voter.id)
         if machine is None or machine.process is None or machine.leads:
             return False
         if machine.member is not None:
-            sound.append(machine.member.wal.node.log)
-        elif machine.process.platform.refill is not None:
-            healing.append(machine.process.platform.refill.log)
+            intact.append(machine.member.wal.node.log)
+        elif machine.process.platform.recovering_node is not None:
+            repairing.append(machine.process.platform.recovering_node.log)
         else:
             return False
-    return blocks_election(sound, healing)
+    return blocks_election(intact, repairing)
 
 
-def blocks_election(sound: Sequence[RaftLog], healing: Sequence[RaftLog]) -> bool:
-    """Whether each sound voter lacks a majority, and the entries that it needs are in a log with a membership change.
+def blocks_election(intact: Sequence[RaftLog], repairing: Sequence[RaftLog]) -> bool:
+    """Whether each intact voter lacks a majority, and the entries that it needs are in a log with a membership change.
 
-    A healing member with such a log does not know the quorum, so it must not lead to pass its entries on.
+    A member under repair with such a log does not know the quorum, so it must not lead to pass its entries on.
     """
 
     def is_blocked(candidate: RaftLog) -> bool:
-        voters = [*sound, *healing]
+        voters = [*intact, *repairing]
         ahead = [log for log in voters if not log.is_up_to_date(candidate.last_index, candidate.last_term)]
-        return 2 * len(ahead) >= len(voters) and all(log in sound or _changes_members(log) for log in ahead)
+        return 2 * len(ahead) >= len(voters) and all(log in intact or _changes_members(log) for log in ahead)
 
-    return bool(sound) and all(map(is_blocked, sound))
+    return bool(intact) and all(map(is_blocked, intact))
 
 
 def _changes_members(log: RaftLog) -> bool:

@@ -12,7 +12,7 @@ from tests.simulation.checks.truth import Violation
 from tests.simulation.machines.bucket import SimulatedBucket
 from tests.simulation.machines.clock import EPOCH_S
 from tests.support.security.encryption import keyring
-from tests.support.storage.replay import restore_moment
+from tests.support.storage.replay import restore_to
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup
@@ -106,7 +106,7 @@ def _config(world: Any) -> Any:
 def _restore(world: Any, target: RestoreTarget) -> int:
     """Returns the restored revision."""
     truth, config, backend = world.truth, _config(world), MemoryBackend()
-    restored = restore_moment(_archive(world), target, backend, config)
+    restored = restore_to(_archive(world), target, backend, config)
     loaded = load_state(backend, config)
     index, revision = loaded.applied_meta.index, loaded.store.revision
     world.note("restore", 0, target, index)

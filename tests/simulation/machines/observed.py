@@ -125,7 +125,7 @@ def _shut_out_by(entry: InternalRaftRequest) -> str:
     return user or entry.auth_role_delete.role or entry.auth_role_revoke_permission.role
 
 
-class ObservedReactions(MemberEvents):
+class ObservedMemberEvents(MemberEvents):
     """Reports applied entries and installed snapshots."""
 
     applied_one: Callable[[], None]
@@ -146,5 +146,5 @@ class Parts:
 
     log: type[ObservedLog] = ObservedLog
     applier: type[ObservedApplier] = ObservedApplier
-    events: type[ObservedReactions] = ObservedReactions
+    events: type[ObservedMemberEvents] = ObservedMemberEvents
     sync_error: type[BackendError] = SyncFailedError  # of the database

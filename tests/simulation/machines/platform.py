@@ -146,7 +146,7 @@ class SimulatedPlatform(Platform):
         return self._transports[-1]
 
     @property
-    def refill(self) -> RecoveringNode | None:
+    def recovering_node(self) -> RecoveringNode | None:
         """The Raft node that stands in for the member while it waits for its data."""
         receiver = self._transports[-1].receiver if self._transports else None
         return receiver._node if isinstance(receiver, StateFetcher) and not receiver._is_stopped else None

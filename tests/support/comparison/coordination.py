@@ -14,7 +14,7 @@ from random import Random
 from google.protobuf import text_format
 from google.protobuf.message import Message
 
-from tests.support.comparison.operations import Door, OperationSource, Step, harmless
+from tests.support.comparison.operations import EntryPoint, OperationSource, Step, harmless
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2 as election
 from twistedkv.pb import v3lock_pb2 as lock
@@ -105,24 +105,24 @@ class Close:
 class KeepAlive:
     """Some leases are renewed once over one stream."""
 
-    door: Door
+    entry_point: EntryPoint
     leases: tuple[int, ...]
     at_rest: bool = False
 
     def __str__(self) -> str:
-        return f"{self.door.value} keep alive {self.leases}"
+        return f"{self.entry_point.value} keep alive {self.leases}"
 
 
 @dataclass(frozen=True, slots=True)
 class GrantPicked:
     """A lease without a given id is granted, queried and revoked."""
 
-    door: Door
+    entry_point: EntryPoint
     ttl_s: int
     at_rest: bool = False
 
     def __str__(self) -> str:
-        return f"{self.door.value} grant of {self.ttl_s} s without an id, time to live, revoke"
+        return f"{self.entry_point.value} grant of {self.ttl_s} s without an id, time to live, revoke"
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,12 +130,12 @@ class Observe:
     """An election is observed."""
 
     number: int
-    door: Door
+    entry_point: EntryPoint
     name: bytes
     at_rest: bool = False
 
     def __str__(self) -> str:
-        return f"{self.door.value} observer {self.number} of {self.name!r}"
+        return f"{self.entry_point.value} observer {self.number} of {self.name!r}"
 
 
 Action = Ask | Begin | Send | OpenGateway | Close | KeepAlive | GrantPicked | Observe
@@ -193,11 +193,11 @@ class CoordinationSource(OperationSource):
         weights = [weight for weight, _ in makers]
         return random.choices([make for _, make in makers], weights)[0]()
 
-    def _door(self) -> Door:
-        return self._random.choice([Door.GRPC, Door.GATEWAY])
+    def _door(self) -> EntryPoint:
+        return self._random.choice([EntryPoint.GRPC, EntryPoint.GATEWAY])
 
     def _ask(self, request: Message, at_rest: bool = False) -> Ask:
-        return Ask(Step(Door.GRPC if isinstance(request, pb.HashKVRequest) else self._door(), request), at_rest)
+        return Ask(Step(EntryPoint.GRPC if isinstance(request, pb.HashKVRequest) else self._door(), request), at_rest)
 
     def _lease(self) -> int:
         return NO_LEASE if self._chance(0.08) else self._random.choice(LEASES)

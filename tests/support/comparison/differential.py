@@ -28,7 +28,7 @@ from google.protobuf.message import Message
 
 from tests.support.clients.v3 import CallResult, GatewayClient, GrpcioClient
 from tests.support.comparison.allowed import Comparison, Kind, Parts, differing
-from tests.support.comparison.operations import Door, OperationSource, Step
+from tests.support.comparison.operations import EntryPoint, OperationSource, Step
 from tests.support.etcd import REFERENCE
 from tests.support.servers.processes import Etcd37Process, EtcdProcess, ServerProcess, TLSFiles, TwistedkvProcess
 from twistedkv.pb import rpc_pb2 as pb
@@ -76,16 +76,16 @@ class ServerSide:
     """The connections to a running server."""
 
     def __init__(self, server: ServerProcess) -> None:
-        self._doors = {Door.GRPC: GrpcioClient(server), Door.GATEWAY: GatewayClient(server)}
+        self._doors = {EntryPoint.GRPC: GrpcioClient(server), EntryPoint.GATEWAY: GatewayClient(server)}
 
     @cached_property
     def member_id(self) -> int:
         """The id of the server's member."""
-        return self.send(Step(Door.GRPC, pb.StatusRequest())).message.header.member_id
+        return self.send(Step(EntryPoint.GRPC, pb.StatusRequest())).message.header.member_id
 
     def send(self, step: Step) -> CallResult:
         """Send one request and return the response."""
-        return self._doors[step.door].call(step.request)
+        return self._doors[step.entry_point].call(step.request)
 
     def close(self) -> None:
         """Close the connections."""
@@ -157,7 +157,7 @@ class DifferentialRun:
             asked = [source.next()]
             if number % _CHECK_EVERY == 0 or number == steps:
                 everything = pb.RangeRequest(key=b"\x00", range_end=b"\x00")
-                asked += [Step(Door.GRPC, everything), Step(Door.GRPC, pb.HashKVRequest())]
+                asked += [Step(EntryPoint.GRPC, everything), Step(EntryPoint.GRPC, pb.HashKVRequest())]
             for step in asked:
                 reply, differences = self.send(step)
                 follow(source, step, reply)

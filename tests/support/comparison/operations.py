@@ -29,7 +29,7 @@ _MAX_TXN_OPS = 128  # etcd's default --max-txn-ops
 _MAX_DEPTH = 3
 
 
-class Door(Enum):
+class EntryPoint(Enum):
     """The way a request takes into the server."""
 
     GRPC = "gRPC"
@@ -38,15 +38,15 @@ class Door(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One request and its door."""
+    """One request and its entry point."""
 
-    door: Door
+    entry_point: EntryPoint
     request: Message
 
     def __str__(self) -> str:
         rpc = BY_REQUEST[type(self.request)]
         fields = text_format.MessageToString(self.request, as_one_line=True)
-        return f"{self.door.value} {rpc.path} {{{fields[:2000]}}}"
+        return f"{self.entry_point.value} {rpc.path} {{{fields[:2000]}}}"
 
 
 def prefix_end(key: bytes) -> bytes:
@@ -88,8 +88,10 @@ class OperationSource:
         else:
             weights, makers = zip(*self._weighted, strict=True)
             request = random.choices(makers, weights)[0]()
-        doors = [Door.GRPC, Door.GATEWAY] if BY_REQUEST[type(request)].http_path else [Door.GRPC]
-        return Step(random.choice(doors), request)
+        entry_points = (
+            [EntryPoint.GRPC, EntryPoint.GATEWAY] if BY_REQUEST[type(request)].http_path else [EntryPoint.GRPC]
+        )
+        return Step(random.choice(entry_points), request)
 
     def _chance(self, odds: float) -> bool:
         return self._random.random() < odds

@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from tests.support.clients.v3 import CallResult
 from tests.support.comparison.differential import ServerSide, follow, readable
 from tests.support.comparison.differential import equal as equal_answers
-from tests.support.comparison.operations import KEYS, Door, OperationSource, Step, prefix_end
+from tests.support.comparison.operations import KEYS, EntryPoint, OperationSource, Step, prefix_end
 from tests.support.servers.processes import ServerProcess
 from twistedkv.errors import Code
 from twistedkv.pb import rpc_pb2 as pb
@@ -120,7 +120,7 @@ class UsersSide(ServerSide):
 
     def send(self, step: Step, user: str = "nobody") -> CallResult:
         """Send a request as a user."""
-        self._doors[step.door].token = (
+        self._doors[step.entry_point].token = (
             "" if isinstance(step.request, pb.AuthenticateRequest) else self._tokens.get(user, "")
         )
         reply = super().send(step)
@@ -131,11 +131,11 @@ class UsersSide(ServerSide):
 
     def ask(self, request: Message, user: str) -> str:
         """Send a request over gRPC as a user, and return the error message; empty if there was none."""
-        return self.send(Step(Door.GRPC, request), user).text
+        return self.send(Step(EntryPoint.GRPC, request), user).text
 
     def log_in(self, name: str, password: str) -> None:
         """Get a token for a user."""
-        self.send(Step(Door.GRPC, pb.AuthenticateRequest(name=name, password=password)), name)
+        self.send(Step(EntryPoint.GRPC, pb.AuthenticateRequest(name=name, password=password)), name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,8 +205,10 @@ def run(
     """
     random = Random(seed)
     source = PermissionSource(random)
-    logins = [(name, Step(Door.GRPC, pb.AuthenticateRequest(name=name, password="pw"))) for name in (ROOT, *_USERS)]
-    planned = [("nobody", Step(Door.GRPC, request)) for request in _SETUP] + logins
+    logins = [
+        (name, Step(EntryPoint.GRPC, pb.AuthenticateRequest(name=name, password="pw"))) for name in (ROOT, *_USERS)
+    ]
+    planned = [("nobody", Step(EntryPoint.GRPC, request)) for request in _SETUP] + logins
     refused = 0
     for number in range(1, steps + 1):
         if planned:
@@ -214,7 +216,7 @@ def run(
         elif random.random() < 0.05:
             user = random.choice((ROOT, ROOT, *_USERS, "dan"))
             request = pb.AuthenticateRequest(name=user, password=random.choice(_PASSWORDS))
-            step = Step(random.choice(list(Door)), request)
+            step = Step(random.choice(list(EntryPoint)), request)
         else:
             step = source.next()
             of_root = "Auth" in step.request.DESCRIPTOR.name and random.random() < 0.8

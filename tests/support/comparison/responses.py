@@ -16,7 +16,7 @@ from tests.support.comparison.differential import (
     Side,
     http_parts,
 )
-from tests.support.comparison.operations import Door, Step
+from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.servers.case import ServerCase
 from tests.support.servers.processes import ServerProcess
 from tests.support.storage.requests import Request, Requests, next_page
@@ -87,9 +87,9 @@ class ResponseCase(ServerCase):
         servers, run = self.start_all(plaintext=seed % 3 == 0)
         for difference in run.send_random(seed, steps):
             self.fail(difference)
-        for door in Door:
+        for entry_point in EntryPoint:
             for request in _REQUESTS:
-                self.send(run, lambda _, door=door, request=request: Step(door, request))
+                self.send(run, lambda _, entry_point=entry_point, request=request: Step(entry_point, request))
         self.send_with_alarm(run)
         self.turn_pages(run, paged_ranges)
         self.send_bad_grpc(servers)
@@ -125,7 +125,7 @@ class ResponseCase(ServerCase):
             lambda _: pb.HashKVRequest(),
         )
         for make in script:
-            self.send(run, lambda side, make=make: Step(Door.GRPC, make(side.member_id)))
+            self.send(run, lambda side, make=make: Step(EntryPoint.GRPC, make(side.member_id)))
 
     def turn_pages(self, run: DifferentialRun, ranges: int) -> None:
         """Send ranges with a limit, and the pages after them, while the keys change."""
@@ -133,7 +133,7 @@ class ResponseCase(ServerCase):
         requests = Requests(dice)
 
         def send(request: Request) -> CallResult:
-            reply = self.send(run, lambda _: Step(Door.GRPC, request))
+            reply = self.send(run, lambda _: Step(EntryPoint.GRPC, request))
             if reply.message is not None:
                 requests.revision = reply.message.header.revision
             return reply

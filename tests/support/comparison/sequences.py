@@ -42,7 +42,7 @@ from tests.support.comparison.coordination import (
     Send,
 )
 from tests.support.comparison.differential import HashingProcess, equal, follow, masked, masked_json, readable
-from tests.support.comparison.operations import Door, Step
+from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.comparison.watchshape import (
     NEVER,
     Watch,
@@ -140,7 +140,7 @@ class Run:
                 self._follow_observers()
                 if number % _REST_EVERY == 0 or number == steps:
                     self.rest()
-                    self._compare(Step(Door.GRPC, pb.HashKVRequest()))
+                    self._compare(Step(EntryPoint.GRPC, pb.HashKVRequest()))
             except _Differs as difference:
                 return Parting(self._seed, number, action, str(difference))
         return None
@@ -169,7 +169,7 @@ class Run:
             case Observe():
                 request = election.LeaderRequest(name=action.name)
                 for client in self._clients:
-                    client.observe(action.number, action.door, request)
+                    client.observe(action.number, action.entry_point, request)
                 self._observed[action.number] = action.name
                 self._source.observing += 1
 
@@ -250,7 +250,7 @@ class Run:
                 raise _Differs(f"  observer {number} expected {as_text(expected)}\n  found    {as_text(found)}")
 
     def _keep_alive(self, action: KeepAlive) -> None:
-        streams = [client.keep_alive(action.door, action.leases) for client in self._clients]
+        streams = [client.keep_alive(action.entry_point, action.leases) for client in self._clients]
         for client, stream, timeout_s in zip(self._clients, streams, _TIMEOUTS, strict=True):
             if stream.wait_for_end(timeout_s) is None:
                 self._late(client, f"{action} does not end")
@@ -261,7 +261,7 @@ class Run:
             raise _Differs(f"  expected {as_text(expected)} {lines[0]}\n  found    {as_text(found)} {lines[1]}")
 
     def _grant_picked(self, action: GrantPicked) -> None:
-        grant = Step(action.door, pb.LeaseGrantRequest(TTL=action.ttl_s))
+        grant = Step(action.entry_point, pb.LeaseGrantRequest(TTL=action.ttl_s))
         ids = []
         replies = []
         for client in self._clients:
@@ -273,7 +273,7 @@ class Run:
             replies.append(reply)
         self._same_reply(grant, *replies)
         for make in (pb.LeaseTimeToLiveRequest, pb.LeaseRevokeRequest):
-            steps = [Step(action.door, make(ID=lease)) for lease in ids]
+            steps = [Step(action.entry_point, make(ID=lease)) for lease in ids]
             replies = [client.send(step) for client, step in zip(self._clients, steps, strict=True)]
             for reply in replies:
                 if isinstance(reply.message, pb.LeaseTimeToLiveResponse):

@@ -7,7 +7,7 @@ from typing import Final
 
 from tests.support.clients.v3 import CallResult
 from tests.support.comparison.differential import HashingProcess
-from tests.support.comparison.operations import Door, Step
+from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.comparison.permissions import UsersSide, run
 from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import ClusterOfProcesses, until
@@ -76,6 +76,6 @@ class UsersCase(ServerCase):
 
     def auth_revision(self, side: UsersSide) -> int:
         """The number of changes to users and roles that a member has applied."""
-        status = side.send(Step(Door.GRPC, pb.AuthStatusRequest()), "root").message
+        status = side.send(Step(EntryPoint.GRPC, pb.AuthStatusRequest()), "root").message
         assert isinstance(status, pb.AuthStatusResponse)
         return status.authRevision

@@ -87,7 +87,7 @@ class SetPlatform(Platform):
         return self._name
 
 
-class KeeperCase(WiredCase):
+class ReconcilerCase(WiredCase):
     """Members are named by their IDs, from 1.
 
     Attributes:
@@ -105,7 +105,7 @@ class KeeperCase(WiredCase):
         super().setUp()
         self.skipped = timedelta()
         self.ahead: dict[int, timedelta] = {}
-        self.keepers: dict[int, CertificateReconciler] = {}
+        self.reconcilers: dict[int, CertificateReconciler] = {}
         self.files: dict[int, OwnFiles] = {}
         self.seen: dict[int, SeenClients] = {}
         self.contexts: dict[int, ServerContext] = {}
@@ -187,13 +187,13 @@ class KeeperCase(WiredCase):
         managed.confirmations.serve(self.sites[me])
         self.deleters[me] = managed.delete_user
         self.methods[me] = {each.path.rpartition("/")[2]: each for each in managed.methods}
-        reconciler = self.keepers[me] = managed.reconciler
+        reconciler = self.reconcilers[me] = managed.reconciler
         member.requests.reads.when_readable(reconciler.startService, lambda _: reconciler.startService())
         return member
 
     def stop(self, station: Station) -> None:
-        self.until(lambda: self.keepers[station.member_id].running)
-        self.keepers[station.member_id].stopService()
+        self.until(lambda: self.reconcilers[station.member_id].running)
+        self.reconcilers[station.member_id].stopService()
         self._renewers[station.member_id].stopService()
         super().stop(station)
 
@@ -210,7 +210,7 @@ class KeeperCase(WiredCase):
         return self.leader().member.state.applier.registry
 
     def writer(self, member_id: int) -> RegistryWriter:
-        """Changes the register through a member, behind its keeper's back."""
+        """Changes the registry through a member, behind its reconciler's back."""
         member = self.stations[member_id].member
         return RegistryWriter(
             applier=member.state.applier, proposer=member.requests.proposer, random=member.host.random

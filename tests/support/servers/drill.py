@@ -28,7 +28,7 @@ from tests.support.servers.cluster import until
 from tests.support.servers.processes import HANG_S
 
 READY = "ready to serve client requests"
-DOCUMENTED_PLACE = "s3://backups/kv"
+DOCUMENTED_LOCATION = "s3://backups/kv"
 
 _PORTS = (2379, 2380)
 _FILES = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"}
@@ -87,12 +87,12 @@ class DrillCase(ServerCase):
     def setUp(self) -> None:
         super().setUp()
         self.network = _free_network()
-        self.place = str(self.directory / "backups")
+        self.location = str(self.directory / "backups")
         self.member_variables: dict[str, str] = {}
         self.command_variables: dict[str, str] = {}
         self.home = self.directory / "home"
         self.home.mkdir()
-        os.mkdir(self.place)
+        os.mkdir(self.location)
         self.machines = [
             Machine(name, f"{self.network}.{number}", self.directory / name) for number, name in enumerate("abc", 1)
         ]
@@ -104,8 +104,8 @@ class DrillCase(ServerCase):
     # --- commands ------------------------------------------------------------------------------------
 
     def localized(self, command: str) -> str:
-        """A documented command with the addresses and the place of this test."""
-        command = command.replace("10.0.0.", f"{self.network}.").replace(DOCUMENTED_PLACE, self.place)
+        """A documented command with the addresses and the location of this test."""
+        command = command.replace("10.0.0.", f"{self.network}.").replace(DOCUMENTED_LOCATION, self.location)
         return re.sub(r"member invite \w+", r"\g<0> --local", command)
 
     def attempt(self, command: str, machine: Machine | None = None) -> subprocess.CompletedProcess[str]:

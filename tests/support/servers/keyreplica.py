@@ -27,13 +27,13 @@ from twistedkv.storage.sql.log.keyreplica import KeyReplica
 class WatchedMember(Member):
     """A member whose database another process reads, a few steps after each change."""
 
-    def __init__(self, place: Any, limit_bytes: int, dice: Random) -> None:
+    def __init__(self, scratch: Any, limit_bytes: int, dice: Random) -> None:
         super().__init__(1 << 20)
-        self.place = place
-        self.database = place.dialect()
+        self.scratch = scratch
+        self.database = scratch.dialect()
         self.backend = SQLBackend(self.database)  # type: ignore[assignment]
         self.backend.open()
-        self.replica = KeyReplica(place.dialect(), limit_bytes, META_INSTALLED)
+        self.replica = KeyReplica(scratch.dialect(), limit_bytes, META_INSTALLED)
         self._dice = dice
 
     def flush(self) -> None:
@@ -86,14 +86,14 @@ class WatchedMember(Member):
 
 
 class KeyReplicaMixin:
-    """For a test case that has ``new_place``."""
+    """For a test case that has ``new_scratch``."""
 
     def setUp(self) -> None:
         self.patch(keyreplica, "ROWS_PER_STEP", 3)
         self.patch(keyreplica, "KEYS_PER_STEP", 2)
 
     def member(self, limit_bytes: int = 0, seed: int = 1) -> WatchedMember:
-        member = WatchedMember(self.new_place(), limit_bytes, Random(seed))
+        member = WatchedMember(self.new_scratch(), limit_bytes, Random(seed))
         self.addCleanup(member.close)
         return member
 
@@ -101,7 +101,7 @@ class KeyReplicaMixin:
     @given(st.integers(0, 1 << 32), st.integers(0, 100), st.sampled_from((0, 1 << 20)))
     def test_it_equals_a_fresh_load(self, seed: int, length: int, limit_bytes: int) -> None:
         """After any history, the state with the keys of the replica is the one that is loaded from the database."""
-        member = WatchedMember(self.new_place(), limit_bytes, Random(seed))
+        member = WatchedMember(self.new_scratch(), limit_bytes, Random(seed))
         try:
             for change in map(ConfChange.FromString, bootstrap_changes([FIRST, SECOND])):
                 member.feed(change)

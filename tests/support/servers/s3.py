@@ -23,7 +23,7 @@ from tests.support.servers.case import ServerCase
 from tests.support.servers.cluster import until
 from tests.support.servers.processes import ServerFailed, TLSFiles, free_ports
 
-PLACE: Final = "s3://backups/kv"
+BACKUP_URL: Final = "s3://backups/kv"
 _VERSION: Final = "4.18"
 _INSTALLED: Final = cached(f"seaweedfs-{_VERSION}")
 
@@ -33,7 +33,7 @@ def _find() -> str | None:
 
 
 def start_s3(case: ServerCase) -> subprocess.Popen[bytes]:
-    """Start a server with a CA of its own and the bucket of :data:`PLACE`, and set AWS's variables for the test.
+    """Start a server with a CA of its own and the bucket of :data:`BACKUP_URL`, and set AWS's variables for the test.
 
     They have keys and an endpoint, so that boto3 asks no cloud for either.
     """

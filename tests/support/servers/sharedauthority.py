@@ -15,14 +15,14 @@ from twistedkv.storage.backend import BackendError
 
 
 class SharedAuthorityMixin:
-    """For a test case that has ``new_place``."""
+    """For a test case that has ``new_scratch``."""
 
     def setUp(self) -> None:
-        self.place = self.new_place()
+        self.scratch = self.new_scratch()
 
     def start(self, directory: Path) -> bytes:
         """Do what a process does when it starts with this directory. Returns its CA."""
-        with shared_authority(self.place.dialect(), directory, None, now=real_now()):
+        with shared_authority(self.scratch.dialect(), directory, None, now=real_now()):
             return ensure_certificates(directory).ca.certificate.read_bytes()
 
     def new_directory(self) -> Path:
@@ -54,9 +54,9 @@ class SharedAuthorityMixin:
         """Certificates from a CA whose key is elsewhere are used as they are, and not stored."""
         directory = self.new_directory()
         issue_certificates(directory, self.new_directory())
-        with shared_authority(self.place.dialect(), directory, None, now=real_now()):
+        with shared_authority(self.scratch.dialect(), directory, None, now=real_now()):
             pass
-        self.place.execute("CREATE TABLE certificate_authority (name text)")  # fails if it exists
+        self.scratch.execute("CREATE TABLE certificate_authority (name text)")  # fails if it exists
 
     def test_replacement(self) -> None:
         """Each step of a replacement is stored. A directory with an earlier step cannot undo it."""
@@ -90,6 +90,6 @@ class SharedAuthorityMixin:
 
     def test_table_of_another_program(self) -> None:
         """It is not taken for the member's."""
-        self.place.execute("CREATE TABLE certificate_authority (name text)")
+        self.scratch.execute("CREATE TABLE certificate_authority (name text)")
         with self.assertRaisesRegex(BackendError, "another program .* certificate_authority"):
             self.start(self.new_directory())

@@ -24,23 +24,23 @@ from twistedkv.storage.wal.format import RecordType, RecoveredLog, encode_append
 
 
 class WALTableCase(LogCase):
-    """A database for each test. The test case has ``new_place``."""
+    """A database for each test. The test case has ``new_scratch``."""
 
     clock_error_s = 0.0  # the server is on this machine
 
     def setUp(self) -> None:
-        self.place = self.new_place()
+        self.scratch = self.new_scratch()
         super().setUp()
 
     def make_dialect(self) -> LogDialect:
-        return self.place.dialect()
+        return self.scratch.dialect()
 
     def end_wal_session(self) -> None:
-        self.place.end_wal_session()
+        self.scratch.end_wal_session()
 
     def execute(self, statement: str) -> list[tuple[Any, ...]]:
         """Run a statement in another session."""
-        return self.place.execute(statement)
+        return self.scratch.execute(statement)
 
 
 class ContractMixin(WALTableCase, WALContract):
@@ -66,11 +66,11 @@ class ContractMixin(WALTableCase, WALContract):
 
     def crash(self) -> RecoveredLog:
         """Open a copy of the log, which has another lock."""
-        copy = self.new_place()
+        copy = self.new_scratch()
         location = WALDatabase(copy.dialect(), keyring=None)
         location.create(RecoveredLog(b"replaced"))
         copy.execute("DELETE FROM raft_log")
-        copy.execute(f"INSERT INTO raft_log SELECT * FROM {self.place.name}.raft_log")
+        copy.execute(f"INSERT INTO raft_log SELECT * FROM {self.scratch.name}.raft_log")
         wal, recovered = location.open()
         wal.close()
         return recovered

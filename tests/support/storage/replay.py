@@ -10,7 +10,7 @@ from twistedkv.server.snapshot.load import open_etcd_file
 from twistedkv.storage.backend import Backend
 
 
-def restore_moment(
+def restore_to(
     archive: BackupArchive, target: RestoreTarget, backend: Backend, config: Config, series: str = ""
 ) -> RestoredState:
     """Replace the content of an open database with the state at the target, with its members and applied index."""

@@ -297,7 +297,7 @@ class SignalTests(Case):
         self.expect_end(0)
 
 
-class CompanionTests(Case):
+class SentinelProcessTests(Case):
     def start(self) -> list[Process]:
         """Start a program, and return the two shells beside it."""
         self.launch("./supervise 600 ./server CONT")

@@ -286,7 +286,7 @@ class HttpTests(ProbeCase):
         asyncio.run(asyncio.wait_for(main(), HANG_S))
 
 
-class CrowdTests(ProbeCase):
+class ManyChecksTests(ProbeCase):
     @deferred
     async def test_hanging_targets(self) -> None:
         """They need no threads, and do not keep another check from running."""

@@ -13,7 +13,7 @@ from tests.support.servers.clustercase import ClusterCase
 from tests.support.servers.owncertificates import OwnCertificatesProcess
 from tests.support.servers.processes import TwistedkvProcess
 from tests.support.servers.production import AUTHENTICATION, ENCRYPTION
-from tests.support.servers.s3 import PLACE, s3_client, start_s3
+from tests.support.servers.s3 import BACKUP_URL, s3_client, start_s3
 from twistedkv.pb.rpc_pb2 import PutRequest, RangeRequest
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.s3 import UPLOAD_BYTES, S3Store
@@ -33,10 +33,10 @@ class BucketTests(ClusterCase):
     def test_a_bucket(self) -> None:
         """A member and all commands work with a bucket and encryption, large objects arrive, mistakes are explained."""
         start_s3(self)
-        self.cluster = self.cluster_of(TwistedkvProcess, options=("--backup-dir", PLACE), secure=False)
+        self.cluster = self.cluster_of(TwistedkvProcess, options=("--backup-dir", BACKUP_URL), secure=False)
         self.cluster.start()
         (member,) = self.cluster.members
-        until("there is a snapshot", lambda: bool(BackupArchive(S3Store(PLACE), None).backups()))
+        until("there is a snapshot", lambda: bool(BackupArchive(S3Store(BACKUP_URL), None).backups()))
         self.cluster.ctl("put", "k", "first")
         for target in (
             ("s3://backups/manual", "--keep=1"),
@@ -61,20 +61,31 @@ class BucketTests(ClusterCase):
         )
         self.assertIn(b"+ first", run(TWISTEDKVCTL, revert, os.environ, ROOT).stdout)
         member.stop()
-        self.assertIn("(revision 4)", self.snapshot("list", PLACE))
+        self.assertIn("(revision 4)", self.snapshot("list", BACKUP_URL))
 
         self.cluster = self.cluster_of(TwistedkvProcess)
         (member,) = self.cluster.members
         places = ("--initial-advertise-peer-urls", member.peer_url, "--data-dir", str(member.directory / "data"))
         self.snapshot(
-            "restore", PLACE, "--rev=3", "--name", member.name, "--initial-cluster", member.initial_cluster, *places
+            "restore",
+            BACKUP_URL,
+            "--rev=3",
+            "--name",
+            member.name,
+            "--initial-cluster",
+            member.initial_cluster,
+            *places,
         )
         member.start()
         self.assertEqual(self.value_at(member, "k"), "second")
 
         self.assertIn("create the bucket", self.snapshot("status", "s3://missing/a.db", status=1))
-        self.assertIn("AWS_SECRET_ACCESS_KEY", self.snapshot("list", PLACE, status=1, AWS_SECRET_ACCESS_KEY="wrong"))
-        self.assertIn("AWS_CA_BUNDLE", self.snapshot("list", PLACE, status=1, AWS_CA_BUNDLE=str(self.cluster.tls.ca)))
+        self.assertIn(
+            "AWS_SECRET_ACCESS_KEY", self.snapshot("list", BACKUP_URL, status=1, AWS_SECRET_ACCESS_KEY="wrong")
+        )
+        self.assertIn(
+            "AWS_CA_BUNDLE", self.snapshot("list", BACKUP_URL, status=1, AWS_CA_BUNDLE=str(self.cluster.tls.ca))
+        )
         self.check_encryption()
         self.check_large_objects()  # last, because SeaweedFS holds up large uploads in its first 15 s
 

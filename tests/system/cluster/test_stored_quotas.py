@@ -73,7 +73,7 @@ class StoredQuotaTests(EncryptionCase):
     def test_with_encryption(self) -> None:
         self.check(self.keys(OLD))
 
-    def test_healing(self) -> None:
+    def test_repair(self) -> None:
         """A member whose record of a quota is damaged gets it back."""
         member = self.member("first")
         member.start()

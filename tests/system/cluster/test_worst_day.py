@@ -17,7 +17,7 @@ class WorstDayTests(DrillCase):
         first = self.machines[0]
         self.serve(start, first)
         first.wait_for("wrote a backup")
-        archive = BackupArchive(open_store(self.place), None)
+        archive = BackupArchive(open_store(self.location), None)
         moment = archive.bases(archive.backups()[0].series)[0]
         self.as_member("user add root --no-password")
         for name in ("root", "thief"):
@@ -26,8 +26,8 @@ class WorstDayTests(DrillCase):
         self.as_member("certs revoke thief")
         until("the revocation is saved", (first.pki / "revoked").exists, HANG_S)
         old = shutil.copytree(first.pki, self.directory / "old")
-        verify = f"tkv snapshot verify {self.place} --encryption-key-file=keys --index={moment.last}"
-        until("the place has the trust", lambda: "client certificates: 1." in self.shell(verify, first), HANG_S)
+        verify = f"tkv snapshot verify {self.location} --encryption-key-file=keys --index={moment.last}"
+        until("the location has the trust", lambda: "client certificates: 1." in self.shell(verify, first), HANG_S)
         self.destroy()
 
         said = self.shell(f"{restore.strip()} --index={moment.last}", first)

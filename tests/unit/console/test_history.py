@@ -243,7 +243,7 @@ class TimedDeletionTests(DeletionTests):
         self.assertEqual(self.entries(), [("big/", 6)])
 
 
-class LookbackTests(PastCase):
+class HistorySearchTests(PastCase):
     def test_parallel_watches(self) -> None:
         """When the server rations a watch, several watches share the rest, and each event comes once."""
         self.write_others(3100)

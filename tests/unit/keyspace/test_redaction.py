@@ -9,7 +9,7 @@ from tests.support.security.secrecy import PLAIN_NAMES, PLAIN_VALUES, SECRET_NAM
 from twistedkv.keyspace.redaction import looks_secret
 
 
-class SecrecyTests(SynchronousTestCase):
+class SecretDetectionTests(SynchronousTestCase):
     def test_names(self) -> None:
         """The key of a service is a secret, and the key of a table is not."""
         found = [each for each in (*SECRET_NAMES, *PLAIN_NAMES) if looks_secret(each.encode(), b"x")]

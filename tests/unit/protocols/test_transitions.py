@@ -13,7 +13,7 @@ from twistedkv.protocols.peer import streams
 from twistedkv.protocols.sockets import loopback, transport
 
 
-class MovesTests(SynchronousTestCase):
+class TransitionTableTests(SynchronousTestCase):
     def reachable(self, moves: dict[IntEnum, dict[IntEnum, IntEnum]], start: IntEnum) -> set[str]:
         """The names of the states that any number of moves lead to, including ``start``."""
         found = [start]

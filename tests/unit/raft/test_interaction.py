@@ -71,7 +71,7 @@ STATE = re.compile(r"\b(Term|Vote|Commit):(\d+)")
 SECTION = re.compile(r"(> |Processing:|Responses:$|Messages:)")
 
 
-class Deeds:
+class ScenarioActions:
     """What members did according to a scenario's output, regardless of the batches."""
 
     def __init__(self) -> None:
@@ -135,7 +135,7 @@ class InteractionTests(SynchronousTestCase):
 
     def test_slow_disks(self) -> None:
         """With slow disks and state machines, members persist, send, acknowledge and apply the same as in etcd."""
-        world, theirs, ours = World(), Deeds(), Deeds()
+        world, theirs, ours = World(), ScenarioActions(), ScenarioActions()
         for number, stanza in enumerate(stanzas(SLOW)):
             theirs.read(stanza.expected)
             ours.read(world.run(stanza))

@@ -25,7 +25,9 @@ VOTERS = ConfState((1, 2, 3))
 LAST = Entry(2, 4, b"last")
 
 
-def refill_of(me: int = 1, last: Entry = LAST, voters: ConfState = VOTERS, is_connected: bool = True) -> RecoveringNode:
+def recovering_node(
+    me: int = 1, last: Entry = LAST, voters: ConfState = VOTERS, is_connected: bool = True
+) -> RecoveringNode:
     """A member in term 2 that has voted for member 2. Its log has only entry 4."""
     config = RaftConfig(id=me, random=Random(me))
     return RecoveringNode(config, RaftLog([last], 3, 1), HardState(2, 2, 3), voters, lambda _: is_connected)
@@ -39,37 +41,37 @@ def sent_by(node: RaftNode) -> list[Message]:
     return sent_in(readies)
 
 
-class RefillCase(SynchronousTestCase):
+class RecoveringNodeCase(SynchronousTestCase):
     def setUp(self) -> None:
-        self.refill = refill_of()
+        self.recovering = recovering_node()
 
     def step(self, kind: MessageType, sender: int, **fields: Any) -> list[Message]:
-        self.refill.step(Message(kind, 1, sender=sender, **fields))
-        return sent_by(self.refill)
+        self.recovering.step(Message(kind, 1, sender=sender, **fields))
+        return sent_by(self.recovering)
 
     def wait(self, timeouts: int) -> list[Message]:
-        for _ in range(timeouts * self.refill.config.election_ticks):
-            self.refill.tick()
-        return sent_by(self.refill)
+        for _ in range(timeouts * self.recovering.config.election_ticks):
+            self.recovering.tick()
+        return sent_by(self.recovering)
 
 
-class AskingTests(RefillCase):
+class AskingTests(RecoveringNodeCase):
     def test_votes(self) -> None:
         """§5.2, §5.4.1: it keeps its vote, and gives a new one only to a candidate with all entries of its real log."""
         for sender, term, index, is_granted in ((3, 2, 4, False), (3, 3, 3, False), (3, 3, 4, True), (2, 3, 4, False)):
             (answer,) = self.step(MessageType.VOTE, sender, term=term, log_term=2, index=index)
             self.assertEqual(answer.reject, not is_granted)
-        self.assertEqual((self.refill.term, self.refill.vote), (3, 3))
+        self.assertEqual((self.recovering.term, self.recovering.vote), (3, 3))
 
     def test_does_not_campaign(self) -> None:
         """Neither silence nor an offer makes it campaign, and it forwards nothing."""
         self.step(MessageType.HEARTBEAT, 2, term=2)
-        self.assertTrue(self.refill.has_leader)
+        self.assertTrue(self.recovering.has_leader)
         self.assertEqual(self.step(MessageType.PROPOSE, 3, entries=[LAST]), [])
         self.assertEqual(self.step(MessageType.TIMEOUT_NOW, 2, term=2), [])
         self.assertEqual(self.step(MessageType.HEARTBEAT, 0, term=9), [])
         self.assertEqual(self.wait(10), [])
-        self.assertFalse(self.refill.has_leader)
+        self.assertFalse(self.recovering.has_leader)
 
     def test_entries(self) -> None:
         """It asks for the log from its beginning, and acknowledges only entries before its own log."""
@@ -79,19 +81,19 @@ class AskingTests(RefillCase):
         self.assertEqual((answer.reject, answer.reject_hint), (True, 0))
         entries = [Entry(1, index, b"") for index in range(1, 6)]
         for first, end, acknowledged in ((0, 2, 2), (0, 1, 2), (1, 5, 3)):
-            self.assertFalse(self.refill.is_complete)
+            self.assertFalse(self.recovering.is_complete)
             some = entries[first:end]
             (answer,) = self.step(MessageType.APPEND, 2, term=2, log_term=first, index=first, entries=some)
             self.assertEqual((answer.reject, answer.index), (False, acknowledged))
-        self.assertEqual((self.refill.is_complete, self.refill.beginning), (True, entries[:3]))
+        self.assertEqual((self.recovering.is_complete, self.recovering.beginning), (True, entries[:3]))
 
     def test_leader_that_counts_on_it(self) -> None:
         """Such a leader is asked to hand over to a connected voter. If it does not, it gets a later term."""
         for is_connected, successors in ((True, [3]), (False, [])):
-            self.refill = refill_of(is_connected=is_connected)
+            self.recovering = recovering_node(is_connected=is_connected)
             answers = []
             for _ in range(NEW_TERM_AFTER_HEARTBEATS + 1):
-                self.refill.tick()
+                self.recovering.tick()
                 answers += self.step(MessageType.HEARTBEAT, 2, term=2, commit=4)
             self.assertEqual([each.sender for each in answers if each.type is MessageType.TRANSFER_LEADER], successors)
             self.assertEqual([each.term for each in answers[-2:]], [2, 3])
@@ -100,36 +102,36 @@ class AskingTests(RefillCase):
         """A leader that confirms many reads has as much time to hand over as an idle one."""
         for _ in range(10 * NEW_TERM_AFTER_HEARTBEATS):
             self.step(MessageType.HEARTBEAT, 2, term=2, commit=4)
-        self.assertEqual(self.refill.term, 2)
+        self.assertEqual(self.recovering.term, 2)
 
     def test_snapshot_that_is_too_old(self) -> None:
         """It stores entries until the leader has committed one of its term, and then asks again."""
-        self.assertTrue(self.refill.accepts_snapshot(3))
-        self.assertIs(self.refill.mode, RecoveryMode.ASKING)
+        self.assertTrue(self.recovering.accepts_snapshot(3))
+        self.assertIs(self.recovering.mode, RecoveryMode.ASKING)
         for _ in range(2):
-            self.assertFalse(self.refill.accepts_snapshot(2))
+            self.assertFalse(self.recovering.accepts_snapshot(2))
         (answer,) = self.step(MessageType.APPEND, 2, term=3, log_term=2, index=4, entries=[Entry(3, 5, b"")], commit=2)
-        self.assertEqual((answer.reject, answer.index, self.refill.log.stable), (False, 5, 5))
+        self.assertEqual((answer.reject, answer.index, self.recovering.log.stable), (False, 5, 5))
         self.step(MessageType.HEARTBEAT, 2, term=3, commit=5)
         (answer,) = self.step(MessageType.APPEND, 2, term=3, log_term=3, index=5)
         self.assertEqual((answer.reject, answer.reject_hint), (True, 0))
 
     def test_illegal_move(self) -> None:
-        self.assertRaises(InvariantError, self.refill._become, RecoveryMode.ASKING)
+        self.assertRaises(InvariantError, self.recovering._become, RecoveryMode.ASKING)
 
 
-class LendingTests(RefillCase):
+class LendingTests(RecoveringNodeCase):
     def refuse(self, index: int = 3) -> RecoveryMode:
         """Refuse a candidate whose log ends at this index."""
         (answer,) = self.step(MessageType.PRE_VOTE, 3, term=3, log_term=1, index=index)
         self.assertTrue(answer.reject)
-        return self.refill.mode
+        return self.recovering.mode
 
     def test_majority(self) -> None:
         """Two members wait, and the third lacks their last entry. It gets that entry, and becomes the leader."""
         log = RaftLog([Entry(1, index, b"") for index in (1, 2, 3)])
         sound = RaftNode(RaftConfig(id=3, random=Random(3)), log, HardState(2, 0, 3), VOTERS, 3)
-        nodes = {1: self.refill, 2: refill_of(2), 3: sound}
+        nodes = {1: self.recovering, 2: recovering_node(2), 3: sound}
         for _ in range(200):
             for node in nodes.values():
                 node.tick()
@@ -147,9 +149,9 @@ class LendingTests(RefillCase):
 
     def test_unknown_configuration(self) -> None:
         """It does not campaign if the voters may have changed."""
-        changed = refill_of(last=LAST._replace(type=EntryType.CONF_CHANGE))
-        joint = refill_of(voters=VOTERS._replace(voters_outgoing=(1, 2)))
-        for self.refill in (changed, joint):
+        changed = recovering_node(last=LAST._replace(type=EntryType.CONF_CHANGE))
+        joint = recovering_node(voters=VOTERS._replace(voters_outgoing=(1, 2)))
+        for self.recovering in (changed, joint):
             self.wait(LEADERLESS_TIMEOUTS)
             self.assertIs(self.refuse(), RecoveryMode.ASKING)
 

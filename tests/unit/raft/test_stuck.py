@@ -64,7 +64,7 @@ def heartbeat_response(node: RaftNode) -> Message:
     return messages[-1]
 
 
-class SuccessionTests(SynchronousTestCase):
+class LeaderHandoffTests(SynchronousTestCase):
     """A leader that is stuck."""
 
     def stuck_leader(self, *voters: int, learners: tuple[int, ...] = ()) -> RaftNode:

@@ -214,7 +214,7 @@ class AtOnce:
         return (lambda request: answered(found(request))) if callable(found) else found
 
 
-class Carrying(SynchronousTestCase):
+class ExecutorCase(SynchronousTestCase):
     """A store with the keys a (revision 2, lease 7) and b (3, and 4)."""
 
     def setUp(self) -> None:
@@ -236,7 +236,7 @@ class Carrying(SynchronousTestCase):
         self.assertFalse(self.store.changed)
 
 
-class PutDeleteTests(Carrying):
+class PutDeleteTests(ExecutorCase):
     """Put and delete."""
 
     def test_revisions_in_headers(self) -> None:
@@ -287,7 +287,7 @@ class PutDeleteTests(Carrying):
         self.assertEqual((gone.deleted, [pair.key for pair in gone.prev_kvs]), (2, [b"a", b"b"]))
 
 
-class CompareTests(Carrying):
+class CompareTests(ExecutorCase):
     """Compares."""
 
     def holds(self, *compares: Compare) -> bool:
@@ -345,7 +345,7 @@ class CompareTests(Carrying):
         self.assertTrue(self.holds(Compare(key=b"b", result=9)))  # type: ignore[arg-type]
 
 
-class TxnTests(Carrying):
+class TxnTests(ExecutorCase):
     """Execution."""
 
     def test_responses_and_headers(self) -> None:
@@ -513,7 +513,7 @@ class SliceTests(SynchronousTestCase):
         self.assertEqual(RangeResponse.FromString(answered(done).body).kvs[0].value, bytes(SMALL_BYTES))
 
 
-class SizeTests(Carrying):
+class SizeTests(ExecutorCase):
     """Limits of one transaction."""
 
     def test_lengths_are_checked_without_decoding(self) -> None:

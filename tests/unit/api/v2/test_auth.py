@@ -312,7 +312,7 @@ class RoleTests(AuthCase):
         self.refused(self.ask("DELETE", "roles/q"), 404, "auth: Role q doesn't exist.")
 
 
-class TroubleTests(AuthCase):
+class FailureTests(AuthCase):
     def test_no_leader(self) -> None:
         """If the cluster does not answer, requests get status 500 and change nothing."""
         self.tell("PUT", "users/root", '{"user":"root","password":"root"}')

@@ -16,7 +16,7 @@ from twistedkv.api.v2.interfaces import V2Request
 from twistedkv.state.v2.auth import V2Permissions, V2Role, V2User
 
 
-class Judge:
+class ScriptedAccess:
     """Makes the decisions of access control as the test says."""
 
     def __init__(self) -> None:
@@ -128,13 +128,13 @@ class RevocationTests(KeysCase):
 class PermissionTests(KeysCase):
     def setUp(self) -> None:
         super().setUp()
-        self.judge = Judge()
+        self.scripted_access = ScriptedAccess()
         for name in ("open_to_all", "may_use_key"):
-            self.patch(V2AccessControl, name, getattr(self.judge, name))
+            self.patch(V2AccessControl, name, getattr(self.scripted_access, name))
 
     def test_who_may_not_is_refused(self) -> None:
         """A request without permission gets etcd's error, and has no effect."""
-        self.judge.verdict = False
+        self.scripted_access.verdict = False
         for method, target in (("GET", "/a?recursive=true"), ("PUT", "/a/"), ("GET", "?wait=true")):
             answer = self.answer(method, target)
             self.assertEqual(answer.status, 401)
@@ -143,13 +143,13 @@ class PermissionTests(KeysCase):
                 b'{"errorCode":110,"message":"The request requires user authentication",'
                 b'"cause":"Insufficient credentials","index":0}\n',
             )
-        self.assertEqual(self.judge.asked, [("GET", "/a", True), ("PUT", "/a/", False), ("GET", "", False)])
+        self.assertEqual(self.scripted_access.asked, [("GET", "/a", True), ("PUT", "/a/", False), ("GET", "", False)])
         self.assertEqual((self.member.take_v2_requests(), self.member.applier.v2.hub.count), ([], 0))
 
     def test_whether_all_may_is_asked_once(self) -> None:
         """Each valid request checks once whether authentication is enabled. Invalid ones do not check it."""
         for opened in (True, False):
-            self.judge.open = opened
+            self.scripted_access.open = opened
             for method, target, body, looks in (
                 ("PUT", "/a", "value=1", 1),
                 ("PUT", "/a", "value=1&ttl=5", 1),
@@ -163,17 +163,19 @@ class PermissionTests(KeysCase):
                 ("PUT", "/a?ttl=x", "value=1", 0),
                 ("PATCH", "/a", "value=1", 0),
             ):
-                self.judge.looks = 0
-                self.judge.asked.clear()
+                self.scripted_access.looks = 0
+                self.scripted_access.asked.clear()
                 self.answer(method, target, body)
                 self.assertEqual(
-                    (self.judge.looks, len(self.judge.asked)), (looks, looks * (not opened)), (method, body)
+                    (self.scripted_access.looks, len(self.scripted_access.asked)),
+                    (looks, looks * (not opened)),
+                    (method, body),
                 )
 
     def test_a_verdict_may_take_its_time(self) -> None:
         """A request waits until its permission has been checked."""
         for allowed, status in ((True, 201), (False, 401)):
-            self.judge.verdict = verdict = Deferred[bool]()
+            self.scripted_access.verdict = verdict = Deferred[bool]()
             writer, _ = self.send("PUT", "/a", "value=1")
             self.assertEqual((writer.answers, self.member.take_v2_requests()), ([], []))
             verdict.callback(allowed)
@@ -183,12 +185,12 @@ class PermissionTests(KeysCase):
 
     def test_a_client_may_go_meanwhile(self) -> None:
         """If the client disconnects, the check is cancelled. If it is done, the watcher is removed."""
-        self.judge.verdict = verdict = Deferred[bool]()
+        self.scripted_access.verdict = verdict = Deferred[bool]()
         writer, cancel = self.send("GET", "/a?wait=true")
         cancel()
         self.assertTrue(verdict.called)
         self.assertEqual((writer.answers, writer.begun), ([], []))
-        self.judge.verdict = verdict = Deferred[bool]()
+        self.scripted_access.verdict = verdict = Deferred[bool]()
         writer, cancel = self.send("GET", "/a?wait=true")
         verdict.callback(True)
         self.assertEqual((len(writer.begun), self.member.applier.v2.hub.count), (1, 1))
@@ -197,7 +199,7 @@ class PermissionTests(KeysCase):
 
     def test_a_verdict_that_fails_is_told(self) -> None:
         """If the permission cannot be checked, the client gets status 500, and the error is logged."""
-        self.judge.verdict = verdict = Deferred[bool]()
+        self.scripted_access.verdict = verdict = Deferred[bool]()
         writer, _ = self.send("GET", "/a")
         verdict.errback(RuntimeError("no threads"))
         self.assertEqual(writer.answers[0].status, 500)

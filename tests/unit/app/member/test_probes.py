@@ -30,7 +30,7 @@ class ProbesTests(SynchronousTestCase):
     def opened(self) -> list[int]:
         return [port for port, *_ in self.reactor.tcpServers]
 
-    def test_only_while_healing(self) -> None:
+    def test_opens_the_port_only_during_a_repair(self) -> None:
         """An ordinary start opens nothing early, and a healing only the metrics port."""
         self.probes.open_if_repairing()
         self.assertEqual(self.opened(), [])

@@ -13,7 +13,7 @@ from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.members.reconcilers import BEGIN, KeeperCase, SetPlatform, own_options
+from tests.support.members.reconcilers import BEGIN, ReconcilerCase, SetPlatform, own_options
 from twistedkv.app.pki.files.automatic import with_own_certificates
 from twistedkv.app.pki.files.directory import read_certificate
 from twistedkv.app.pki.files.issuing import LOOPBACK, ensure_certificates
@@ -140,7 +140,7 @@ class RenewalTests(SynchronousTestCase):
 class InvitedMachine(Machine):
     """A machine that redeems its invitation by a direct call to member 1."""
 
-    def __init__(self, case: KeeperCase) -> None:
+    def __init__(self, case: ReconcilerCase) -> None:
         super().__init__(case.clock, lambda: case.now)
         self._case = case
 
@@ -162,7 +162,7 @@ class InvitedMachine(Machine):
         return RedeemResponse.FromString(call.sent[0])
 
 
-class JoinTests(KeeperCase):
+class JoinTests(ReconcilerCase):
     def test_join(self) -> None:
         """An invited member waits until the cluster takes a learner, and gets certificates for its machine."""
         self.found()

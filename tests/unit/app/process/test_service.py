@@ -44,7 +44,7 @@ class _Launch(StartupReporter):
         self.said.append((status, line))
 
 
-class LaunchTests(SynchronousTestCase):
+class StartupReporterTests(SynchronousTestCase):
     """When the operator learns why a member has ended."""
 
     def setUp(self) -> None:

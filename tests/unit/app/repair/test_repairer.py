@@ -9,7 +9,7 @@ from pathlib import Path
 
 from twisted.internet.defer import Deferred
 
-from tests.support.members.healing import SHORT_LOG, HealingCase, Machine
+from tests.support.members.repair import SHORT_LOG, Machine, RepairCase
 from tests.support.members.station import HeldWorker
 from tests.support.members.workers import InlineWorker
 from tests.support.security.encryption import OLD, write_keys
@@ -26,7 +26,7 @@ from twistedkv.storage.wal.files import WAL
 MALFORMED = DamagedError("the database is malformed")
 
 
-class PassingErrorTests(HealingCase):
+class PassingErrorTests(RepairCase):
     def outlast(self, machines: list[Machine], error: BackendError, seconds: float) -> None:
         """Let the reads of these members fail for a while. Afterwards, all members must be whole."""
         for machine in machines:
@@ -123,7 +123,7 @@ class PassingErrorTests(HealingCase):
         self.assertEqual(machine.replacements, before + 1)
 
 
-class DamageTests(HealingCase):
+class DamageTests(RepairCase):
     def test_each_source(self) -> None:
         """The data comes from the member's log, a snapshot, or the leader's entries, and outlasts a restart."""
         sources = {"this member's log": {}, "a snapshot": SHORT_LOG, "the beginning": {"snapshot-count": "5"}}
@@ -210,7 +210,7 @@ class DamageTests(HealingCase):
         self.assertIn("belongs to member", str(self.successResultOf(machine.service.when_failed())))
 
 
-class LearnerTests(HealingCase):
+class LearnerTests(RepairCase):
     def damage_voters(self, count: int) -> tuple[Machine, Machine]:
         """Returns one of the voters, and the learner."""
         voters = list(self.cluster(count, SHORT_LOG))
@@ -274,7 +274,7 @@ class LearnerTests(HealingCase):
         self.assertTrue(voter.leads)
 
 
-class RemoteLogTests(HealingCase):
+class RemoteLogTests(RepairCase):
     """The member's log is on a server, which gives it to a standby if the member is silent."""
 
     def test_long_examination(self) -> None:
@@ -310,7 +310,7 @@ class RemoteLogTests(HealingCase):
         self.assert_whole()
 
 
-class FileTests(HealingCase):
+class FileTests(RepairCase):
     def test_losses(self) -> None:
         """Each loss of an encrypted file is healed, and a file that had any content is kept."""
         option, keys = write_keys(Path(self.mktemp()), OLD).removeprefix("--").split("=")

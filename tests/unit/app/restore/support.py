@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.members.wires import WiredCase
 from tests.support.security.encryption import OLD, keyring
-from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from tests.unit.server.backup.support import MemoryBackupStore, tasks_of
 from twistedkv.server.backup.names import Backup
 from twistedkv.state.cluster.levels import level_entry
 
@@ -19,7 +19,7 @@ class BackedUpCase(WiredCase):
         self.clock.advance(1_699_999_200)
         (self.only,) = self.cluster(1, backup_dir="s3://backups", heartbeat_interval="5000", election_timeout="50000")
         self.done(self.leader().propose(level_entry(2, SERIES)))
-        self.store = MemoryPlace()
+        self.store = MemoryBackupStore()
         tasks = tasks_of(self.only, self.store)
         for task in (tasks.shipping, tasks.backup):
             task.archive.keyring = keyring(OLD)

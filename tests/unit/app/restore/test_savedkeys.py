@@ -54,8 +54,8 @@ class SavedKeysTests(ShippingCase):
         self.run_for(610.0)
         return self.snapshots()[1]
 
-    def read(self, target, key=b"a/", place=None, *, is_prefix=True, other_cluster=0, series=""):
-        name = str(place or self.store)
+    def read(self, target, key=b"a/", location=None, *, is_prefix=True, other_cluster=0, series=""):
+        name = str(location or self.store)
         source = BackupSource(name=name, location=locate(name, wants_store=False), target=target, series=series)
         cluster_id = other_cluster or int(Backup.named(self.snapshots()[0].name).cluster, 16)
         try:
@@ -66,13 +66,15 @@ class SavedKeysTests(ShippingCase):
     def values(self, *arguments, **options):
         return {row.key: row.value for row in self.read(*arguments, **options).rows}
 
-    def check_all_states(self, place=None):
+    def check_all_states(self, location=None):
         for targets, values in zip(self.targets, (FIRST, SECOND, THIRD), strict=True):
             for target in targets:
-                self.assertEqual(self.values(target, place=place), values, target)
+                self.assertEqual(self.values(target, location=location), values, target)
 
-    def nearest(self, target, place=None):
-        return [state.revision for state in self.assertRaises(NotSavedError, self.read, target, place=place).nearest]
+    def nearest(self, target, location=None):
+        return [
+            state.revision for state in self.assertRaises(NotSavedError, self.read, target, location=location).nearest
+        ]
 
     def test_replay(self):
         """Each state is found by its revision and its time, although it was compacted. The backups stay as they are."""
@@ -113,10 +115,10 @@ class SavedKeysTests(ShippingCase):
     def test_after_the_end(self):
         """A later time means the last saved state, and only that has a warning."""
         snapshot = self.next_snapshot()
-        for place in (self.store, snapshot):
-            late = self.read(RestoreTarget(time_ms=int(self.clock.seconds() * 1000)), place=place)
+        for location in (self.store, snapshot):
+            late = self.read(RestoreTarget(time_ms=int(self.clock.seconds() * 1000)), location=location)
             self.assertEqual(([row.value for row in late.rows], len(late.state.warnings)), ([b"z"], 1))
-            self.assertFalse(self.read(self.targets[2][1], place=place).state.warnings)
+            self.assertFalse(self.read(self.targets[2][1], location=location).state.warnings)
 
     def test_another_cluster(self):
         """Its backups are read only if their series is named."""

@@ -198,7 +198,7 @@ class EncryptedTests(RestoreCase):
         self.assertIn("--bump-revision=600", self.said)
 
     def test_series_that_was_restored_from_this_one(self) -> None:
-        """Its CA and its revocations count. Those of another cluster in the same place do not."""
+        """Its CA and its revocations count. Those of another cluster in the same location do not."""
         self.add_trust(self.member, authority(self.old), *self.known)
         self.add_snapshot(LATER_SERIES, time_s=5000)
         self.replace_authority(LATER_SERIES)
@@ -372,7 +372,7 @@ class PlainTests(RestoreCase):
     is_encrypted = False
 
     def test_without_the_authority(self) -> None:
-        """The place lacks the key, and the command says what it needs. The revocations are restored all the same."""
+        """The location lacks the key, and the command says what it needs. The revocations are restored all the same."""
         self.replace_authority()
         self.assertEqual(files_with(self.store, b"PRIVATE KEY"), [])
         self.assertEqual(self.restored().revoked, {THIEF})

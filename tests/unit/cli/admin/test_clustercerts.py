@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.members.reconcilers import KeeperCase, peer_with
+from tests.support.members.reconcilers import ReconcilerCase, peer_with
 from twistedkv.admin.users.invitations import proxies_among
 from twistedkv.app.member.client import own_endpoint
 from twistedkv.app.member.ports import log_failure
@@ -39,7 +39,7 @@ class ProxyTests(SynchronousTestCase):
             self.assertEqual(proxies_among(endpoints, ["https://10.0.0.1:2379"]), expected)
 
 
-class RotationTests(KeeperCase):
+class RotationTests(ReconcilerCase):
     """The command runs with the ``client.crt`` of member 1."""
 
     def setUp(self) -> None:

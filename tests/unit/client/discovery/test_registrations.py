@@ -24,7 +24,7 @@ DB = Instance("db", "10.0.0.5:5432")
 TTL_S, DRAIN_S = 9, 2
 
 
-class Patient:
+class CheckedTarget:
     """The target of a check."""
 
     def __init__(self, fault: str = "") -> None:
@@ -43,7 +43,7 @@ class Case(MemoryClusterCase):
     def setUp(self) -> None:
         super().setUp()
         self.kv, self.other = Client.over(self.channel(1)), Client.over(self.channel(2))
-        self.patient = Patient()
+        self.checked = CheckedTarget()
 
     def enter(self, task: Any) -> Any:
         self.run_now(task.__aenter__())
@@ -84,11 +84,11 @@ class Case(MemoryClusterCase):
 class ReportTests(Case):
     def test_sick_from_the_start(self) -> None:
         """An instance is visible before it passes, and then gets its key with the same lease and revision."""
-        self.patient.fault = "no pulse"
-        self.enter(self.kv.register(WEB, check=self.patient.check))
+        self.checked.fault = "no pulse"
+        self.enter(self.kv.register(WEB, check=self.checked.check))
         self.assertIsNone(self.get(WEB.key))
         self.assertEqual([each.is_passing for each in self.report().checks], [False])
-        self.patient.fault = ""
+        self.checked.fault = ""
         self.cluster.advance(0.7)
         key, report = self.get(WEB.key), self.get(report_key(WEB))
         self.assertEqual((key.lease, key.mod_revision), (report.lease, report.mod_revision))
@@ -96,8 +96,8 @@ class ReportTests(Case):
 
     def test_several_checks(self) -> None:
         """One failing check takes the instance out, and each check has a name of its own."""
-        second = Patient()
-        self.enter(self.kv.register(WEB, check=[self.patient.check, second.check]))
+        second = CheckedTarget()
+        self.enter(self.kv.register(WEB, check=[self.checked.check, second.check]))
         second.fault = "no pulse"
         self.cluster.advance(2)
         self.assertIsNone(self.get(WEB.key))
@@ -108,7 +108,7 @@ class ReportTests(Case):
         """While nothing changes, no transaction is sent, for healthy and for sick instances."""
         calls = self.count_calls(TXN)
         self.register(
-            RegistrationSpec.of(WEB, [self.patient.check]), RegistrationSpec.of(DB, [Patient("no pulse").check])
+            RegistrationSpec.of(WEB, [self.checked.check]), RegistrationSpec.of(DB, [CheckedTarget("no pulse").check])
         )
         self.cluster.advance(10)
         before = calls[TXN]
@@ -117,13 +117,13 @@ class ReportTests(Case):
 
     def test_changing_output(self) -> None:
         """An output that differs each time is written every few seconds, but a recovery at once."""
-        self.enter(self.kv.register(WEB, check=self.patient.check))
-        self.patient.fault = "failure {}"
+        self.enter(self.kv.register(WEB, check=self.checked.check))
+        self.checked.fault = "failure {}"
         self.cluster.advance(3)
         before = self.revision()
         self.cluster.advance(21)
         self.assertLessEqual(self.revision() - before, 5)
-        self.patient.fault = ""
+        self.checked.fault = ""
         self.cluster.advance(0.7)
         self.assertIsNotNone(self.get(WEB.key))
 
@@ -182,7 +182,10 @@ class InterferenceTests(Case):
 
     def test_overlap(self) -> None:
         """A successor takes the keys once it passes. The predecessor neither takes them back nor deletes them."""
-        predecessor, successor = self.register(RegistrationSpec.of(WEB, [self.patient.check])), Patient("starting")
+        predecessor, successor = (
+            self.register(RegistrationSpec.of(WEB, [self.checked.check])),
+            CheckedTarget("starting"),
+        )
         first = self.get(WEB.key)
         self.enter(self.other.register(WEB, check=successor.check))
         self.assertEqual(self.get(WEB.key), first)
@@ -192,7 +195,7 @@ class InterferenceTests(Case):
         self.assertNotEqual(second.lease, first.lease)
         self.assertEqual(second.create_revision, first.create_revision)
         self.cluster.advance(10)
-        self.patient.fault = "no pulse"
+        self.checked.fault = "no pulse"
         self.cluster.advance(10)
         self.run_now(predecessor.leave())
         self.end(predecessor)
@@ -216,8 +219,8 @@ class InterferenceTests(Case):
             original.handler(call)
 
         self.cluster.replace(ServerMethod(TXN, txn))
-        self.register(RegistrationSpec.of(WEB, [self.patient.check]))
-        is_full, self.patient.fault = True, "no pulse"
+        self.register(RegistrationSpec.of(WEB, [self.checked.check]))
+        is_full, self.checked.fault = True, "no pulse"
         self.cluster.advance(2)
         self.assertIsNone(self.get(WEB.key))
 
@@ -225,11 +228,11 @@ class InterferenceTests(Case):
 class OutageTests(Case):
     def test_lease_survives(self) -> None:
         """The healthy instance moves to a new lease without a gap, and the one that fell sick leaves."""
-        self.register(RegistrationSpec.of(WEB, [self.patient.check]), RegistrationSpec.of(DB))
+        self.register(RegistrationSpec.of(WEB, [self.checked.check]), RegistrationSpec.of(DB))
         before = self.get(DB.key)
         stream = self.run_now(self.other.channel.stream(LEASE_KEEP_ALIVE))
         self.cluster.stop(1)
-        self.patient.fault = "no pulse"
+        self.checked.fault = "no pulse"
         for _ in range(2 * TTL_S):
             stream.send(pb.LeaseKeepAliveRequest(ID=before.lease))
             self.cluster.advance(1)
@@ -308,14 +311,14 @@ class ChangeTests(Case):
 
     def test_edited_check(self) -> None:
         """A new check takes an instance out only when it has failed as often as an old one would have to."""
-        registrations = self.register(RegistrationSpec.of(WEB, [self.patient.check]))
-        before, stumbling = self.get(WEB.key), Patient("once")
+        registrations = self.register(RegistrationSpec.of(WEB, [self.checked.check]))
+        before, stumbling = self.get(WEB.key), CheckedTarget("once")
         registrations.change([RegistrationSpec.of(WEB, [stumbling.check])])
         self.cluster.advance(0.2)
         stumbling.fault = ""
         self.cluster.advance(10)
         self.assertEqual(self.get(WEB.key), before)
-        registrations.change([RegistrationSpec.of(WEB, [stumbling.check, Patient("always").check])])
+        registrations.change([RegistrationSpec.of(WEB, [stumbling.check, CheckedTarget("always").check])])
         self.cluster.advance(5)
         self.assertIsNone(self.get(WEB.key))
 
@@ -373,12 +376,12 @@ class PermissionTests(Case):
         """The instances follow their checks, with one warning and few requests, and get reports after a grant."""
         self.grant("services/")
         calls = self.count_calls(TXN, WATCH)
-        self.register(RegistrationSpec.of(WEB, [self.patient.check]), RegistrationSpec.of(DB))
+        self.register(RegistrationSpec.of(WEB, [self.checked.check]), RegistrationSpec.of(DB))
         before, key = calls.total(), self.get(DB.key)
         self.cluster.advance(50)
         self.assertEqual((calls.total(), len(self.warnings), self.report()), (before, 1, None))
         self.assertIsNotNone(self.get(WEB.key))
-        self.patient.fault = "no pulse"
+        self.checked.fault = "no pulse"
         self.cluster.advance(2)
         self.assertIsNone(self.get(WEB.key))
         self.grant("service-status/")
@@ -403,13 +406,13 @@ class PermissionTests(Case):
         cache = Instance("cache", "a:1")
         self.grant("services/web/", "services/db/", "services/cache/", "service-status/")
         self.register(
-            RegistrationSpec.of(WEB, [self.patient.check]), RegistrationSpec.of(DB), RegistrationSpec.of(cache)
+            RegistrationSpec.of(WEB, [self.checked.check]), RegistrationSpec.of(DB), RegistrationSpec.of(cache)
         )
         before = self.get(cache.key)
         start, end = prefix_range(b"services/db/")
         request = pb.AuthRoleRevokePermissionRequest(role="app", key=start, range_end=end)
         self.member.answer("RoleRevokePermission", request, "root")
-        self.patient.fault = "no pulse"
+        self.checked.fault = "no pulse"
         self.cluster.advance(3)
         self.assertIsNone(self.get(WEB.key))
         self.cluster.advance(2 * TTL_S)

@@ -25,7 +25,7 @@ ACK = frames.ping(b"12345678", ack=True)
 KEEPALIVE_PING = frames.ping(bytes(8))
 
 
-class PingPoliceTests(SynchronousTestCase):
+class PingLimitTests(SynchronousTestCase):
     """Counting pings."""
 
     @given(st.lists(st.tuples(st.sampled_from([0.0, 4.5, 5.0, 6.0, 7199.0, 7200.0]), st.booleans(), st.booleans())))

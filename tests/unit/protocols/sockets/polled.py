@@ -28,7 +28,7 @@ BUFFER_BYTES = 1 << 17  # of the sockets, so that it does not depend on the syst
 BIG = bytes(range(256)) * 8192  # 2 MiB: more than they take as long as nobody reads
 
 
-class Told:
+class CallbackConnection:
     """A polled connection that calls a function when it is readable, and another with the data that this returns."""
 
     def __init__(self, read: Callable[[], object], serve: Callable[[bytes], None] | None = None) -> None:

@@ -12,7 +12,7 @@ from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.testing import MemoryReactorClock
 from twisted.python.failure import Failure
 
-from tests.unit.protocols.sockets.polled import BIG, Client, Link, PlainCase, Told, reactor
+from tests.unit.protocols.sockets.polled import BIG, CallbackConnection, Client, Link, PlainCase, reactor
 from twistedkv.protocols.sockets import transport as module
 from twistedkv.protocols.sockets.poller import Poller
 from twistedkv.protocols.sockets.transport import READ_BYTES
@@ -217,7 +217,7 @@ class EndTests(PlainCase):
             ours.recv(1)
             raise RuntimeError("crash")
 
-        told = Told(fail)
+        told = CallbackConnection(fail)
         self.poller.add(ours.fileno(), told)
         theirs.send(b"x")
         await self.until(lambda: self.flushLoggedErrors(RuntimeError))

@@ -14,7 +14,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
-from tests.unit.protocols.sockets.polled import Told
+from tests.unit.protocols.sockets.polled import CallbackConnection
 from twistedkv.protocols.sockets import poller
 from twistedkv.protocols.sockets.poller import DELIVERED_BYTES, GROUP, MAX_HELD_S, Poller
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -51,7 +51,7 @@ class PollerTests(SynchronousTestCase):
             self.called.append(descriptor)
             os.read(descriptor, 1)
 
-        self.poller.add(descriptor, Told(read))
+        self.poller.add(descriptor, CallbackConnection(read))
 
     def test_is_what_a_reactor_reads(self) -> None:
         """The poller implements the reactor's interface."""
@@ -88,7 +88,9 @@ class PollerTests(SynchronousTestCase):
 
         for name in "abcd"[:count]:
             descriptor, other = self.pair(add=False)
-            self.poller.add(descriptor, Told(partial(os.read, descriptor, 1), partial(serve, Answering(name))))
+            self.poller.add(
+                descriptor, CallbackConnection(partial(os.read, descriptor, 1), partial(serve, Answering(name)))
+            )
             other.send(sent)
         self.poller.doRead()
         return happened
@@ -119,7 +121,9 @@ class PollerTests(SynchronousTestCase):
 
         for _ in range(GROUP + 1):
             descriptor, other = self.pair(add=False)
-            self.poller.add(descriptor, Told(partial(read, descriptor), lambda _: happened.append("serve")))
+            self.poller.add(
+                descriptor, CallbackConnection(partial(read, descriptor), lambda _: happened.append("serve"))
+            )
             other.send(b"x")
         self.poller.doRead()
         self.assertEqual(happened, ["read"] * GROUP + ["serve"] * GROUP + ["read", "serve"])
@@ -147,7 +151,7 @@ class PollerTests(SynchronousTestCase):
         sent = [bytes([number]) * 3 * DELIVERED_BYTES for number in range(3)]
         for data in sent:
             descriptor, other = self.pair(add=False)
-            self.poller.add(descriptor, Told(partial(os.read, descriptor, len(data)), serve))
+            self.poller.add(descriptor, CallbackConnection(partial(os.read, descriptor, len(data)), serve))
             other.send(data)
         for count in range(2, 10):
             self.poller.doRead()
@@ -164,7 +168,7 @@ class PollerTests(SynchronousTestCase):
 
         for _ in range(5):
             descriptor, other = self.pair(add=False)
-            self.poller.add(descriptor, Told(partial(shake_hands, descriptor)))
+            self.poller.add(descriptor, CallbackConnection(partial(shake_hands, descriptor)))
             other.send(b"x")
         self.poller.doRead()
         self.assertEqual(len(self.called), 2)
@@ -204,7 +208,7 @@ class PollerTests(SynchronousTestCase):
     def test_who_is_added_again_stays(self) -> None:
         """Adding a connection twice has no effect."""
         one, other = self.pair()
-        self.poller.add(one, Told(lambda: self.fail("replaced")))
+        self.poller.add(one, CallbackConnection(lambda: self.fail("replaced")))
         other.send(b"x")
         self.poller.doRead()
         self.assertEqual(self.called, [one])
@@ -219,7 +223,7 @@ class PollerTests(SynchronousTestCase):
                 self.poller.remove(each)
 
         for descriptor, other in pairs:
-            self.poller.add(descriptor, Told(lambda each=descriptor: end_all(each)))  # type: ignore[misc]
+            self.poller.add(descriptor, CallbackConnection(lambda each=descriptor: end_all(each)))  # type: ignore[misc]
             other.send(b"x")
         self.poller.doRead()
         self.assertEqual(len(self.called), 1)

@@ -9,7 +9,7 @@ from random import Random
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.protocols.sockets.polled import Told
+from tests.unit.protocols.sockets.polled import CallbackConnection
 from twistedkv.protocols.sockets import poller
 from twistedkv.protocols.sockets.poller import MAX_HELD_S, SHARED_DELIVERED_BYTES, Poller
 from twistedkv.protocols.sockets.writebatch import WriteBatch
@@ -50,7 +50,7 @@ class InputTests(SharedCase):
             self.served.append(client)
             self.received[theirs] += data
 
-        connection = Told(partial(os.read, ours.fileno(), 1 << 16), serve)
+        connection = CallbackConnection(partial(os.read, ours.fileno(), 1 << 16), serve)
         connection.sender = ConnectionClient(client)
         self.poller.add(ours.fileno(), connection)
         return theirs, ours.fileno()

@@ -59,7 +59,7 @@ class TLSCase(SynchronousTestCase):
         return protocol.transport
 
 
-class LateGoodbyeTests(TLSCase):
+class LateCloseNotifyTests(TLSCase):
     def test_last_data_with_close_notify(self) -> None:
         """If the data makes the protocol close gently, the close_notify behind it leaves no timer behind."""
         wire = self.connect()

@@ -1,4 +1,4 @@
-"""A place in memory, and the backup tasks of a member in memory."""
+"""A location in memory, and the backup tasks of a member in memory."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from twistedkv.server.backup.store import BackupError, BackupStore
 from twistedkv.server.tasks.background import DataTasks, data_tasks
 
 
-class MemoryPlace:
+class MemoryBackupStore:
     """A :class:`BackupStore` that fails while ``is_down`` is true."""
 
     def __init__(self, wants_compression: bool = True) -> None:
@@ -46,7 +46,7 @@ class MemoryPlace:
 
 
 def tasks_of(station: Station, store: BackupStore | None = None) -> DataTasks:
-    """The tasks of a running member, not started yet. Each has a HeldWorker. The default place is ``--backup-dir``."""
+    """The unstarted tasks of a running member, each with a HeldWorker. The default location is ``--backup-dir``."""
     return data_tasks(
         station.member,
         new_worker=lambda _: HeldWorker(),

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.server.backup.support import MemoryPlace
+from tests.unit.server.backup.support import MemoryBackupStore
 from twistedkv.config.types import BACKUP_KEEP
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import Backup, PendingSnapshot
@@ -110,10 +110,10 @@ class ArchiveTests(SynchronousTestCase):
         self.assertTrue(gzip.decompress(stored) == b"".join(read) == b"".join(parts))
         self.assertLess(max(len(stored), *map(len, read)), 1.1 * (1 << 20))
 
-    def test_the_place_decides_on_compression(self) -> None:
+    def test_the_location_decides_on_compression(self) -> None:
         """Its name does not."""
         for wants_compression, ending, unpack in ((True, ".db.gz", gzip.decompress), (False, ".db", bytes)):
-            store = MemoryPlace(wants_compression)
+            store = MemoryBackupStore(wants_compression)
             self.archive = BackupArchive(store, None)
             name = self.write(NOW_S)
             self.assertTrue(name.endswith(ending), name)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.server.backup.support import MemoryPlace
+from tests.unit.server.backup.support import MemoryBackupStore
 from twistedkv.server.backup import location
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.location import locate
@@ -16,21 +16,21 @@ from twistedkv.server.backup.store import BackupError
 
 class LocationTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.places: dict[str, MemoryPlace] = {}
+        self.stores: dict[str, MemoryBackupStore] = {}
         self.patch(location, "S3Store", self.store)
 
-    def store(self, url: str) -> MemoryPlace:
-        return self.places.setdefault(url.rstrip("/"), MemoryPlace())
+    def store(self, url: str) -> MemoryBackupStore:
+        return self.stores.setdefault(url.rstrip("/"), MemoryBackupStore())
 
     def add_backup(self, url: str) -> None:
         BackupArchive(self.store(url), None).add(PendingSnapshot(0, 0, 1, 1, 1, 1, ""), [b"data"])
 
     def meanings(self, url: str) -> list[str]:
-        """The name of the single snapshot, or an empty one for a place: without and with an option such as --at."""
+        """The name of the single snapshot, or an empty one for a location: without and with an option such as --at."""
         return [locate(url, wants_store=each).name for each in (False, True)]
 
     def test_paths(self) -> None:
-        """Only a directory is a place, whatever its name."""
+        """Only a directory is a location, whatever its name."""
         directory = Path(self.mktemp() + ".db")
         self.assertIsNone(locate(str(directory), wants_store=True))
         directory.mkdir()
@@ -44,14 +44,14 @@ class LocationTests(SynchronousTestCase):
             self.assertEqual(self.meanings(url), ["", ""], url)
 
     def test_a_prefix_that_ends_like_a_snapshot(self) -> None:
-        """It is a place if it has backups."""
+        """It is a location if it has backups."""
         for url in ("s3://b/etcd.db", "s3://b/a/etcd.gz"):
             self.add_backup(url)
             self.assertEqual(self.meanings(url), ["", ""], url)
             self.assertIs(locate(url, wants_store=False).store, self.store(url))
 
     def test_an_object(self) -> None:
-        """It is a single snapshot, also for a command that needs a place, which then refuses it."""
+        """It is a single snapshot, also for a command that needs a location, which then refuses it."""
         self.store("s3://b/a").objects["etcd.db"] = b""
         self.assertEqual(self.meanings("s3://b/a/etcd.db"), ["etcd.db", "etcd.db"])
         self.assertIs(locate("s3://b/a/etcd.db", wants_store=False).store, self.store("s3://b/a"))
@@ -64,7 +64,7 @@ class LocationTests(SynchronousTestCase):
         self.assertEqual(self.meanings("s3://b/etcd.db"), ["etcd.db", ""])
 
     def test_a_bucket_that_cannot_be_listed(self) -> None:
-        """A single snapshot needs no listing. A command that needs a place gets the reason."""
+        """A single snapshot needs no listing. A command that needs a location gets the reason."""
         self.store("s3://b").is_down = True
         self.assertEqual(locate("s3://b/etcd.db", wants_store=False).name, "etcd.db")
         self.assertRaises(BackupError, locate, "s3://b/etcd.db", wants_store=True)

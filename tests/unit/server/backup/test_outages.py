@@ -1,4 +1,4 @@
-"""What can be restored after the place of the backups was away, or hung."""
+"""What can be restored after the location of the backups was away, or hung."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class OutageTests(ShippingCase):
         self.assertEqual(self.restored("--index", str(self.spans()[0]["to"]["index"])), state)
 
     def outage_with_crashes(self, count: int) -> tuple[str, dict[str, object]]:
-        """Crash members in turn while the place is away. Returns a moment that their logs have lost, and its state."""
+        """Crash members in turn during a backup outage. Returns a point that their logs have lost, and its state."""
         self.started()
         away = self.store.rename(self.store.with_name("away"))
         self.put(5)

@@ -13,8 +13,8 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.storage.replay import restore_moment
-from tests.unit.server.backup.support import MemoryPlace
+from tests.support.storage.replay import restore_to
+from tests.unit.server.backup.support import MemoryBackupStore
 from twistedkv.config.load import load_config
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import PendingSnapshot, folder_of
@@ -30,7 +30,7 @@ BEGAN_MS = 1_699_999_200_000
 
 class ReleasedTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.store = MemoryPlace(wants_compression=False)
+        self.store = MemoryBackupStore(wants_compression=False)
         with tarfile.open(Path(__file__).parent / "testdata" / "27f6853e.tar.xz") as tar:
             for each in tar:
                 if each.isfile():
@@ -40,7 +40,7 @@ class ReleasedTests(SynchronousTestCase):
     def restored(self, target: RestoreTarget) -> tuple[list[bytes], bool]:
         """The values of the key so far, and whether the moment is vague."""
         backend = MemoryBackend()
-        found = restore_moment(self.archive, target, backend, load_config({}, {}))
+        found = restore_to(self.archive, target, backend, load_config({}, {}))
         return [row.value for row in backend.scan(0, last_of(MAX_MAIN), 100) if row.key == b"a"], found.is_vague
 
     def test_moments(self) -> None:
@@ -53,7 +53,7 @@ class ReleasedTests(SynchronousTestCase):
 
     def test_pieces_are_written_alike(self) -> None:
         """Names and content are equal. The compressed bytes may differ, because they depend on the version of zlib."""
-        ours = MemoryPlace()
+        ours = MemoryBackupStore()
         segments = self.archive.changes(SERIES).segments
         self.assertEqual(len(segments), 3)
         for piece in segments:
@@ -67,7 +67,7 @@ class ReleasedTests(SynchronousTestCase):
 
     def test_snapshots_are_named_alike(self) -> None:
         """So are their bases."""
-        ours = MemoryPlace(wants_compression=False)
+        ours = MemoryBackupStore(wants_compression=False)
         began_s = BEGAN_MS / 1000
         BackupArchive(ours, None).add(PendingSnapshot(began_s, began_s + 0.0205, 1, 3, 1, 9, SERIES), [])
         self.assertEqual(set(ours.objects), {name for name in self.store.objects if name.endswith(".db")})

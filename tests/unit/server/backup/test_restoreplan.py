@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.security.encryption import OLD, keyring
-from tests.unit.server.backup.support import MemoryPlace
+from tests.unit.server.backup.support import MemoryBackupStore
 from twistedkv.config.load import load_config
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.archive import BackupArchive
@@ -30,7 +30,7 @@ class ChoiceCase(SynchronousTestCase):
     """Times are in seconds after START_S. Each entry makes a revision, so its index is that revision."""
 
     def setUp(self) -> None:
-        self.store = MemoryPlace()
+        self.store = MemoryBackupStore()
         self.archive = BackupArchive(self.store, None)
         self.last = dict.fromkeys((A, B, C), 1)
         self.clusters = {A: 1, B: 2, C: 3}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.unit.server.backup.support import MemoryPlace
+from tests.unit.server.backup.support import MemoryBackupStore
 from twistedkv.config.types import BACKUP_KEEP
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.names import LogSegment, PendingSnapshot, folder_of
@@ -18,7 +18,7 @@ OFFSETS_S = (-400 * DAY_S, -DAY_S, DAY_S, 400 * DAY_S)
 
 class WrongClockTests(SynchronousTestCase):
     def begin(self, keep: str) -> None:
-        self.archive = BackupArchive(MemoryPlace(), None)
+        self.archive = BackupArchive(MemoryBackupStore(), None)
         self.keep = BACKUP_KEEP.parse(keep)
         self.last = 0
 

@@ -13,9 +13,9 @@ from twisted.logger import LogLevel, capturedLogs
 
 from tests.support.members.wires import WiredCase, founder
 from tests.support.storage.databases import sqlite_at
-from tests.support.storage.replay import restore_moment
+from tests.support.storage.replay import restore_to
 from tests.unit.server.backup.shippingcase import OPTIONS, ShippingCase, state_in
-from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from tests.unit.server.backup.support import MemoryBackupStore, tasks_of
 from twistedkv.cli.admin import restorepoints
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.raft_pb2 import ConfChange, ConfChangeRemoveNode
@@ -34,7 +34,7 @@ from twistedkv.storage.memory import MemoryBackend
 
 class ShippingTests(ShippingCase):
     def test_any_moment(self) -> None:
-        """Every kind of state is as it was, across changes of leader, new snapshots and an outage of the place."""
+        """Every kind of state is as it was, across changes of leader, new snapshots and an outage of the location."""
         self.started(backup_every="1m", enable_v2="true", value_cache_bytes="0")
         states = {}
         for number in range(10):
@@ -142,8 +142,8 @@ class ShippingTests(ShippingCase):
     def test_separate_directories(self) -> None:
         """Members that do not share a directory each ship all changes."""
         founders = [founder(each) for each in (1, 2, 3)]
-        places = [self.store / str(each.id) for each in founders]
-        for each, store in zip(founders, places, strict=True):
+        stores = [self.store / str(each.id) for each in founders]
+        for each, store in zip(founders, stores, strict=True):
             store.mkdir()
             self.start(self.station(each.id, founders, backup_dir=str(store), **OPTIONS))
         self.done(self.leader().propose(level_entry(2, "f" * 16)))
@@ -151,7 +151,7 @@ class ShippingTests(ShippingCase):
             self.ship(station)
         self.put(1, 15.0)
         self.put(1, 14.0)
-        for store in places:
+        for store in stores:
             self.store = store
             self.assertEqual(self.restored(), self.state())
 
@@ -236,7 +236,7 @@ class ShippingTests(ShippingCase):
         self.assertEqual(self.restored(), state)
 
     def test_a_restored_member_knows_its_parent(self) -> None:
-        """It records that in the place, so that the next restore need not ask."""
+        """It records that in the location, so that the next restore need not ask."""
         self.started(1)
         self.put(3, 11.0)
         (old,) = self.spans()
@@ -339,14 +339,14 @@ class ShippingTests(ShippingCase):
         self.assertEqual((self.restored(), len(self.spans())), (self.state(), 1))
 
 
-class MemoryPlaceTests(WiredCase):
-    """A single member whose place is in memory, with small limits. Moments are restored without the command."""
+class MemoryBackupStoreTests(WiredCase):
+    """A single member whose location is in memory, with small limits. Moments are restored without the command."""
 
     def setUp(self) -> None:
         super().setUp()
         self.patch(backlog, "MAX_BYTES", 20_000)
         self.patch(shipper, "SEGMENT_BYTES", 4_000)
-        self.store = MemoryPlace()
+        self.store = MemoryBackupStore()
         self.archive = BackupArchive(self.store, None)
         self.cluster(1, backup_dir="unused", **OPTIONS)
         self.alone = self.leader()
@@ -372,12 +372,12 @@ class MemoryPlaceTests(WiredCase):
 
     def assert_restores(self, index: int) -> None:
         backend = MemoryBackend()
-        restored = restore_moment(self.archive, RestoreTarget(last=index), backend, self.alone.member.config)
+        restored = restore_to(self.archive, RestoreTarget(last=index), backend, self.alone.member.config)
         self.assertEqual((restored.point.last, state_in(backend)), (index, self.states[index]))
 
     def test_a_series_that_ends_before_it_began(self) -> None:
         """After the clock was set back, the newest moment is still that of the last snapshot."""
-        archive, series = BackupArchive(MemoryPlace(), None), "a" * 16
+        archive, series = BackupArchive(MemoryBackupStore(), None), "a" * 16
         for time_s, last in ((2000, 5), (1000, 6)):
             archive.add(
                 PendingSnapshot(time_s, time_s, revision=last, last=last, member_id=1, cluster_id=1, series=series), []
@@ -387,7 +387,7 @@ class MemoryPlaceTests(WiredCase):
         self.assertEqual(choose(archive, RestoreTarget()).snapshot.point.last, 6)
 
     def test_a_burst(self) -> None:
-        """More than the limit between two checks leaves no gap, as long as the place keeps up."""
+        """More than the limit between two checks leaves no gap, as long as the location keeps up."""
         began_s = self.clock.seconds()
         self.put(40)
         self.assertLess(self.clock.seconds() - began_s, shipper.CHECK_S)

@@ -1,4 +1,4 @@
-"""The task that keeps the CA and the revocations in the place of the backups."""
+"""The task that keeps the CA and the revocations in the location of the backups."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.support.members.wires import WiredCase
 from tests.support.security.encryption import NEW, OLD, keyring
-from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from tests.unit.server.backup.support import MemoryBackupStore, tasks_of
 from twistedkv.pb.certificates_pb2 import Issued
 from twistedkv.server.backup import trust
 from twistedkv.server.backup.archive import BackupArchive
@@ -22,7 +22,7 @@ SOON_S = 2 * trust.CHECK_S
 class TrustBackupTests(WiredCase):
     def setUp(self) -> None:
         super().setUp()
-        self.store = MemoryPlace()
+        self.store = MemoryBackupStore()
         self.cluster(1, backup_dir="unused")
         self.alone = self.leader()
         self.done(self.alone.propose(level_entry(CERTIFICATE_REGISTRY, SERIES)))
@@ -71,7 +71,7 @@ class TrustBackupTests(WiredCase):
         self.assertEqual(self.revoked(), set())
 
     def test_place_that_is_down(self) -> None:
-        """The change is written when the place is back."""
+        """The change is written when the location is back."""
         self.store.is_down = True
         self.revoke("thief")
         self.run_for(SOON_S)

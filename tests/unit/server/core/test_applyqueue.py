@@ -90,7 +90,7 @@ class HalfwayApplier(Applier):
         raise LeaseNotFoundError
 
 
-class ApplyingTests(SynchronousTestCase):
+class ApplyQueueTests(SynchronousTestCase):
     """A state in memory, with a database that the test can delay."""
 
     def setUp(self) -> None:

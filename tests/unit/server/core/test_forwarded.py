@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.support.members.wires import learner
-from tests.unit.server.core.drivingcase import LEADER, ME, DrivingCase
+from tests.unit.server.core.raftdrivercase import LEADER, ME, RaftDriverCase
 from twistedkv.raft import confchange
 from twistedkv.raft.messages import Entry, Message, MessageType
 
 
-class WithoutLeaderTests(DrivingCase):
+class WithoutLeaderTests(RaftDriverCase):
     """A member that knows no leader when the proposals arrive."""
 
     def forward(self, *datas: bytes, sender: int = 3) -> None:

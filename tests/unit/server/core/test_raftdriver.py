@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from tests.unit.server.core.drivingcase import LEADER, ME, DrivingCase
+from tests.unit.server.core.raftdrivercase import LEADER, ME, RaftDriverCase
 from twistedkv.errors import InvariantError, LostEntriesError, StoppedError
 from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import LeaseGrantRequest
@@ -12,7 +12,7 @@ from twistedkv.raft.messages import Message, MessageType, Snapshot, SnapshotMeta
 from twistedkv.server.lease.primary import PrimaryLessor
 
 
-class FollowerTests(DrivingCase):
+class FollowerTests(RaftDriverCase):
     """A follower and the messages of its leader."""
 
     def test_messages_of_one_iteration_are_one_batch(self) -> None:
@@ -192,7 +192,7 @@ class FollowerTests(DrivingCase):
         worker.release()
 
 
-class LeaderTests(DrivingCase):
+class LeaderTests(RaftDriverCase):
     """A leader."""
 
     def setUp(self) -> None:
@@ -295,7 +295,7 @@ class LeaderTests(DrivingCase):
         self.assertEqual(put.revision, 2)
 
 
-class AloneTests(DrivingCase):
+class AloneTests(RaftDriverCase):
     """A member that is the only one."""
 
     size = 1

@@ -174,7 +174,7 @@ class MetricsTests(SynchronousTestCase):
         self.assertEqual(names, sorted(set(names)))
 
 
-class DistributionTests(SynchronousTestCase):
+class HistogramTests(SynchronousTestCase):
     """Histograms."""
 
     def test_every_observation_falls_into_one_bucket(self) -> None:

@@ -15,7 +15,7 @@ from twistedkv.state.v2.tree import V2Store
 from twistedkv.state.v2.watch import V2Hub
 
 
-class Deaf:
+class IgnoringWatcher:
     """A watcher that ignores its events."""
 
     def happened(self, event: V2Event) -> None:
@@ -40,7 +40,7 @@ class V2MetricsTests(SynchronousTestCase):
         with contextlib.suppress(V2Error):
             directory.create("/1/k", False, "v")
         directory.expire(10**18)
-        hub.watch("/1/k", False, False, 0, directory.index, Deaf())
+        hub.watch("/1/k", False, False, 0, directory.index, IgnoringWatcher())
         registry = CollectorRegistry()
         registry.register(V2Metrics(directory.counters, hub))
         lines = [line for line in generate_latest(registry).decode().splitlines() if not line.startswith("#")]

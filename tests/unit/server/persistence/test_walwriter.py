@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from tests.support.members.membercase import MemberCase
 from tests.support.members.station import HeldWorker
-from tests.unit.server.core.drivingcase import DrivingCase
+from tests.unit.server.core.raftdrivercase import RaftDriverCase
 from twistedkv.api.http.health import MemberHealth
 from twistedkv.errors import MustStopError, RPCError, StoppedError
 from twistedkv.raft.messages import Entry, HardState, MessageType
@@ -133,7 +133,7 @@ class SoleMemberTests(MemberCase):
         self.assertEqual(changes, [False, True])
 
 
-class FollowerTests(DrivingCase):
+class FollowerTests(RaftDriverCase):
     """One of three members."""
 
     wal_type = ServedLog

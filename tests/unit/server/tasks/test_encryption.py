@@ -12,8 +12,8 @@ from tests.support.members.station import Station
 from tests.support.members.wires import WiredCase, added, founder
 from tests.support.security.encryption import MARKER, NEW, OLD, beginning, files_with, keyring, write_keys
 from tests.support.storage.databases import sqlite_at
-from tests.support.storage.replay import restore_moment
-from tests.unit.server.backup.support import MemoryPlace, tasks_of
+from tests.support.storage.replay import restore_to
+from tests.unit.server.backup.support import MemoryBackupStore, tasks_of
 from twistedkv.server.backup.archive import BackupArchive
 from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.server.tasks.encryption import FILE_S, RETRY_S
@@ -48,7 +48,7 @@ class KeyChangerTests(WiredCase):
         self.patch(database, "STEP_ROWS", 3)
         self.directory.mkdir()
         self.key_file = self.directory / "keys"
-        self.place = MemoryPlace()
+        self.backup_store = MemoryBackupStore()
         self.alone = self.station(1, [founder(1)], encryption_key_file=str(self.key_file), **OPTIONS)
         self.alone.directory.mkdir()
         self.services: list[Any] = []
@@ -64,7 +64,7 @@ class KeyChangerTests(WiredCase):
         self.alone.wal_type = EncryptedWAL(keys_read)
         self.start(self.alone)
         self.leader()
-        tasks = tasks_of(self.alone, self.place)
+        tasks = tasks_of(self.alone, self.backup_store)
         self.changer = tasks.encryption
         self.services = [each for each in tasks if each is not None]
         for each in self.services:
@@ -239,12 +239,12 @@ class KeyChangerTests(WiredCase):
         """A change causes a backup out of turn, so the new key alone restores the newest moment."""
         self.alone.options["backup-dir"] = "unused"
         self.filled(OLD)
-        archive = BackupArchive(self.place, keyring(NEW))
+        archive = BackupArchive(self.backup_store, keyring(NEW))
         self.assertEqual(sum("wrote a backup" in each for each in self.logged(LogLevel.info)), 1)
         write_keys(self.key_file, NEW, OLD)
         self.until_changed(NEW)
         self.run_for(12.0)
         restored = MemoryBackend()
-        restore_moment(archive, RestoreTarget(), restored, self.alone.member.config)
+        restore_to(archive, RestoreTarget(), restored, self.alone.member.config)
         self.assertEqual([row.value for row in restored.scan(0, last_of(MAX_MAIN), 100)], VALUES)
-        self.assertFalse([name for name, content in self.place.objects.items() if MARKER in content])
+        self.assertFalse([name for name, content in self.backup_store.objects.items() if MARKER in content])

@@ -288,7 +288,7 @@ class BehindTests(SynchronousTestCase):
         self.assertEqual([each.canceled for each in client.read()], [False, True])
 
 
-class ObservationTests(SynchronousTestCase):
+class InternalWatchTests(SynchronousTestCase):
     """Observing changes inside the member."""
 
     def setUp(self) -> None:

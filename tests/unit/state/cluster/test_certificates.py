@@ -13,7 +13,7 @@ from twistedkv.storage.backend import Bucket
 SHOP = Issued(key="aa", name="shop")
 
 
-class RegisterTests(SynchronousTestCase):
+class RegistryTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.registry = CertificateRegistry()
         self.stored = {b"clusterVersion": b"3.5.0"}

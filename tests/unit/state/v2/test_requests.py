@@ -145,7 +145,7 @@ class DecodeTests(SynchronousTestCase):
         self.assertTrue(found.HasField("cluster_member_attr_set"))
 
 
-class CarryOutTests(SynchronousTestCase):
+class TreeOperationTests(SynchronousTestCase):
     """The tree operation for each request; etcd apply_v2.go."""
 
     def setUp(self) -> None:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.support.members.healing import HealingCase
+from tests.support.members.repair import RepairCase
 from tests.support.storage.databases import OnSQLite
-from tests.support.storage.moments import MomentCases
+from tests.support.storage.inconsistent import InconsistentTablesCases
 
 
-class MomentTests(MomentCases, OnSQLite, HealingCase):
+class InconsistentTablesTests(InconsistentTablesCases, OnSQLite, RepairCase):
     pass

@@ -112,7 +112,7 @@ class RecoveryTests(SynchronousTestCase):
         self.assertIn("format version 2 is not supported", error.reason)
 
 
-class RoomTests(SynchronousTestCase):
+class PreallocationTests(SynchronousTestCase):
     """The zeros after the last record of a segment, which has its full size of 64 MiB from the start."""
 
     def test_last_byte_is_found_anywhere(self) -> None:

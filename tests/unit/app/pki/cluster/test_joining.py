@@ -6,7 +6,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.members.reconcilers import NEW_URL, KeeperCase, redemption
+from tests.support.members.reconcilers import NEW_URL, ReconcilerCase, redemption
 from tests.support.members.wires import removed
 from twistedkv.app.pki.cluster.joining import asks_for_vote, remember_replica
 from twistedkv.config.invitations import InvitationToken
@@ -53,7 +53,7 @@ def request_from(url: str) -> RedeemRequest:
     return redemption([new_key() for _ in range(3)], url)
 
 
-class NameTests(KeeperCase):
+class NameTests(ReconcilerCase):
     def setUp(self) -> None:
         super().setUp()
         self.found()

@@ -9,7 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.logs import logged_warnings
-from tests.support.members.reconcilers import BEGIN, KeeperCase
+from tests.support.members.reconcilers import BEGIN, ReconcilerCase
 from tests.support.members.wires import removed
 from twistedkv.app.pki.cluster import records, rotation
 from twistedkv.app.pki.cluster.reconciler import INTERVAL_S, ReconcilerState
@@ -28,7 +28,7 @@ from twistedkv.storage.backend import BackendError, Bucket
 ADOPT, ROTATE, FINISH = pb.AdoptRequest(), pb.RotateRequest(), pb.RotateRequest(finishes=True)
 
 
-class BeginningTests(KeeperCase):
+class BeginningTests(ReconcilerCase):
     def assert_not_begun(self) -> None:
         self.assertLess(self.stations[1].member.state.applier.feature_level, CERTIFICATE_REGISTRY)
         self.assertEqual(self.registry.changes, 0)
@@ -76,15 +76,15 @@ class BeginningTests(KeeperCase):
     def test_stop_during_the_beginning(self) -> None:
         """A command that waits for the first report of another member ends when its own member stops."""
         self.found()
-        self.until(lambda: all(each.running for each in self.keepers.values()))
-        self.keepers[3].stopService()
+        self.until(lambda: all(each.running for each in self.reconcilers.values()))
+        self.reconcilers[3].stopService()
         call = self.begin("Invite", self.invitation("shop"))
         self.until(lambda: self.registry.has_reported(1))
         self.assertFalse(call.done)
-        self.keepers[1].stopService()
+        self.reconcilers[1].stopService()
         self.assertIsInstance(call.error, StoppedError)
         for member_id in (1, 3):
-            self.keepers[member_id].startService()
+            self.reconcilers[member_id].startService()
 
     def test_adoption(self) -> None:
         """The CA's key reaches all members only when it is given to one, and then they renew their certificates."""
@@ -121,7 +121,7 @@ class BeginningTests(KeeperCase):
         self.stop(self.stations[2])
         self.answer("Revoke", pb.RevokeRequest(name="shop"))
         self.start(self.stations[2])
-        self.until(lambda: self.keepers[2].running)
+        self.until(lambda: self.reconcilers[2].running)
         self.assertIn(id_of(shop), (self.home(2) / "revoked").read_text())
         self.stop(self.stations[3])
         self.stations[1].member.requests.proposer.change_members(removed(3))
@@ -144,14 +144,14 @@ class BeginningTests(KeeperCase):
         self.assertEqual((self.registry.progress(1).member, self.registry.revoked), (0, set()))
 
 
-class StepTests(KeeperCase):
+class StepTests(ReconcilerCase):
     """A member whose step waits for the database of its standby, or fails there."""
 
     def setUp(self) -> None:
         super().setUp()
         self.found(1)
         self.shop = self.user("shop")
-        self.reconciler = self.keepers[1]
+        self.reconciler = self.reconcilers[1]
 
     def hang(self) -> None:
         """Let the next step wait forever."""
@@ -160,8 +160,8 @@ class StepTests(KeeperCase):
         self.answer("Rotate", ROTATE)
         self.until(lambda: self.sharing)
 
-    def test_rests(self) -> None:
-        """While nothing changes, a keeper makes no step. A new client causes one."""
+    def test_does_nothing_while_nothing_changes(self) -> None:
+        """While nothing changes, a reconciler makes no step. A new client causes one."""
         self.run_for(2 * INTERVAL_S)
         authority = self.home(1) / "ca.crt"
         moved = authority.rename(self.home(1) / "moved")  # any step would fail
@@ -218,7 +218,7 @@ class StepTests(KeeperCase):
 class RepeatabilityTests(SynchronousTestCase):
     def history(self) -> list[object]:
         """What a cluster records, and when, with everything left out that is derived from a key."""
-        case = KeeperCase()
+        case = ReconcilerCase()
         case.mktemp = self.mktemp  # type: ignore[method-assign]
         case.setUp()
         case.found()
@@ -247,7 +247,7 @@ class RepeatabilityTests(SynchronousTestCase):
         self.assertEqual(self.history(), self.history())
 
 
-class RotationTests(KeeperCase):
+class RotationTests(ReconcilerCase):
     def setUp(self) -> None:
         super().setUp()
         self.found()
@@ -303,11 +303,11 @@ class RotationTests(KeeperCase):
     def test_trust_comes_first(self) -> None:
         """The new CA signs nothing while a member that runs does not trust it."""
         shop = self.user("shop")
-        self.keepers[3].stopService()
+        self.reconcilers[3].stopService()
         self.answer("Rotate", ROTATE)
         self.assertEqual((self.waiting(), self.registry.authority.stage), (["member m3"], pb.TRUSTING))
         self.assertEqual((self.renewed(shop), self.issuers(1)), (shop, [self.old.subject] * 3))
-        self.keepers[3].startService()
+        self.reconcilers[3].startService()
         self.until_stage(pb.CLIENTS)
 
     def test_forced(self) -> None:

@@ -8,7 +8,7 @@ from functools import partial
 from cryptography import x509
 from twisted.internet.defer import Deferred
 
-from tests.support.members.reconcilers import BEGIN, KeeperCase, peer_with, redemption
+from tests.support.members.reconcilers import BEGIN, ReconcilerCase, peer_with, redemption
 from tests.support.members.wires import removed
 from twistedkv.app.pki.cluster.ownfiles import OwnFiles
 from twistedkv.app.pki.cluster.reconciler import ReconcilerState
@@ -31,7 +31,7 @@ def by_file(certificate: x509.Certificate) -> pb.RevokeRequest:
     return pb.RevokeRequest(certificate=certificate.public_bytes(DER))
 
 
-class _Case(KeeperCase):
+class _Case(ReconcilerCase):
     def setUp(self) -> None:
         super().setUp()
         self.found()
@@ -47,8 +47,8 @@ class _Case(KeeperCase):
 
 class ConfirmationTests(_Case):
     def test_all_confirm(self) -> None:
-        """When the response comes, each member refuses the key, without having waited for its keeper."""
-        for reconciler in self.keepers.values():
+        """When the response comes, each member refuses the key, without having waited for its reconciler."""
+        for reconciler in self.reconcilers.values():
             self.patch(reconciler, "tick", lambda: None)
         self.assertEqual(self.outcomes(at=2), [CONFIRMED] * 3)
         self.assertEqual([self.refuses(each, self.shop) for each in (1, 2, 3)], [True] * 3)
@@ -76,9 +76,9 @@ class ConfirmationTests(_Case):
         call = self.begin("Revoke", SHOP)
         self.run_for(1.2)
         self.assertFalse(call.done)
-        self.keepers[1].stopService()
+        self.reconcilers[1].stopService()
         self.assertIsInstance(call.error, StoppedError)
-        self.keepers[1].startService()
+        self.reconcilers[1].startService()
 
     def test_behind(self) -> None:
         """A member that answers, but does not get the log, does not confirm."""
@@ -98,11 +98,11 @@ class ConfirmationTests(_Case):
             self.assertEqual(self.successResultOf(self.sites[1].answer("POST", CONFIRM_PATH, body)).status, 400)
 
     def test_while_a_step_hangs(self) -> None:
-        """The command does not wait for a keeper that is stuck, and knows the clients that it has not recorded."""
+        """The command does not wait for a reconciler that is stuck, and knows the clients that it has not recorded."""
         sharing = []
         self.share = lambda: sharing.append(Deferred()) or sharing[-1]
         self.answer("Rotate", pb.RotateRequest())
-        self.until(lambda: sharing and self.keepers[1].state is ReconcilerState.OUTDATED)
+        self.until(lambda: sharing and self.reconcilers[1].state is ReconcilerState.OUTDATED)
         ann = read_certificate(issue_user_certificate(self.directory / "ca", "ann", None, now=BEGIN))
         self.seen[1].saw(ann.public_bytes(DER))
         self.assertEqual(self.outcomes(pb.RevokeRequest(name="ann")), [CONFIRMED] * 3)

@@ -8,7 +8,7 @@ from datetime import timedelta
 from cryptography import x509
 
 from tests.simulation.machines.tls import shake_hands, without_date_checks
-from tests.support.members.reconcilers import KeeperCase
+from tests.support.members.reconcilers import ReconcilerCase
 from tests.support.security.pki import limit_path_length
 from twistedkv.app.pki.cluster.owncertificates import ProgressReporter
 from twistedkv.app.pki.cluster.records import id_of
@@ -24,7 +24,7 @@ ROTATE, FINISH = pb.RotateRequest(), pb.RotateRequest(finishes=True)
 RESTARTED = pb.RotateRequest(are_restarted=True)
 
 
-class RotationCase(KeeperCase):
+class RotationCase(ReconcilerCase):
     def setUp(self) -> None:
         super().setUp()
         patches = without_date_checks()
@@ -103,16 +103,16 @@ class CrossSigningTests(RotationCase):
         """A renewal keeps the cross-certificates without a quorum, and a member without them gets them at its start."""
         self.found()
         old = self.replace()
-        self.keepers[2].stopService()
+        self.reconcilers[2].stopService()
         before = self.files[2].certificates()[0]
         self.jump(days=300)
         self.assertNotEqual(self.files[2].certificates()[0], before)
         self.assertTrue(self.verifies(old, 2))
-        self.keepers[2].startService()
+        self.reconcilers[2].startService()
         self.stop(self.stations[3])
         (self.home(3) / "server.crt").unlink()
         self.start(self.stations[3])
-        self.until(lambda: self.keepers[3].running)
+        self.until(lambda: self.reconcilers[3].running)
         self.assertTrue(self.verifies(old, 3))
 
     def test_how_long(self) -> None:

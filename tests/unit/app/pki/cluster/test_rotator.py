@@ -8,7 +8,7 @@ from datetime import timedelta
 
 from cryptography import x509
 
-from tests.support.members.reconcilers import KeeperCase
+from tests.support.members.reconcilers import ReconcilerCase
 from twistedkv.app.pki.cluster.records import authorities_of, id_of
 from twistedkv.pb import certificates_pb2 as pb
 from twistedkv.protocols.tls.issued import new_key
@@ -17,7 +17,7 @@ YEAR = 365
 LAST_DAYS = 3630  # of the first CA
 
 
-class WrongClockTests(KeeperCase):
+class WrongClockTests(ReconcilerCase):
     def setUp(self) -> None:
         super().setUp()
         self.found()

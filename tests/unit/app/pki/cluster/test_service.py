@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from cryptography import x509
 from twisted.internet.defer import Deferred
 
-from tests.support.members.reconcilers import BEGIN, NEW_URL, KeeperCase, own_options, peer_with, redemption
+from tests.support.members.reconcilers import BEGIN, NEW_URL, ReconcilerCase, own_options, peer_with, redemption
 from tests.support.members.wires import removed
 from twistedkv.app.pki.cluster.records import RegistryWriter, id_of
 from twistedkv.app.pki.files.directory import read_certificate
@@ -31,7 +31,7 @@ from twistedkv.state.cluster.certificates import RegistryChangedError, revocatio
 INVALID, DENIED = Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED
 
 
-class InvitationTests(KeeperCase):
+class InvitationTests(ReconcilerCase):
     def setUp(self) -> None:
         super().setUp()
         self.found()
@@ -126,7 +126,7 @@ class InvitationTests(KeeperCase):
         self.assertIn("revoked", self.refused("Redeem", redemption(keys), invitation))
 
 
-class SingleMemberTests(KeeperCase):
+class SingleMemberTests(ReconcilerCase):
     def setUp(self) -> None:
         super().setUp()
         self.found(1)

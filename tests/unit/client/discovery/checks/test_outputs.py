@@ -91,7 +91,7 @@ class ResponseTests(SynchronousTestCase):
         self.assertEqual(statuses[0], statuses[1])
 
 
-class ExcerptTests(SynchronousTestCase):
+class OutputSanitizerTests(SynchronousTestCase):
     def test_secrets(self) -> None:
         """A server that repeats the query or a header, or a part of them, does not get it stored."""
         headers = {"Authorization": "Bearer token-one", "Cookie": "a=cookie-two; b=c", "Host": "example.org"}

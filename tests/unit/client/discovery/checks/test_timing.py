@@ -30,7 +30,7 @@ class DeadlineTests(SynchronousTestCase):
         self.assertEqual(self.expiry_s(*[0.5] * 20), [6])
 
 
-class BatchesTests(SynchronousTestCase):
+class CheckSchedulerTests(SynchronousTestCase):
     def test_shared_timers(self) -> None:
         """Checks that are spread over a second need about ten timers, and each comes about on time."""
         clock, errors_s = Clock(), list[float]()

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from tests.postgresql.membercase import LogInStorageCase
-from tests.support.servers.healing import HealingCases
 from tests.support.servers.postgresql import connect
+from tests.support.servers.repair import RepairCases
 
 
-class HealingTests(HealingCases, LogInStorageCase):
+class RepairTests(RepairCases, LogInStorageCase):
     def execute(self, statement: str) -> list[tuple[Any, ...]]:
         with connect(self.database.url) as connection:
             cursor = connection.execute(statement)

@@ -12,7 +12,7 @@ from twistedkv.storage.sql.schema import STATE, metadata
 SHORT_LOG = ("--snapshot-count=5", "--snapshot-catchup-entries=2")
 
 
-class HealingCases:
+class RepairCases:
     """A mixin for a ``ServerCase`` that has the ``url()`` of a database, and can ``execute()`` a statement there."""
 
     def heal(self, *options: str) -> str:

@@ -4,40 +4,40 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.mysql.logcase import DURABLE, Place
+from tests.mysql.logcase import DURABLE, ScratchDatabase
 from tests.support.servers.case import ServerCase
 from tests.support.servers.clustercase import QUICK
-from tests.support.servers.healing import SHORT_LOG, HealingCases
 from tests.support.servers.mysql import MYSQLD, Server, run
 from tests.support.servers.processes import TwistedkvProcess
+from tests.support.servers.repair import SHORT_LOG, RepairCases
 
 
-class HealingTests(HealingCases, ServerCase):
+class RepairTests(RepairCases, ServerCase):
     def setUp(self) -> None:
         super().setUp()
-        self.place = Place()
+        self.scratch = ScratchDatabase()
 
     def url(self) -> str:
-        return self.place.storage
+        return self.scratch.storage
 
     def execute(self, statement: str) -> list[tuple[Any, ...]]:
-        return self.place.execute(statement)
+        return self.scratch.execute(statement)
 
     def test_damaged_files_of_the_server(self) -> None:
         """The server's own errors for a corrupt page and for a missing file start the healing."""
         server = Server(DURABLE)
         self.addCleanup(server.remove)
-        place = Place(server.url)
+        scratch = ScratchDatabase(server.url)
         cluster = self.cluster_of(TwistedkvProcess, TwistedkvProcess, options=(*QUICK, *SHORT_LOG))
         member, other = cluster.members
-        member.options += (f"--storage={place.storage}",)
+        member.options += (f"--storage={scratch.storage}",)
         cluster.start()
         self.write(other, 0)
         for is_deleted in (True,) if MYSQLD else (False, True):  # MySQL itself aborts when it reads a corrupt page
             member.stop()
             run(server.url, "SET GLOBAL innodb_fast_shutdown = 0", "SHUTDOWN")  # else its redo log repairs the file
             server.process.wait()
-            (file,) = server.directory.glob(f"**/{place.name}/revisions.ibd")
+            (file,) = server.directory.glob(f"**/{scratch.name}/revisions.ibd")
             if is_deleted:
                 file.unlink()
             else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from tests.support.members.healing import SHORT_LOG, HealingCase, Machine
+from tests.support.members.repair import SHORT_LOG, Machine, RepairCase
 from tests.support.security.encryption import OLD, write_keys
 from tests.support.storage.databases import OnDatabase
 from twistedkv.app.data.storagecopy import StorageLocation, copy_storage
@@ -26,10 +26,10 @@ ROWS = ["revisions", "key_revisions"]
 RECORDS = [name for name in TABLES if name.startswith("bucket_")]
 
 
-class MomentCases(OnDatabase):
-    """A mixin for a :class:`HealingCase`."""
+class InconsistentTablesCases(OnDatabase):
+    """A mixin for a :class:`RepairCase`."""
 
-    def begin(self: HealingCase, options: dict[str, str] | None = None) -> Machine:
+    def begin(self: RepairCase, options: dict[str, str] | None = None) -> Machine:
         """Run a member, and save its tables as "old" and, after more changes, as "new". Leaves it stopped."""
         (self.machine,) = self.cluster(1, {"storage": self.storage, **(options or {})}, in_memory=False)
         self.propose(lease_grant=pb.LeaseGrantRequest(ID=1, TTL=1000))
@@ -182,7 +182,7 @@ class MomentCases(OnDatabase):
         self.assertEqual(self.select("SELECT max(second) FROM revision_times"), latest)
 
 
-class ServerMomentCases(MomentCases):
+class ServerInconsistentTablesCases(InconsistentTablesCases):
     """What can only happen on a database server."""
 
     def test_restore_beside_the_member(self) -> None:

@@ -17,7 +17,7 @@ from twistedkv.storage.wal.files import WAL
 ME, LEADER = 1, 2
 
 
-class DrivingCase(SynchronousTestCase):
+class RaftDriverCase(SynchronousTestCase):
     """Member 1, in a cluster of three or alone."""
 
     size = 3

@@ -45,7 +45,7 @@ def answers(path: Path) -> Iterator[object]:
         yield list(backend.scrub())
 
 
-class HealingTests(ClusterCase):
+class RepairTests(ClusterCase):
     def fill(self, *kinds: type[ServerProcess], count: int = 60) -> ServerProcess:
         """Start a cluster, and put and delete keys. Returns the first member."""
         self.cluster = self.cluster_of(*kinds, options=QUICK)

@@ -149,10 +149,10 @@ class Machine(Platform):
         backend.scan, backend.replace = scan, replace
         return backend
 
-    async def _assemble(self, tree: Any, config: Config, _: Any, healing: Any, _waiting: Any, on_failure: Any) -> None:
+    async def _assemble(self, tree: Any, config: Config, _: Any, tracker: Any, _waiting: Any, on_failure: Any) -> None:
         """The services of a member up to Raft, without those for clients."""
         self.member = None
-        storage = StorageService(config, self, healing, None, None, None, nullcontext)
+        storage = StorageService(config, self, tracker, None, None, None, nullcontext)
         tree.add("storage", storage)
         await tree.start_children()
         host = HostEnvironment(
@@ -174,7 +174,7 @@ class Machine(Platform):
         tree.add("peer-port", PeerPortService(config, member.cluster.peers, None, {}))
         tree.add("raft", RaftService(member, on_stopping=storage.limit_waiting))
         await tree.start_children()
-        healing.caught_up(member.state.applier.store.revision)
+        tracker.caught_up(member.state.applier.store.revision)
         record_storage(config.data_dir, config.storage)
         self.member = member
 
@@ -202,7 +202,7 @@ class Machine(Platform):
         self.read().addErrback(lambda _: None)
 
 
-class HealingCase(SynchronousTestCase):
+class RepairCase(SynchronousTestCase):
     """Starts a cluster that has some values."""
 
     def cluster(self, size: int, options: dict[str, str], *, in_memory: bool = True) -> list[Machine]:
