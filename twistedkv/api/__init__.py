@@ -1,4 +1,8 @@
-"""The APIs that a member serves to clients: gRPC services, JSON and plain HTTP, and the v2 API.
+"""The APIs that a member serves to clients: the gRPC services, the JSON gateway, the HTTP API and the v2 API.
+
+This package checks requests, turns them into reads and proposals, and encodes the responses. The member that carries
+them out is :mod:`twistedkv.server`, which knows nothing of these APIs. :mod:`twistedkv.app` builds the process from
+both, and opens its ports.
 
 Invariants:
 - A method that declares no permission needs the root role: ``tests/unit/pb/test_methods.py``.
