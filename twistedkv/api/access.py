@@ -33,7 +33,7 @@ from twistedkv.state.auth.caller import NOBODY, Caller, identified
 
 Identify = Callable[[Call], Caller]
 
-REMEMBERED_S: Final = 0.1  # callers are cached this long, so a signed token is not verified for each request
+REMEMBERED_S: Final = 0.1  # Callers are cached this long, so that a signed token is not verified for each request.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -43,7 +43,7 @@ class AccessControl:
     applier: Applier
     when_applied: WhenApplied
     tokens: TokenProvider
-    by_certificate: bool  # whether the common name of a client's certificate is its user
+    by_certificate: bool  # Whether the common name of a client's certificate is its user.
     call_later: Callable[..., IDelayedCall]
 
     def __post_init__(self) -> None:
@@ -52,7 +52,8 @@ class AccessControl:
         # Recent callers, by the header with the token, or else by the connection. This avoids verifying the signature
         # of a token for each call. Entries are short-lived, because tokens expire.
         self._callers: dict[str | VerifiedLogin | CallPeer, Caller] = {}
-        self._forgetting: IDelayedCall | None = None  # runs while there are any
+        # This timer clears the cache of callers. It runs only while the cache is not empty.
+        self._forgetting: IDelayedCall | None = None
         self._store.on_changed.append(self._callers.clear)
 
     def stop(self) -> None:
@@ -69,11 +70,11 @@ class AccessControl:
 
     @property
     def changes(self) -> list[Callable[[], None]]:
-        """Called after each change of users and roles, and when authentication is enabled or disabled."""
+        """The callbacks that run after each change of users or roles, and when authentication is turned on or off."""
         return self._store.on_changed
 
     def check(self, method: ServerMethod, handler: Handler) -> Handler:
-        """Put the check that ``method`` needs while authentication is enabled before ``handler``."""
+        """Wrap ``handler`` in the access check that ``method`` needs while authentication is enabled."""
         access = method.access
         if access is RequiredAccess.OPEN:
             return handler
@@ -98,7 +99,7 @@ class AccessControl:
         """Identify the caller. Streams do so again for each request, because the token may have become invalid.
 
         Raises:
-            InvalidAuthTokenError: it has a token that is not valid.
+            InvalidAuthTokenError: the call has a token that is not valid.
         """
         return self._caller(call) if self._store.enabled else NOBODY
 
@@ -109,7 +110,7 @@ class AccessControl:
         self.check_caller(call)
 
     def check_caller(self, call: Call) -> None:
-        """Like :meth:`admit`, for a call whose caller is set."""
+        """Raise a KVError unless the caller, who is already identified, has the user or role that the method needs."""
         access = call.method.access
         if access is RequiredAccess.ADMIN:
             self._store.check_admin(call.caller)
@@ -117,7 +118,10 @@ class AccessControl:
             raise UserEmptyError
 
     def is_revoked(self, peer: CallPeer) -> bool:
-        """Whether a client's key is revoked. Until its connection is closed, it must not pass for a later user."""
+        """Whether the key of a client's certificate is revoked.
+
+        The client's connection may still be open. It must not be taken for a later user with the same name.
+        """
         revoked = self.applier.registry.revoked
         return bool(revoked) and key_id_in(peer.certificate) in revoked
 
@@ -177,7 +181,7 @@ def token_of(call: Call) -> str:
 
 
 def _index_of(token: str) -> int:
-    """The index of the login's log entry, which follows the index in a simple token; 0 for other tokens."""
+    """The index of the log entry of the login, which is the index in a simple token plus 1; 0 for other tokens."""
     _, dot, index = token.partition(".")
     return int(index) + 1 if dot and index.isdecimal() and len(index) < 20 else 0
 

@@ -52,9 +52,10 @@ class AuditRecorder:
     """Records finished calls, and passes all events on to the observer that counts them.
 
     Args:
-        applier: has the current revision.
-        write: receives each line, without its end. Returns False if it drops the line; the next one then says so.
-        wall_s: the time of day.
+        applier: supplies the current revision.
+        write: receives each line, without the newline. It returns False if it drops the line, which the next line then
+            reports.
+        wall_s: returns the wall-clock time.
     """
 
     def __init__(
@@ -67,8 +68,9 @@ class AuditRecorder:
         self._applier = applier
         self._write = write
         self._wall_s = wall_s
-        self._dropped = 0  # lines since the last one that was accepted
-        self._denied: WeakSet[Call] = WeakSet()  # calls of Lock and Election, whose code is UNKNOWN as in etcd
+        self._dropped = 0  # The number of lines dropped since the last one that was accepted.
+        # The denied calls of Lock and Election. As in etcd, they end with the code UNKNOWN.
+        self._denied: WeakSet[Call] = WeakSet()
 
     def handled(self, call: Call, code: int) -> None:
         """Record that the call has ended with this gRPC code."""
@@ -84,7 +86,7 @@ class AuditRecorder:
         self._record(call.caller.user, call.peer, _name(call), Code(code).name, self._revision, subject)
 
     def denied(self, call: Call, key: bytes, range_end: bytes) -> None:
-        """Record a lack of permission that the call's code will not show. A stream of watches even stays open."""
+        """Record a denied permission that the call's status code will not show. A watch stream even stays open."""
         if call.method.path != api.WATCH.path:
             self._denied.add(call)
             return
@@ -122,12 +124,12 @@ class AuditRecorder:
         }
         if self._dropped:
             line["dropped_before"] = self._dropped
-        # orjson's result has a buffer of at least 1 KiB, however short it is. A copy has not.
+        # orjson's result has a buffer of at least 1 KiB, however short it is. A copy needs less memory.
         is_accepted = self._write(bytes(memoryview(orjson.dumps(line, default=_text))))
         self._dropped = 0 if is_accepted else self._dropped + 1
 
     def _matters(self, call: Call, code: int) -> bool:
-        if call.method.path.startswith("/grpc."):  # health checks and reflection
+        if call.method.path.startswith("/grpc."):  # These are health checks and reflection.
             return False
         if call.method.path not in _READING or code in _REFUSALS:
             return True
@@ -160,12 +162,12 @@ def _subject(call: Call) -> dict[str, Any]:
 
 
 def _shown(value: object) -> object:
-    """A field of a subject, without an invitation's token that an administrator has typed in place of a name."""
+    """A field's value for the audit log, without any invitation token that was typed in place of a name."""
     return without_tokens(value) if isinstance(value, str) else value
 
 
 def _quota_change(request: SetQuotaRequest) -> dict[str, Any]:
-    """The subject and the new limits; None for a limit that is lifted."""
+    """The subject of a quota and its new limits. A limit that is lifted is None."""
     lifted = dict.fromkeys(name for name in LIMITS if name in request.lifted)
     return {field.name: value for field, value in request.quota.ListFields()} | lifted
 

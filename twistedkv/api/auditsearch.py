@@ -15,31 +15,32 @@ from typing import BinaryIO, Final, NamedTuple
 
 import orjson
 
-MAX_FILES: Final = 32  # the audit log, and the files that rotation has named with .1, .2 and so on
-MAX_BYTES: Final = 8 << 20  # that one search reads of a file
-# When the line of a change may be written, from the start of the second that the member has recorded for its revision.
+MAX_FILES: Final = 32  # The search covers the audit log and its rotated files, named .1, .2 and so on.
+MAX_BYTES: Final = 8 << 20  # One search reads at most this much of each file.
+# The audit line of a change is written within this interval. It is relative to the start of the second that the member
+# has recorded for the revision.
 _EARLIEST_S, _LATEST_S = -0.5, 2.0
 
 
 class _Line(NamedTuple):
     time_s: float
     revision: int
-    author: str  # empty unless the call has made the revision
+    author: str  # This is empty unless the call created the revision.
 
 
 def find_authors(path: Path, seconds: Mapping[int, int], created_s: float = 0.0) -> dict[int, str]:
-    """The authors of those revisions that the files name.
+    """Return the author of each revision in ``seconds`` for which the audit log names one.
 
     Args:
-        seconds: in which this member has reached each revision.
+        seconds: for each revision, the second in which this member reached it.
         created_s: when the member's data was created or restored.
     """
     found: dict[int, str] = {}
     wanted = dict(seconds)
     for number in range(MAX_FILES):
         name = Path(f"{path}.{number}") if number else path
-        with suppress(OSError):  # such as a file that is being rotated
-            if not wanted or not name.is_file():  # opening a pipe would block
+        with suppress(OSError):  # For example, the file is being rotated.
+            if not wanted or not name.is_file():  # Opening a pipe would block.
                 continue
             with name.open("rb") as file:
                 lines = _Lines(file, name.stat().st_size)
@@ -47,7 +48,7 @@ def find_authors(path: Path, seconds: Mapping[int, int], created_s: float = 0.0)
                     continue
                 for revision, second in list(wanted.items()):
                     start_s, end_s = second + _EARLIEST_S, second + _LATEST_S
-                    if second + 1 > created_s:  # a restore may take less than a second
+                    if second + 1 > created_s:  # A restore may take less than a second.
                         start_s = max(start_s, created_s)
                     if first.time_s < end_s and (author := lines.author(revision, start_s, end_s)):
                         found[revision] = author
@@ -57,7 +58,7 @@ def find_authors(path: Path, seconds: Mapping[int, int], created_s: float = 0.0)
 
 
 class _Lines:
-    """The lines of one audit log file. It seems to end when :data:`MAX_BYTES` have been read."""
+    """Reads the lines of one audit log file. After :data:`MAX_BYTES`, it behaves as if the file had ended."""
 
     def __init__(self, file: BinaryIO, size: int) -> None:
         self._file = file
@@ -87,7 +88,7 @@ class _Lines:
             try:
                 line = orjson.loads(text)
                 if line["method"].startswith("v2/"):
-                    continue  # its number is an index of the v2 API
+                    continue  # The "revision" of this line is an index of the v2 API.
                 # Earlier releases did not write "changed", but a put always makes a revision.
                 has_changed = line.get("changed") or (line["method"], line["result"]) == ("KV/Put", "OK")
                 author = (line["user"] or line["certificate"]) if has_changed else ""

@@ -27,9 +27,12 @@ from twistedkv.protocols.rpc import Call, Check, Handler, MethodTable, ServerMet
 from twistedkv.protocols.status import LogFailure
 from twistedkv.server.member import Member
 
-LEADERLESS_TIMEOUTS: Final = 3  # election timeouts; etcd api/v3rpc/interceptor.go, maxNoLeaderCnt
+# Streams are ended after this many election timeouts without a leader. Source: etcd api/v3rpc/interceptor.go,
+# maxNoLeaderCnt.
+LEADERLESS_TIMEOUTS: Final = 3
 
-_EARLIER_CLIENTS: Final = ("3.4", "3.5")  # try another server only after the code UNAVAILABLE
+# Clients of these versions try another server only after the code UNAVAILABLE.
+_EARLIER_CLIENTS: Final = ("3.4", "3.5")
 _FOR_LEARNERS: Final = (STATUS.path, SNAPSHOT.path, INSPECT.path)
 
 
@@ -42,15 +45,16 @@ class Interceptor:
     access: AccessControl
     call_later: Callable[..., IDelayedCall]
     election_timeout_s: float
-    log_failure: LogFailure  # logs exceptions that handlers raise when their stream is ended
-    limit_checks: Callable[[], list[Check]] = list  # those that the users' limits need now; see twistedkv.quotas
+    log_failure: LogFailure  # Logs exceptions that handlers raise when their stream is ended.
+    # Returns the checks that the users' limits currently need. See twistedkv.quotas.
+    limit_checks: Callable[[], list[Check]] = list
 
     def __post_init__(self) -> None:
-        self._streams: WeakSet[Call] = WeakSet()  # those that require a leader; may include finished ones
-        self._leaderless: IDelayedCall | None = None  # runs while there is no leader
-        self._is_learner = False  # when the checks were last set
+        self._streams: WeakSet[Call] = WeakSet()  # The streams that require a leader. Some may have finished.
+        self._leaderless: IDelayedCall | None = None  # This timer runs while there is no leader.
+        self._is_learner = False  # Whether the member was a learner when the checks were last set.
         self._open_calls = OpenCalls(self.access, self.log_failure)
-        self._stop_observing: Callable[[], None] | None = None  # set while this is started
+        self._stop_observing: Callable[[], None] | None = None  # This is set between start() and stop().
 
     def start(self) -> None:
         """Start checking. Must be called before the first call arrives."""
@@ -90,7 +94,8 @@ class Interceptor:
         if self.access.enabled:
             checks.append(self.access.check)
         checks += self.limit_checks()
-        checks.append(self._open_calls.track)  # always, because authentication may be enabled during a call
+        # Calls are always tracked, because authentication may be enabled during a call.
+        checks.append(self._open_calls.track)
         self.table.set_checks(checks)
 
     # --- calls -------------------------------------------------------------------------------------
@@ -99,7 +104,7 @@ class Interceptor:
         def checked(call: Call) -> None:
             if self.member.is_plain_learner:
                 _check_for_learner(call)
-            else:  # this member was promoted
+            else:  # This member was promoted.
                 self.update()
             handler(call)
 
@@ -116,7 +121,10 @@ class Interceptor:
         method.handler(call)
 
     def _has_leader_for(self, call: Call) -> bool:
-        """A follower that is stuck still forwards keepalives, so that its clients keep their leases."""
+        """Whether this member has the leader that ``call`` requires.
+
+        A follower that is stuck still forwards keepalives, so that its clients keep their leases.
+        """
         return self.member.has_usable_leader or (
             call.method.path == LEASE_KEEP_ALIVE.path and self.member.can_renew_leases
         )
@@ -131,7 +139,7 @@ class Interceptor:
             self._leaderless = None
 
     def _end_streams(self) -> None:
-        self._leaderless = None  # new streams that require a leader are refused until there is one
+        self._leaderless = None  # New streams that require a leader are refused until there is one.
         streams = [call for call in self._streams if not self._has_leader_for(call)]
         self._streams.difference_update(streams)
         for call in streams:
@@ -145,8 +153,8 @@ def _check_for_learner(call: Call) -> None:
     """Check that a learner may answer ``call``: only Status, Snapshot, Inspect and serializable Range requests.
 
     Raises:
-        NotForLearnerError, RPCError: it is another request.
-        google.protobuf.message.DecodeError: it is a malformed Range request.
+        NotForLearnerError, RPCError: a learner may not answer this request.
+        google.protobuf.message.DecodeError: the call has a malformed Range request.
     """
     path = call.method.path
     if path in _FOR_LEARNERS or (path == RANGE.path and RangeRequest.FromString(call.message).serializable):

@@ -28,9 +28,9 @@ from twistedkv.protocols.status import LogFailure
 from twistedkv.state.auth.caller import NOBODY, Caller
 
 _CHECK_THEMSELVES: Final = (
-    methods.RANGE.path,  # when it reads, which costs the most frequent request nothing
-    methods.WATCH.path,  # for each watch, so that the others of the stream go on
-    methods.LEASE_KEEP_ALIVE.path,  # for each request
+    methods.RANGE.path,  # Range checks when it reads, which adds no cost to the most frequent request.
+    methods.WATCH.path,  # Watch checks each watch, so that the other watches of the stream continue.
+    methods.LEASE_KEEP_ALIVE.path,  # LeaseKeepAlive checks each request.
 )
 _REPEATABLE_CHANGES: Final = (
     methods.LEASE_GRANT.path,
@@ -49,15 +49,15 @@ class OpenCalls:
     """The calls that have to be checked again when users or roles change, or when authentication is enabled."""
 
     access: AccessControl
-    log_failure: LogFailure  # logs exceptions that handlers raise when their call is ended
+    log_failure: LogFailure  # Logs exceptions that handlers raise when their call is ended.
 
     def __post_init__(self) -> None:
-        self._calls = WeakKeyDictionary[Call, None]()  # in order; may include finished ones
+        self._calls = WeakKeyDictionary[Call, None]()  # The calls in the order of their start. Some may have finished.
         self._auth = self.access.applier.auth
-        self._checked_revision = self._auth.revision  # of users and roles, at the last check
+        self._checked_revision = self._auth.revision  # The auth revision at the last check.
 
     def track(self, method: ServerMethod, handler: Handler) -> Handler:
-        """Return a handler that notes the calls of ``method`` if they need it, and runs ``handler``."""
+        """Wrap ``handler`` so that the calls of ``method`` are tracked, if they need to be checked again."""
         may_be_ended = method.repeatable or method.kind is not StreamingKind.UNARY
         is_change = not may_be_ended or method.path in _REPEATABLE_CHANGES
         if is_change or method.access is RequiredAccess.OPEN or method.path in _CHECK_THEMSELVES:
@@ -85,7 +85,7 @@ class OpenCalls:
             if refusal is not None:
                 try:
                     call.interrupt(refusal)
-                except Exception as error:  # it would stop the member
+                except Exception as error:  # An exception that escaped here would stop the member.
                     self.log_failure(error, call.method.path)
 
     def _refusal(self, call: Call, previous_revision: int) -> KVError | None:

@@ -25,7 +25,7 @@ def refused_methods(error: KVError | None = None) -> MethodTable:
     """All methods of the API, which refuse every call, and the health service, which says that nothing is served.
 
     Args:
-        error: the refusal; None: another process serves.
+        error: the error of each call. The default says that another process serves.
     """
 
     def refuse(call: Call) -> None:
@@ -41,7 +41,11 @@ def refused_methods(error: KVError | None = None) -> MethodTable:
 
 
 def leaderless_methods() -> MethodTable:
-    """Like :func:`refused_methods`, but calls that clients repeat elsewhere after any outage get the real reason."""
+    """The methods of a member that waits for a leader, all of which refuse their calls.
+
+    Methods that clients retry on another member after any outage report that there is no leader. The others fail as in
+    :func:`refused_methods`.
+    """
     others, with_reason = refused_methods(), refused_methods(NoLeaderError())
     for method in (methods.AUTHENTICATE, methods.MEMBER_LIST, methods.RANGE, methods.STATUS):
         others.by_path[method.path] = with_reason.by_path[method.path]

@@ -37,7 +37,7 @@ METRICS_TEXT: Final = HeaderFields([(b"Content-Type", b"text/plain; version=0.0.
 _NO_COMMITS: Final = "too few members can store changes; tkv doctor names them"
 
 Query = Mapping[str, Sequence[str]]
-Checks = Mapping[str, Callable[[], Awaitable[None]]]  # each one raises if it fails
+Checks = Mapping[str, Callable[[], Awaitable[None]]]  # Each check raises an exception if it fails.
 
 _log = Logger()
 
@@ -73,7 +73,7 @@ class ClientEndpoints:
         member: the member to report on.
         exposition: returns the text of ``/metrics``.
         observer: counts health checks.
-        more_metrics: returns metrics that take several turns to collect, which are passed to ``exposition``.
+        more_metrics: returns the metrics that take several reactor turns to collect. They are passed to ``exposition``.
     """
 
     def __init__(
@@ -165,7 +165,7 @@ class ClientEndpoints:
             return "RAFT NO LEADER"
         await member.probe()
         if member.is_disk_full:
-            return ""  # that counts as the alarm NOSPACE, which the caller has excluded
+            return ""  # A full disk counts as the alarm NOSPACE, which the caller has excluded.
         if member.obstacle:
             return f"STUCK:{member.obstacle}"
         if member.lacks_commits:
@@ -196,7 +196,7 @@ class ClientEndpoints:
 
     async def _check_database(self) -> None:
         stalled_s = self._member.database_stalled_s
-        if stalled_s:  # public, so without the database's name and error
+        if stalled_s:  # The response is public, so it has neither the database's name nor its error.
             raise _CheckFailed(f"the database has accepted no changes for {stalled_s:.0f} s; the member's log says why")
 
     async def _check_progress(self) -> None:

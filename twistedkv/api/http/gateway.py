@@ -76,7 +76,8 @@ HTTP_STATUS: Final[Mapping[int, HTTPStatus]] = {
 BODY_SLACK_BYTES: Final = 64 * 1024
 
 _METADATA_PREFIX: Final = "grpc-metadata-"
-_TIMEOUT: Final = re.compile(r"([+-]?[0-9]{1,19})([HMSmun])")  # looser than in gRPC, as in grpc-gateway
+# As in grpc-gateway, this syntax is less strict than gRPC's.
+_TIMEOUT: Final = re.compile(r"([+-]?[0-9]{1,19})([HMSmun])")
 
 
 @dataclass(eq=False)
@@ -85,14 +86,15 @@ class JSONGateway:
 
     table: MethodTable
     clock: IReactorTime
-    max_message_bytes: int  # limit for a request, encoded as protobuf
+    max_message_bytes: int  # The size limit for a request, encoded as protobuf.
     log_failure: LogFailure
     observer: CallObserver
-    slicer: Slicer  # converts large messages; not the member's, whose work would wait for thousands of streams
+    # Converts large messages. It is not the member's slicer, whose work would then wait for thousands of streams.
+    slicer: Slicer
 
     def __post_init__(self) -> None:
         self.slice_bytes = slice_bytes(self.slicer.size)
-        self.methods = {  # by HTTP path
+        self.methods = {  # The keys are HTTP paths.
             prefix + path: method
             for method in self.table.by_path.values()
             for path in method.json_paths
@@ -162,7 +164,7 @@ class JSONGateway:
         """Encode ``message`` and check its size.
 
         Raises:
-            RPCError: it is too long; the text is grpc-go's.
+            RPCError: the message is too long. The error has grpc-go's text.
         """
         encoded = message.SerializeToString()
         if len(encoded) > self.max_message_bytes:
@@ -205,14 +207,15 @@ class GatewayCall(Call):
         super().__init__(method, head, peer)
         self._gateway = gateway
         self._writer = writer
-        self._begun = False  # the head of a streamed response was sent
+        self._begun = False  # Whether the head of a streamed response has been sent.
         self._deadline: IDelayedCall | None = None
-        self._incoming: Iterator[Message | None] | None = None  # requests not delivered yet
+        self._incoming: Iterator[Message | None] | None = None  # The requests that have not been delivered yet.
         self._paused = False
         self._feeding = False
-        self._queue: list[Steps[None]] = []  # the conversion of a large response, and the output that has to follow it
-        self._converting_bytes = 0  # of the responses in ``_queue``
-        self._work: Deferred[None] | None = None  # reads a large request, or runs ``_queue``
+        self._queue: list[Steps[None]] = []  # The conversion of a large response, and the output that has to follow it.
+        self._converting_bytes = 0  # The total size of the responses in ``_queue``.
+        # The work in progress, which reads a large request or runs ``_queue``.
+        self._work: Deferred[None] | None = None
 
     @property
     def writable(self) -> bool:
@@ -227,7 +230,7 @@ class GatewayCall(Call):
         return not self._queue
 
     def start_after_reading(self, body: bytes) -> None:
-        """Decode a large request in slices, and then start."""
+        """Decode a large request in slices, and then start the call."""
         self._run(self._read(body))
 
     def start(self, incoming: Iterator[Message | None] | None) -> None:
@@ -243,7 +246,7 @@ class GatewayCall(Call):
                 return
             self._deadline = self._gateway.clock.callLater(timeout_s, self.expire)
         self._incoming = incoming
-        self._feeding = True  # deliver nothing before the handler has returned, even if it pauses and resumes
+        self._feeding = True  # Deliver nothing before the handler has returned, even if it pauses and resumes.
         try:
             self.method.handler(self)
         except Exception as error:
@@ -306,7 +309,8 @@ class GatewayCall(Call):
             self._after_queue(self._write_end)
 
     def _write_end(self) -> None:
-        self._begin(JSON)  # has an effect only if no message was sent; grpc-gateway then has no gRPC headers to add
+        # This has an effect only if no message was sent. grpc-gateway then has no gRPC headers to add.
+        self._begin(JSON)
         self._writer.end()
 
     def pause(self) -> None:
@@ -321,7 +325,7 @@ class GatewayCall(Call):
         if self._feeding:
             return
         self._feeding = True
-        if self._feed_one() and self._feed_one():  # a single request, such as a keepalive, waits for no other work
+        if self._feed_one() and self._feed_one():  # A single request, such as a keepalive, waits for no other work.
             self._gateway.slicer.run(self._feed_rest(), self.client).addErrback(self._broke)
         else:
             self._feeding = False
@@ -379,7 +383,8 @@ class GatewayCall(Call):
 
     def _read(self, body: bytes) -> Steps[None]:
         gateway = self._gateway
-        self.done = True  # until the call starts; the observer must not see its end before that
+        # The call counts as done until it starts, so that the observer cannot see its end before its start.
+        self.done = True
         try:
             request = yield from from_json_in_steps(body, self.method.request, gateway.slicer.size)
             self.message = gateway.checked(request)
@@ -392,7 +397,7 @@ class GatewayCall(Call):
             self.start(None)
 
     def _convert(self, parts: Sequence[bytes], write: Callable[[list[bytes]], None]) -> None:
-        """Pass a response as JSON to ``write``, after the earlier ones."""
+        """Convert a response to JSON, and pass it to ``write`` after all earlier responses."""
         self._converting_bytes += sum(map(len, parts))
         self._queue.append(_then(to_json_parts(parts, self.method.response, self._gateway.slicer.size), write))
         if len(self._queue) == 1:
@@ -426,7 +431,7 @@ class GatewayCall(Call):
     # --- private -----------------------------------------------------------------------------------------------------
 
     def _encoded(self, message: bytes) -> bytes:
-        """Return a response message as JSON; empty if the call has ended, or fails because this is no message."""
+        """Return a response message as JSON, or empty if the call has ended. A malformed message fails the call."""
         if not self.done:
             try:
                 return to_json(self.method.response.FromString(message))
@@ -478,13 +483,16 @@ def request_head(path: str, headers: Iterable[tuple[str, str]]) -> CallHeaders:
 
 
 def _fields_of(code: int, text: str) -> HeaderFields:
-    """No limit above 0 lets a user wait for longer than a second."""
+    """The header fields of an error response, with ``Retry-After`` if a rate limit was exceeded.
+
+    One second is always enough, because no rate limit above 0 makes a user wait longer.
+    """
     is_rate = code == Code.RESOURCE_EXHAUSTED and text.startswith(RateLimitedError.text)
     return HeaderFields([*JSON.pairs, (b"Retry-After", b"1")]) if is_rate else JSON
 
 
 def error_answer(code: int, text: str) -> CompleteResponse:
-    """The response to a call that failed, if its method does not return a stream. etcd 3.7 has no ``error``."""
+    """The error response of a method that does not return a stream. Only etcd 3.5 has its field ``error``."""
     quoted = go_string(text)
     body = f'{{"error":{quoted},"code":{int(code)},"message":{quoted}}}'
     fields = _fields_of(code, text)

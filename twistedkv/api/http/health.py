@@ -44,17 +44,20 @@ class MemberHealth:
 
     @property
     def is_learner(self) -> bool:
-        """Whether this member is a learner, which refuses most requests. A replica does not count."""
+        """Whether this member is a learner, which refuses most requests. A replica does not count as one."""
         return self._member.is_plain_learner
 
     @property
     def database_stalled_s(self) -> float:
-        """For how long the database has accepted no changes; 0 if it is less than a minute."""
+        """How long the database has not accepted changes; 0 if that is less than a minute."""
         return self._database.stalled_s
 
     @property
     def obstacle(self) -> str:
-        """What this member cannot do because it is stuck, or empty. Anyone may ask, so it names no file or server."""
+        """What this member cannot do because it is stuck, or empty.
+
+        The text is public, so it names no file or server.
+        """
         if self._wal_writer.unavailable:
             return _LOG_UNAVAILABLE
         watchdog = self._watchdog
@@ -67,7 +70,7 @@ class MemberHealth:
 
     @property
     def lacks_commits(self) -> bool:
-        """Whether writes have long waited for a quorum, although there is a leader."""
+        """Whether writes have been waiting for a quorum for a long time, although there is a leader."""
         return self._watchdog.lacks_commits
 
     def probe(self) -> Deferred[None]:
@@ -84,7 +87,7 @@ class MemberHealth:
         if self._wal_writer.unavailable:
             return fail(RPCError(Code.UNAVAILABLE, _LOG_UNAVAILABLE))
         if self._watchdog.is_stuck and not self._reads.is_alone and not self._wal_writer.full:
-            return fail(RPCError(Code.UNAVAILABLE, self.obstacle))  # the read would only time out
+            return fail(RPCError(Code.UNAVAILABLE, self.obstacle))  # The read would only time out.
         return self._reads.until_readable().addCallback(lambda _: self._read())
 
     def serializable_check(self) -> Deferred[None]:

@@ -28,15 +28,17 @@ from google.protobuf.message_factory import GetMessageClass
 from twistedkv.gocompat.jsonparse import JSONError, next_value, without_surrogates
 from twistedkv.gocompat.jsontext import go_string
 
-MAX_NESTING: Final = 100  # the parsing limit of upb, the protobuf runtime
+MAX_NESTING: Final = 100  # This is the parsing limit of upb, the protobuf runtime.
 
-_MAX_EXACT: Final = 1 << 53  # integers above this may have lost digits if they were parsed as a float
-# From the alphabet for URLs to the standard one (RFC 4648 §5). A text that mixes them becomes invalid.
+_MAX_EXACT: Final = 1 << 53  # Integers above this may have lost digits if they were parsed as a float.
+# Translates base64 from the URL-safe alphabet to the standard one (RFC 4648 §5). A text that mixes them becomes
+# invalid.
 _FROM_URL_ALPHABET: Final = str.maketrans("-_+/", "+/--")
 
 M = TypeVar("M", bound=Message)
 
-_Setter = Callable[[Message, Any, int], None]  # gets the message, the field's value, and the number of messages around
+# The arguments are the message, the field's value, and the nesting depth.
+_Setter = Callable[[Message, Any, int], None]
 
 
 def to_json(message: Message) -> bytes:
@@ -52,7 +54,8 @@ def from_json(data: bytes, message_type: type[M]) -> M:
     """
     try:
         value = orjson.loads(data)
-    except orjson.JSONDecodeError:  # malformed, or something that etcd accepts, such as data after the first value
+    # The JSON is malformed, or only etcd accepts it, as with data after the first value.
+    except orjson.JSONDecodeError:
         return next(stream_from_json(data, message_type), None) or message_type()
     message = message_type()
     codec_of(message_type).fill(message, value, 0)
@@ -92,9 +95,10 @@ class MessageCodec:
     """Converts one message type to JSON and back. It is completed after its creation, as types can be recursive."""
 
     def __init__(self) -> None:
-        self.fields: dict[str, FieldDescriptor] = {}  # by declared name, and in lowerCamelCase
+        # Each field is listed under its declared name and in lowerCamelCase.
+        self.fields: dict[str, FieldDescriptor] = {}
         self._writers: dict[FieldDescriptor, Callable[..., str]] = {}
-        self._setters: dict[str, _Setter] = {}  # by declared name, and in lowerCamelCase
+        self._setters: dict[str, _Setter] = {}  # The keys are the same as in ``fields``.
         # The fields' positions in the declaration; None if they are declared in the order of their numbers.
         self._order: dict[FieldDescriptor, int] | None = None
 
@@ -112,7 +116,7 @@ class MessageCodec:
     def write(self, message: Message) -> str:
         """Encode ``message`` as JSON."""
         writers = self._writers
-        present = message.ListFields()  # sorted by field number
+        present = message.ListFields()  # They are sorted by field number.
         order = self._order
         if order is not None:
             present = sorted(present, key=lambda item: order[item[0]])
@@ -155,7 +159,7 @@ def codec_of(message_type: type[Message]) -> MessageCodec:
     """The codec of a message type."""
     codec = _codecs.get(message_type)
     if codec is None:
-        codec = _codecs[message_type] = MessageCodec()  # registered first, because its fields may refer to it
+        codec = _codecs[message_type] = MessageCodec()  # Registered first, because its fields may refer to it.
         codec.complete(cast(Descriptor, message_type.DESCRIPTOR))
     return codec
 
@@ -220,7 +224,7 @@ def _scalar_writer(descriptor: FieldDescriptor) -> tuple[Callable[..., str], boo
             return str, True
         case FieldDescriptor.CPPTYPE_INT32 | FieldDescriptor.CPPTYPE_UINT32:
             return str, False
-        case FieldDescriptor.CPPTYPE_DOUBLE:  # only the rates in responses of Quotas, which are finite
+        case FieldDescriptor.CPPTYPE_DOUBLE:  # The only doubles are the rates in responses of Quotas, which are finite.
             return repr, False
         case FieldDescriptor.CPPTYPE_BOOL:
             return lambda value: "true" if value else "false", False
@@ -290,9 +294,9 @@ def _text(value: object) -> str:
 
 
 def _bytes(value: object) -> bytes:
-    """Decode base64, or like Go, an array of numbers."""
+    """Decode a bytes field from base64 or, as Go does, from an array of numbers."""
     if type(value) is str:
-        if len(value) % 4 == 0 and not value.endswith("==="):  # binascii accepts any number of "="
+        if len(value) % 4 == 0 and not value.endswith("==="):  # binascii would accept any number of "=".
             try:
                 return binascii.a2b_base64(value, strict_mode=True)
             except ValueError:

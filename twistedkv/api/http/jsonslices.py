@@ -1,7 +1,8 @@
 """Converts large messages to JSON and back in slices, with the same results as :mod:`twistedkv.api.http.jsonpb`.
 
-A response is never parsed as a whole. Its encoding is cut at the borders of fields, and each run of small fields is
-converted as a message of its own. A large field is entered. Unless it is repeated, it must occur only once.
+A response is never parsed as a whole. Its encoding is cut at field boundaries, and each run of small fields is
+converted as a message of its own. A large field is converted recursively. Unless it is repeated, it must occur only
+once.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ from twistedkv.scheduling.slices import SliceSize, Steps, drained, in_slices
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")
 
-_ITEM_BYTES: Final = 32  # of protobuf or JSON; converting them takes as long as handling an item elsewhere
-_HEAD_BYTES: Final = 20  # at most, for the tag and the length of a field
-_JOINED_BYTES: Final = 4096  # shorter parts of the result are joined
+_ITEM_BYTES: Final = 32  # Converting this many bytes of protobuf or JSON takes as long as handling one item elsewhere.
+_HEAD_BYTES: Final = 20  # The maximum size of a field's tag and length.
+_JOINED_BYTES: Final = 4096  # Parts of the result that are shorter than this are joined.
 
 
 def slice_bytes(size: SliceSize) -> int:
@@ -36,7 +37,10 @@ def slice_bytes(size: SliceSize) -> int:
 
 
 def to_json_parts(parts: Sequence[bytes], message_type: type[Message], size: SliceSize) -> Steps[list[bytes]]:
-    """Convert the message that is the concatenation of ``parts``, which may end anywhere. Drops each when it is done.
+    """Convert an encoded message to JSON in steps.
+
+    The message is the concatenation of ``parts``, which may be split anywhere. Each part is dropped once it is
+    converted.
 
     The steps raise DecodeError if the message is malformed.
     """
@@ -49,7 +53,7 @@ def has_many_items(data: bytes, size: SliceSize) -> bool:
 
 
 def from_json_in_steps(data: bytes, message_type: type[M], size: SliceSize) -> Steps[M]:
-    """Like :func:`~twistedkv.api.http.jsonpb.from_json`."""
+    """Decode JSON like :func:`~twistedkv.api.http.jsonpb.from_json`, but in steps."""
     message = message_type()
     value = yield from _grouped(first_value_in_steps(data.decode("utf-8", "surrogateescape")), size.items)
     yield from _grouped(_fill(message, value, 0, size.items), size.items)
@@ -59,8 +63,9 @@ def from_json_in_steps(data: bytes, message_type: type[M], size: SliceSize) -> S
 def _write(source: list[Part], left: int, message_type: type[Message], limit: int) -> Steps[list[bytes]]:
     """Convert the message in the first ``left`` bytes of ``source``, and remove them."""
     codec = codec_of(message_type)
-    single = message_type()  # the small fields that are not repeated
-    values: dict[FieldDescriptor, list[bytes]] = {}  # JSON of the other fields; of repeated ones, without brackets
+    single = message_type()  # The small fields that are not repeated.
+    # The JSON of the other fields. For repeated fields, it lacks the brackets.
+    values: dict[FieldDescriptor, list[bytes]] = {}
     while left:
         data = b"".join(take(source, min(left, limit)))
         if used := _whole_fields(data):
@@ -78,7 +83,7 @@ def _write(source: list[Part], left: int, message_type: type[Message], limit: in
             large: Any = message_type.DESCRIPTOR.fields_by_number.get(tag >> 3)
             if large is None or (large.message_type is None and large.type != FieldDescriptor.TYPE_BYTES):
                 source.insert(0, data)
-                limit = used  # etcd's API has no long field of another type
+                limit = used  # etcd's API has no long field of another type.
                 continue
             source.insert(0, data[start:])
             if large.message_type is None:
@@ -102,14 +107,14 @@ def _write(source: list[Part], left: int, message_type: type[Message], limit: in
 
 def _write_bytes(source: list[Part], left: int, limit: int) -> Steps[list[bytes]]:
     written = [b'"']
-    step = limit - limit % 3  # base64 of a multiple of three bytes has no padding
+    step = limit - limit % 3  # Base64 of a multiple of three bytes has no padding.
     for start in range(0, left, step):
         written.append(_base64(b"".join(take(source, min(step, left - start)))))
         yield
     return [*written, b'"']
 
 
-@lru_cache(128)  # so that a large value that goes to many watchers is in memory only once
+@lru_cache(128)  # With this cache, a large value that goes to many watchers is in memory only once.
 def _base64(data: bytes) -> bytes:
     return binascii.b2a_base64(data, newline=False)
 
@@ -136,17 +141,17 @@ def _whole_fields(data: bytes) -> int:
     try:
         while (end := field_at(data, used)[2]) <= len(data):
             used = end
-    except DecodeError:  # it is cut off; if it is malformed instead, the next slice finds that
+    except DecodeError:  # The field is cut off. If it is malformed instead, the next slice detects that.
         pass
     return used
 
 
 def _fill(message: Message, members: object, depth: int, items: int) -> Steps[None]:
-    """Like ``MessageCodec.fill``, but yields after each member."""
+    """Set the fields of ``message`` like ``MessageCodec.fill``, but yield after each JSON member."""
     codec = codec_of(type(message))
     yield
     if type(members) is not dict or depth > MAX_NESTING:
-        codec.fill(message, members, depth)  # null, or an error
+        codec.fill(message, members, depth)  # This ignores null, and raises an error for anything else.
         return
     for name, value in members.items():
         field = codec.fields.get(name)
@@ -155,7 +160,7 @@ def _fill(message: Message, members: object, depth: int, items: int) -> Steps[No
             and field.message_type is not None
             and type(value) is (list if field.is_repeated else dict)
         ):
-            codec.fill(message, {name: type(value)()}, depth)  # checks a oneof
+            codec.fill(message, {name: type(value)()}, depth)  # This checks that no other member of a oneof is set.
             nested = getattr(message, field.name)
             try:
                 for child in drained(value) if isinstance(value, list) else (value,):
@@ -163,7 +168,7 @@ def _fill(message: Message, members: object, depth: int, items: int) -> Steps[No
             except ValueError as error:
                 raise JSONError(f"{name}: {error}") from None
         elif field is not None and type(value) is list and len(value) > items:
-            pieces = []  # of bytes that are given as an array of numbers
+            pieces = []  # The pieces of a bytes value that is given as an array of numbers.
             for numbers in in_slices(value, items):
                 codec.fill(message, {name: numbers}, depth)
                 pieces.append(getattr(message, field.name))

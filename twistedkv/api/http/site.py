@@ -46,7 +46,9 @@ from twistedkv.protocols.rpc import CallPeer
 
 CONSOLE_PATH: Final = "/ui"
 
-_UNESCAPED: Final = "$&+,/:;=@"  # in a path, besides letters, digits and "-_.~"; Go net/url/url.go, shouldEscape
+# These characters are not escaped in a path, besides letters, digits and "-_.~". Source: Go net/url/url.go,
+# shouldEscape.
+_UNESCAPED: Final = "$&+,/:;=@"
 _NOT_ASCII: Final = re.compile(r"[\x80-\xff]")
 _HTML: Final = (b"Content-Type", b"text/html; charset=utf-8")
 _HTML_ESCAPES: Final = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&#34;", "'": "&#39;"})
@@ -79,7 +81,7 @@ class AccessRules:
     hosts: frozenset[str] = frozenset(("*",))
 
     def refusal_of(self, host: str) -> CompleteResponse | None:
-        """The refusal if ``host`` is not allowed, otherwise None. Protects against DNS rebinding."""
+        """The error response if ``host`` is not allowed, otherwise None. This protects against DNS rebinding."""
         if not self.hosts or "*" in self.hosts:
             return None
         match = _HOST.fullmatch(host)
@@ -144,14 +146,15 @@ class HTTPSite:
                 return bodiless(_OPTIONS, cors)
         if "%" in path or not path.isascii():
             path = unquote_to_bytes(path.encode("latin-1")).decode("utf-8", "surrogateescape")
-        if "//" in path or "/." in path or path == "/v3":  # otherwise it is clean
+        if "//" in path or "/." in path or path == "/v3":  # Any other path is already clean.
             clean = _clean(path)
             if clean != path and method != "CONNECT":
                 return bodiless(FixedHandler(_redirection(head, clean)), cors)
         if self.gateway is not None and path.startswith(PREFIXES):
             responder = self.gateway.find("POST" if head.wants_websocket else method, path, head.fields)
             if head.wants_websocket:
-                from twistedkv.api.http.websocket import WebSocketHandshake  # rarely used, so only loaded when needed
+                # WebSockets are rarely used, so their module is only loaded when it is needed.
+                from twistedkv.api.http.websocket import WebSocketHandshake
 
                 return bodiless(WebSocketHandshake(responder, head), cors)
             if isinstance(responder, FixedHandler):
@@ -206,8 +209,8 @@ def _redirection(head: RequestHead, clean: str) -> CompleteResponse:
 def _clean(path: str) -> str:
     """Clean ``path`` like Go's ServeMux."""
     if not path.startswith("/"):
-        return path  # "*"
+        return path  # This is the target "*".
     if path == "/v3":
-        return "/v3/"  # the root of the gateway
+        return "/v3/"  # This is the root of the gateway.
     clean = posixpath.normpath(path).replace("//", "/", 1)
     return clean + "/" if path.endswith("/") and clean != "/" else clean

@@ -38,16 +38,17 @@ from twistedkv.protocols.httpserver import HTTP1Connection
 from twistedkv.protocols.rpc import CallHeaders, CallPeer
 
 _GUID: Final = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455 §1.3
-_LONG_TEXT: Final = Struct(">BBQ")  # the head of a frame with at least 64 KiB; RFC 6455 §5.2
+_LONG_TEXT: Final = Struct(">BBQ")  # The header of a frame with at least 64 KiB of payload. RFC 6455 §5.2.
 _PROTOCOL: Final = "sec-websocket-protocol"
-_MAX_PIECES: Final = 64  # WebSocket messages per request; each one causes the whole request to be parsed again
+# A request may span at most this many WebSocket messages, because each one causes the whole request to be parsed again.
+_MAX_PIECES: Final = 64
 _COOKIE: Final = re.compile(r"(?:.*;)?\s*token=([^;]*).*")
 _VERSION: Final = HeaderFields([(b"Sec-Websocket-Version", b"13"), *ERROR_TEXT.pairs])
 
 
 def handshake(head: RequestHead) -> bytes | CompleteResponse:
     """Return the bytes that accept the client's handshake, or an error response. RFC 6455 §4.2."""
-    fields = dict(reversed(head.fields))  # the first field of each name counts
+    fields = dict(reversed(head.fields))  # The first field of each name counts.
     key = fields.get("sec-websocket-key")
     if head.method != "GET":
         return error_text(405, "Method Not Allowed", _VERSION)
@@ -65,7 +66,7 @@ class WebSocketHandshake(NamedTuple):
     """Turns the connection of a request into a WebSocket, or refuses an invalid handshake.
 
     Args:
-        responder: found for the path of the request.
+        responder: the handler that was found for the path of the request.
         head: the head of the request.
     """
 
@@ -74,7 +75,7 @@ class WebSocketHandshake(NamedTuple):
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
-        assert isinstance(writer, HTTP1Connection)  # only its heads ask for a WebSocket
+        assert isinstance(writer, HTTP1Connection)  # Only an HTTP/1.1 request can ask for a WebSocket.
         accepted = handshake(self.head)
         if isinstance(accepted, CompleteResponse):
             writer.respond(accepted)
@@ -89,7 +90,7 @@ class WebSocket:
 
     Args:
         link: the connection to the client.
-        responder: found for the path of the handshake.
+        responder: the handler that was found for the path of the handshake.
         head: the head of the handshake request.
         peer: the client.
     """
@@ -104,7 +105,7 @@ class WebSocket:
         self._frames = FrameProtocol(client=False, extensions=[])
         self._requests: _Requests | None = None
         self._call: GatewayCall | None = None
-        self._ping: bytes | None = None  # the payload of the last one, until it is answered
+        self._ping: bytes | None = None  # The payload of the last ping, until it is answered.
         self._over = False
 
     @property
@@ -141,11 +142,12 @@ class WebSocket:
     def lost(self) -> None:
         """Cancel the call; the client has disconnected."""
         self._over = True
-        call, self._call, self.on_writable = self._call, None, None  # they refer to this object
+        # Break the reference cycles, because both refer to this object.
+        call, self._call, self.on_writable = self._call, None, None
         if call is not None:
             call.cancel()
 
-    # The writer of the call.
+    # The following methods implement ResponseWriter for the call.
 
     def respond(self, answer: CompleteResponse) -> None:
         """Send the body of ``answer``, which is always an error, as the last message."""
@@ -161,7 +163,7 @@ class WebSocket:
             self._link.send(bytes(self._frames.send_data(data.decode("utf-8").rstrip("\n"))))
 
     def write_parts(self, parts: Sequence[bytes]) -> None:
-        """Send one message. wsproto would need it in one piece."""
+        """Send one message from several parts. A large one bypasses wsproto, which would need it in one piece."""
         parts = [*parts[:-1], parts[-1].rstrip(b"\n")]
         size = sum(map(len, parts))
         if size < 1 << 16:
@@ -212,7 +214,7 @@ class WebSocket:
             self._call = gateway.call(method, head, self._peer, b"", self, chain([first], requests))
 
     def _answer_ping(self) -> None:
-        """While the client does not read, only its last ping waits for an answer. RFC 6455 §5.5.3."""
+        """Answer the last ping, if the client is reading. Earlier pings need no answer (RFC 6455 §5.5.3)."""
         if self._ping is not None and self.writable and not self._over:
             self._link.send(bytes(self._frames.pong(self._ping)))
             self._ping = None
@@ -234,9 +236,9 @@ class _Requests(Iterator[Message | None]):
 
     def __init__(self, message_type: type[Message]) -> None:
         self.text = ""
-        self.position = 0  # of the next request
+        self.position = 0  # Where the next request begins in ``text``.
         self._message_type = message_type
-        self._pieces = 0  # messages received for the next request so far
+        self._pieces = 0  # The number of messages received so far for the next request.
 
     def __next__(self) -> Message | None:
         try:

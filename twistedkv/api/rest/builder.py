@@ -1,4 +1,4 @@
-"""Builds the HTTP API of a member, and gives each of its parts what that needs of the member."""
+"""Builds the HTTP API of a member, and connects each of its parts to the parts of the member that it needs."""
 
 from __future__ import annotations
 
@@ -48,7 +48,8 @@ class RestAPI:
         store, past = applier.store, RevisionResolver(member.host.wall_s)
         self._member = member
         self._access = access
-        self._slicer = replace(member.host.slicer)  # the member's own work must not wait for thousands of clients
+        # The API has its own slicer, because the member's work must not wait for thousands of clients.
+        self._slicer = replace(member.host.slicer)
         self._stop_observing: Callable[[], None] | None = None
         self.polls = LongPolls(
             hub=member.requests.hub,
@@ -76,7 +77,7 @@ class RestAPI:
         self.site = RestSite(AllowedOrigins(config.cors), resources)
 
     def start(self) -> None:
-        """Begin to follow the leader, and the users and roles."""
+        """Begin to observe changes of the leader, and of users and roles."""
         self._stop_observing = self._member.events.observe_leader(self.polls.leader_changed)
         self._access.changes.append(self.polls.auth_changed)
 

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 from twistedkv.api.rest.problems import ProblemError, ProblemKind, invalid, quoted
 
-ABSENT: Final = "0"  # the tag of a key that does not exist; in If-None-Match, only a long poll matches it
+ABSENT: Final = "0"  # The tag of a key that does not exist. In If-None-Match, it only matches for a long poll.
 ANY: Final = "*"
-MAX_TAGS: Final = 32  # in one field
+MAX_TAGS: Final = 32  # The maximum number of tags in one header field.
 
 # A tag without quotes is accepted, because a shell removes them so easily.
 _ELEMENT: Final = re.compile(r'[ \t]*+(?:(?:W/)?"(?P<tag>[^"]*+)"|(?P<bare>[^\s",]*+))[ \t]*+(?:,|\Z)')
@@ -48,7 +48,10 @@ class Preconditions(NamedTuple):
         return tag in known or (tag != ABSENT and ANY in known)
 
     def is_unchanged(self, tag: str) -> bool:
-        """Whether a long poll waits in this state. ``*`` and the tag of no value count only if they are alone."""
+        """Whether a long poll keeps waiting in the state with this tag.
+
+        In ``If-None-Match``, ``*`` and :data:`ABSENT` count only if there is no other tag.
+        """
         if tag != ABSENT and tag in (self.none_match or ()):
             return True
         return self.none_match == ((ABSENT,) if tag == ABSENT else (ANY,))
@@ -73,7 +76,7 @@ def etag(tag: str) -> tuple[bytes, bytes]:
 
 
 def precondition_failed(tag: str) -> ProblemError:
-    """The problem of a request whose conditions do not hold in the state with this tag."""
+    """The error for a request whose conditions do not hold in the state with this tag."""
     if tag == ABSENT:
         detail = "The key does not exist, or has expired. A PUT with If-None-Match: * instead of If-Match creates it."
         return ProblemError(ProblemKind.PRECONDITION_FAILED, detail)
@@ -90,7 +93,8 @@ def _tags(name: str, value: str) -> tuple[str, ...]:
             raise invalid(f'{name} must be * or up to {MAX_TAGS} ETags such as "7", not {quoted(value)}.')
         position = element.end()
         tag = element["tag"] or element["bare"] or ""
-        if tag.strip("'") == ANY:  # quoted by mistake; as a tag that nothing has, it would let a lock be overwritten
+        # The * was quoted by mistake. As a tag that matches nothing, it would let a lock be overwritten.
+        if tag.strip("'") == ANY:
             tag = ANY
         if tag:
             tags.append(tag)

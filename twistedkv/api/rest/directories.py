@@ -31,9 +31,9 @@ from twistedkv.storage.mvcc.directories import DirectoryPage
 from twistedkv.storage.mvcc.fetching import pairs_of
 from twistedkv.storage.mvcc.store import Store
 
-PAGE_BYTES: Final = 4 << 20  # of keys and values; a page ends with the entry that exceeds this
+PAGE_BYTES: Final = 4 << 20  # A page ends with the entry that takes its keys and values above this size.
 
-_HEAD_BYTES: Final = 1_000  # of a response, approximately
+_HEAD_BYTES: Final = 1_000  # The approximate size of a response's head.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -50,7 +50,7 @@ class DirectoryHandler:
         return f"{count:x}-{revision_sum:x}"
 
     async def read(self, exchange: RestExchange, request: RestRequest) -> Representation:
-        """One page of a directory, or 304."""
+        """Read one page of a directory. The response is 304 if the client already has this state."""
         call = await exchange.catch_up(request)
         revision = await self.past.revision(exchange, request)
         begin = partial(self._read, exchange, request, revision)
@@ -68,7 +68,8 @@ class DirectoryHandler:
             return _deleted(response.deleted, response.header.revision, warning)
         await exchange.catch_up(request)
         request.conditions.check_change(self.current_tag(request))
-        # A key that is deleted meanwhile passes this, which loses nothing that the client has not seen.
+        # A key that is deleted in the meantime does not fail this comparison. That loses nothing that the client has
+        # not seen.
         none_is_newer = Compare(
             key=key, range_end=range_end, target=Compare.MOD, result=Compare.LESS, mod_revision=self.store.revision + 1
         )
@@ -79,7 +80,7 @@ class DirectoryHandler:
         return _deleted(outcome.responses[0].response_delete_range.deleted, outcome.header.revision, warning)
 
     def _ranges(self, request: RestRequest) -> list[pb.RangeRequest]:
-        """The range that needs a permission, and one that needs about as much memory as the page."""
+        """The ranges to check before a read: one for the permission, and one that needs about the page's memory."""
         key, range_end = request.keys
         start, limit = max(key, request.name + request.start), request.limit
         extent = self.store.index.extent(start, range_end, limit)
@@ -119,16 +120,18 @@ class DirectoryHandler:
             entries = [entry_of(KeyValue.FromString(pair)) for pair in (yield from pairs_of(piece))]
             parts.append(orjson.dumps(entries)[1:-1])
             size_bytes += len(parts[-1])
-            yield MemoryRequest(size_bytes + _HEAD_BYTES)  # escapes make JSON up to six times as long as the values
+            yield MemoryRequest(size_bytes + _HEAD_BYTES)  # Escapes make JSON up to six times as long as the values.
         folders = orjson.dumps([text_member("prefix", folder) for folder in page.folders])
         parts.append(b'],"folders":%b,"more":%b}\n' % (folders, orjson.dumps(page.next_start is not None)))
         return parts
 
 
 def prefix_warning(store: Store, prefix: bytes) -> Document:
-    """The member ``warning`` for the deletion of a prefix that lacks its slash; empty if there is no reason for one.
+    """The JSON field ``warning`` for the response to a deletion, or an empty object if no warning is needed.
 
-    It names no key, because the user may not be allowed to read.
+    It warns if the prefix has no final slash, and therefore also matches keys outside the folder of that name.
+
+    The warning names no key, because the user may not be allowed to read.
     """
     if not may_lack_slash(prefix):
         return {}

@@ -11,7 +11,7 @@ Document: TypeAlias = dict[str, object]
 
 
 def text_member(name: str, data: bytes) -> Document:
-    """An object with one member that has these bytes."""
+    """A JSON object with ``data`` as text under ``name``, or in Base64 under ``name_base64`` if it is not UTF-8."""
     try:
         return {name: data.decode()}
     except UnicodeDecodeError:
@@ -19,7 +19,7 @@ def text_member(name: str, data: bytes) -> Document:
 
 
 def entry_of(pair: KeyValue) -> Document:
-    """A key with its value and its numbers."""
+    """The JSON object for a key, with its value, revisions, version and lease."""
     entry = {
         **text_member("key", pair.key),
         **text_member("value", pair.value),

@@ -48,9 +48,13 @@ from twistedkv.state.auth.store import AuthStore
 T = TypeVar("T")
 
 Work: TypeAlias = Coroutine[Any, Any, CompleteResponse | None]
-"""Returns the response, or None if the request stays open as a long poll or a stream."""
+"""The coroutine that answers a request.
 
-_ATTEMPTS: Final = 5  # of a change that is refused because users or roles have changed since it was proposed
+It returns the response, or None if the request stays open as a long poll or a stream.
+"""
+
+# A call is tried this often if it is refused because users or roles have changed since it was proposed.
+_ATTEMPTS: Final = 5
 
 
 class Representation(NamedTuple):
@@ -80,7 +84,7 @@ class RestExchange:
 
     Attributes:
         on_cancel: called if the client of a read disconnects; set by whatever the request waits for.
-        held_bytes: of a response that was read but not sent yet, for the limits of reads.
+        held_bytes: the size of a response that was read but not sent yet. It counts against the memory limits of reads.
         is_over: the response was sent, or the client has disconnected.
     """
 
@@ -118,10 +122,12 @@ class RestExchange:
         self.held_bytes = 0
         self.is_over = False
         self._is_change = is_change
-        self._work: Work | None = None  # while it waits
-        self._is_counted = False  # for the rates of its user; later calls are free, so none is refused halfway
-        self._caller = NOBODY  # of the last call that has succeeded
-        self._login: VerifiedLogin | None = None  # replaces the token
+        self._work: Work | None = None  # The coroutine, while it is suspended.
+        # Whether the request has been counted against its user's rate limits. Later calls are free, so that no request
+        # is refused halfway.
+        self._is_counted = False
+        self._caller = NOBODY  # The caller of the last call that succeeded.
+        self._login: VerifiedLogin | None = None  # Once this is set, calls use it instead of the token.
 
     @property
     def client(self) -> Client:
@@ -181,12 +187,13 @@ class RestExchange:
             on_cancel()
 
     def explain(self, error: BaseException) -> ProblemError:
-        """What the client is told about an error. An unexpected one is logged."""
+        """Translate an error into the problem that the client is told. An unexpected error is also logged."""
         if isinstance(error, ProblemError):
             return error
-        if isinstance(error, OldAuthRevisionError) and not self.headers.token:  # its password or certificate is fine
+        # The client's password or certificate is still valid.
+        if isinstance(error, OldAuthRevisionError) and not self.headers.token:
             return ProblemError(ProblemKind.UNAVAILABLE, "Users or roles were changed during each attempt. Try again.")
-        if isinstance(error, AuthFailedError) and self._login is not None:  # the client has sent no password
+        if isinstance(error, AuthFailedError) and self._login is not None:  # The client has sent no password.
             error = InvalidAuthTokenError()
         if not isinstance(error, KVError | CancelledError):
             self.services.log_failure(error, "a request to the HTTP API")
@@ -196,7 +203,10 @@ class RestExchange:
         return problem
 
     def take_over(self, ended: ServiceCall) -> ServiceCall:
-        """A call of the same caller for a further read. The limits of reads count the response only for that one."""
+        """Return a new call with the caller of ``ended``, for a further read.
+
+        The memory limits of reads then count the response only for the new call.
+        """
         ended.has_response = False
         call = ServiceCall(self, ended.head, ended.message)
         call.caller = ended.caller
@@ -212,12 +222,13 @@ class RestExchange:
     async def call(self, method: Method[Any, Any], message: bytes, *, is_free: bool = False) -> ServiceCall:
         """Call a method with an encoded request, and return the call when it has succeeded. Raises its KVError.
 
-        The work goes on at once. So after a put, it sees the store as that put has left it.
+        The coroutine resumes at once. So after a put, it sees the store as that put has left it.
 
         Args:
-            is_free: this call does not count for the rates of the user, but a later one may.
+            is_free: this call does not count against the user's rate limits, but a later call may.
         """
-        if method is RANGE:  # it replaces an earlier response, for whose memory it would otherwise wait for ever
+        # The new response replaces an earlier one. Otherwise the read would wait forever for that one's memory.
+        if method is RANGE:
             self.held_bytes = 0
         attempts = _ATTEMPTS
         if is_free or self._is_counted or method is AUTHENTICATE or method is LEASE_KEEP_ALIVE:
@@ -250,7 +261,7 @@ class RestExchange:
         return self.take_over(count)
 
     async def wait_for(self, deferred: Deferred[T]) -> T:
-        """The result of a Deferred, which is cancelled if the client of a read disconnects."""
+        """Wait for the result of a Deferred, which is cancelled if the client of a read disconnects."""
         results: list[T | Failure] = []
 
         def fired(result: T | Failure) -> None:
@@ -272,7 +283,7 @@ class RestExchange:
         if login is None:
             await self.ask(AUTHENTICATE, AuthenticateRequest(name=given.user, password=given.password.decode()))
             login = self._remembered_login(given)
-        if login is None:  # the password was changed meanwhile
+        if login is None:  # The password was changed meanwhile.
             raise AuthFailedError
         return login
 
@@ -288,7 +299,7 @@ class ServiceCall(Call):
 
     Attributes:
         parts: the response, when the call has succeeded.
-        error: when it has failed.
+        error: the error, when the call has failed.
     """
 
     __slots__ = ("cost", "error", "exchange", "has_response", "parts")
@@ -302,7 +313,7 @@ class ServiceCall(Call):
         self.cost = cost
         self.parts: Sequence[bytes] = ()
         self.error: BaseException | None = None
-        self.has_response = True  # whether the exchange's response counts as the memory of this call
+        self.has_response = True  # Whether the exchange's response counts as the memory of this call.
 
     @property
     def response(self) -> bytes:
@@ -324,7 +335,7 @@ class ServiceCall(Call):
         return not self.exchange.held_bytes
 
     def start(self) -> None:
-        """Pass the call to its service. If that takes a stream of requests, it gets this one and then the end."""
+        """Pass the call to its service. A method that takes a stream of requests gets one request, then the end."""
         self.exchange.services.observer.started(self)
         try:
             self.method.handler(self)
@@ -367,7 +378,7 @@ class ServiceCall(Call):
         self.exchange.writer.abort()
 
     def end(self, code: Code) -> None:
-        """Count the call, and let the exchange go on."""
+        """Report the end of the call to the observer, and resume the exchange."""
         self.done = True
         self.forget_callbacks()
         self.exchange.services.observer.handled(self, code)

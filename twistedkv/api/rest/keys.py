@@ -27,14 +27,15 @@ _TEXT: Final = b"Content-Type: text/plain; charset=utf-8\r\n"
 _BYTES: Final = b"Content-Type: application/octet-stream\r\n"
 _READ: Final = b'ETag: "%d"\r\nKV-Revision: %d\r\nKV-Mod-Revision: %d\r\nKV-Create-Revision: %d\r\nKV-Version: %d\r\n'
 _WRITTEN: Final = b'ETag: "%d"\r\nKV-Revision: %d\r\n'
-_SHOWN_BYTES: Final = 100  # of a key in a path; a message shortens the path to fewer
+# At most this much of a key is put into a suggested path. The error message shortens it further.
+_SHOWN_BYTES: Final = 100
 
 
 class _Outcome(NamedTuple):
     """The result of a change with conditions."""
 
     succeeded: bool
-    before: KeyValue  # without its value; empty if the key did not exist
+    before: KeyValue  # The pair before the change, without its value. It is empty if the key did not exist.
     revision: int
 
     def check(self) -> None:
@@ -58,7 +59,7 @@ class KeyHandler:
         return str(main_of(self.store.index.number(request.name, REVISION)))
 
     async def read(self, exchange: RestExchange, request: RestRequest) -> Representation:
-        """The value of a key, or 304 or 404."""
+        """Read the value of a key. The response is 304 if the client already has it, and 404 if there is none."""
         key, conditions, revision = request.name, request.conditions, request.revision
         if request.moment:
             await exchange.catch_up(request)
@@ -82,7 +83,7 @@ class KeyHandler:
             conditions.check_match(tag)
             is_known = conditions.is_known(tag)
         block = _READ % (modified, revision, modified, pair.create_revision, pair.version)
-        # Thousands of long polls that only begin to wait must not each ask the leader.
+        # Only the leader knows the remaining TTL. Thousands of long polls that are about to wait must not each ask it.
         if pair.lease and not request.is_past and not (is_known and request.wait_s):
             block += _lease_fields(pair.lease, await self.leases.remaining_s(exchange, pair.lease))
         if is_known:
@@ -132,12 +133,17 @@ class KeyHandler:
         return CompleteResponse(204, HeaderFields(fields), b"")
 
     async def _put_expiring(self, exchange: RestExchange, request: RestRequest, value: bytes) -> CompleteResponse:
-        """Write a key with a TTL. If it has its own lease already, that is renewed, and an equal value not written."""
+        """Write a key with a TTL.
+
+        If the key already has its own lease with this TTL, that lease is renewed, and an unchanged value is not
+        written.
+        """
         key, ttl_s, leases = request.name, request.ttl_s, self.leases
-        # As a keepalive is, a heartbeat is never refused for its user's rate: the key would expire.
+        # Like a keepalive, a heartbeat is never refused by its user's rate limit, because the key would expire.
         may_be_heartbeat = leases.is_own(key, self._lease_of(key))
         current, revision = await self._current(exchange, key, is_free=may_be_heartbeat)
-        request.conditions.check_change(_tag_of(current))  # so that those who wait for a lock write nothing
+        # Check early, so that clients that wait for a lock write nothing.
+        request.conditions.check_change(_tag_of(current))
         if await leases.renew(exchange, key, current.lease, ttl_s):
             if current.value == value:
                 return self._expiring(200, current.mod_revision, revision, current.lease, ttl_s)
@@ -189,12 +195,15 @@ class KeyHandler:
         return _pair_of(response), response.header.revision
 
     def _lease_of(self, key: bytes) -> int:
-        """The key's lease as far as this member knows. If it is behind, that lease only expires a little later."""
+        """The ID of the key's lease as far as this member knows.
+
+        If the member is behind, the only effect is that an unused lease is not revoked, and expires a little later.
+        """
         return self.store.index.number(key, LEASE) if len(self.leases.lessor) > 0 else 0
 
 
 def _compares(key: bytes, conditions: Preconditions) -> list[Compare]:
-    """The conditions for a transaction. ``If-Match`` must be ``*``, a single revision, or the tag of no key."""
+    """Translate the conditions into comparisons. ``If-Match`` must be ``*``, one revision, or :data:`ABSENT`."""
     compares = []
     if conditions.match is not None:
         if ANY in conditions.match:
@@ -239,7 +248,10 @@ def _not_found(key: bytes, fields: list[tuple[bytes, bytes]]) -> ProblemError:
 
 
 def _slash_advice(key: bytes) -> str:
-    """Advice on a slash. It hides whether the other key exists, as long polls of different users share a response."""
+    """A hint for an error message: how to address the key if its name really begins with a slash.
+
+    The hint does not reveal whether that key exists, because long polls of different users share a response.
+    """
     if key.startswith(b"/"):
         return ""
     return f" If its name begins with a slash, the path is {quoted(f'{KEYS_PATH}//{quote(key[:_SHOWN_BYTES])}')}."

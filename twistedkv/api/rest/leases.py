@@ -31,7 +31,7 @@ class KeyLeases:
     new_id: Callable[[], int]
 
     def granted_s(self, ttl_s: int) -> int:
-        """The TTL that a lease gets for the one that was asked for."""
+        """The TTL that a lease really gets if ``ttl_s`` is requested."""
         return max(ttl_s, self.lessor.min_ttl_s)
 
     async def grant(self, exchange: RestExchange, key: bytes, ttl_s: int) -> int:
@@ -48,7 +48,7 @@ class KeyLeases:
         return (await exchange.ask(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=lease_id))).TTL > 0
 
     async def release(self, exchange: RestExchange, key: bytes, lease_id: int) -> None:
-        """Revoke a lease that a key has left, if it was the key's own. If that fails, the lease expires by itself."""
+        """Revoke a key's own lease after the key was detached from it. If that fails, the lease expires by itself."""
         if self.is_own(key, lease_id) and not self.lessor.get(lease_id).keys:
             with suppress(KVError):
                 await exchange.ask(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id))

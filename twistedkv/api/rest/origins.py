@@ -38,7 +38,7 @@ _EXPOSED: Final = (
     b"ETag, Link, Retry-After, KV-Revision, KV-Create-Revision, KV-Mod-Revision, KV-Version, KV-TTL, KV-Lease"
 )
 _DEFAULT_PORTS: Final = {"http": ":80", "https": ":443"}
-_OWN_SITES: Final = ("same-origin", "none")  # "none": the user has typed the address
+_OWN_SITES: Final = ("same-origin", "none")  # "none" means that the user has typed the address.
 
 
 class AllowedOrigins:
@@ -50,7 +50,8 @@ class AllowedOrigins:
 
     def __init__(self, named: Iterable[str]) -> None:
         self._fields = {origin: _fields_for(origin) for origin in map(_as_browsers_write, named) if origin != "*"}
-        self.admit = lru_cache(256)(self._admit)  # clients send the same fields with each request
+        # The cache helps because clients send the same fields with each request.
+        self.admit = lru_cache(256)(self._admit)
 
     def _admit(self, host: str, fields: tuple[tuple[str, str], ...]) -> HeaderFields:
         """The header fields for each response to a request. Raises a ProblemError if it comes from a foreign page."""
@@ -67,7 +68,7 @@ class AllowedOrigins:
 
 
 def _as_browsers_write(origin: str) -> str:
-    """``--cors`` needs a port, but browsers leave out the default one."""
+    """Write an origin as browsers do: in lower case, and without the default port, which ``--cors`` requires."""
     origin = origin.lower()
     return origin.removesuffix(_DEFAULT_PORTS.get(origin.partition(":")[0], ""))
 

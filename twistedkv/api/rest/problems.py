@@ -12,10 +12,11 @@ from twistedkv import errors
 from twistedkv.errors import Code, KVError
 from twistedkv.protocols.http import CompleteResponse, HeaderFields
 
-RETRY_AFTER_S: Final = 1  # an election takes about as long, and no user waits longer for its next request
+RETRY_AFTER_S: Final = 1  # An election takes about this long, and no rate limit makes a user wait longer.
 
-_MAX_QUOTED: Final = 100  # characters of a client's text in a message
-_TITLES: Final = {413: "Content Too Large", 422: "Unprocessable Content"}  # Python before 3.13 has older ones
+_MAX_QUOTED: Final = 100  # A message quotes at most this many characters of a client's text.
+# Before 3.13, Python has older titles for these statuses.
+_TITLES: Final = {413: "Content Too Large", 422: "Unprocessable Content"}
 _CHALLENGE: Final = b'Basic realm="twistedkv", charset="UTF-8", Bearer realm="twistedkv"'
 
 
@@ -84,7 +85,7 @@ class ProblemError(Exception):
 
 
 def invalid(detail: str) -> ProblemError:
-    """The problem of a request that is malformed."""
+    """The error for a malformed request."""
     return ProblemError(ProblemKind.INVALID_REQUEST, detail)
 
 

@@ -23,19 +23,22 @@ from twistedkv.state.lease import MAX_TTL_S
 
 KEYS_PATH: Final = "/kv"
 MAX_WAIT_S: Final = 3600
-DEFAULT_LIMIT: Final = 1_000  # entries of a page
+DEFAULT_LIMIT: Final = 1_000  # The default number of entries on a page.
 MAX_LIMIT: Final = 10_000
 MAX_REVISION: Final = 2**63 - 1
 
 _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _NUMBER: Final = re.compile(r"[0-9]{1,19}")
-_MAX_DURATION: Final = 100  # characters; parsing a very long one would hold up the member
+# A duration has at most this many characters. Parsing a very long one would block the member.
+_MAX_DURATION: Final = 100
 _STREAM_TYPE: Final = "text/event-stream"
 _PLAIN_TYPES: Final = ("application/json", "application/octet-stream", "text/plain")
 _WEIGHT: Final = re.compile(r"q=([01](?:\.[0-9]{0,3})?)")
-_PLAIN_DIRECTORY: Final = re.compile(rb"(?:(?!\.\.?/)[^/\\\x00]+/)*")  # no client or proxy changes its path
-_PLAIN_KEY: Final = re.compile(rb"/kv/([^\x00-\x20\x7f%?]+)(?<!/)")  # a valid target with nothing to decode
-_OF_DIRECTORIES: Final = ("recursive", "prefix", "limit", "start")  # parameters
+# Matches a prefix whose path no client or proxy changes.
+_PLAIN_DIRECTORY: Final = re.compile(rb"(?:(?!\.\.?/)[^/\\\x00]+/)*")
+# Matches a valid target that has nothing to decode.
+_PLAIN_KEY: Final = re.compile(rb"/kv/([^\x00-\x20\x7f%?]+)(?<!/)")
+_OF_DIRECTORIES: Final = ("recursive", "prefix", "limit", "start")  # These parameters are only for directories.
 _ESCAPE_ADVICE: Final = "In a key, write ? as %3F."
 _SWITCHES: Final = {"": True, "true": True, "1": True, "false": False, "0": False}
 
@@ -44,27 +47,27 @@ class RestHeaders(NamedTuple):
     """The header fields of a request that the HTTP API uses."""
 
     conditions: Preconditions
-    login: BasicCredentials | None  # from ``Authorization: Basic``
-    token: str  # from any other ``Authorization``
+    login: BasicCredentials | None  # The credentials from ``Authorization: Basic``.
+    token: str  # The token from any other ``Authorization`` field.
     wants_stream: bool
     last_event_id: str
-    content_encoding: str  # empty if the body is not encoded
+    content_encoding: str  # This is empty if the body is not encoded.
     has_content_range: bool
-    size_bytes: int  # of all fields
+    size_bytes: int  # The total size of all header fields.
 
 
 class RestRequest(NamedTuple):
     """A request for a key or a directory. Equal requests get equal responses from the same state."""
 
-    name: bytes  # the key, or the prefix of the directory
+    name: bytes  # The key, or the prefix of the directory.
     is_directory: bool
     conditions: Preconditions = NO_CONDITIONS
-    revision: int = 0  # 0: the current one
-    moment: str = ""  # instead of the revision, as the client has written it
+    revision: int = 0  # 0 means the current revision.
+    moment: str = ""  # A point in time to read at instead of a revision, as the client wrote it.
     wait_s: float = 0.0
     ttl_s: int = 0
     is_recursive: bool = False
-    start: bytes = b""  # of the page, without the prefix
+    start: bytes = b""  # The first key of the page, without the prefix.
     limit: int = DEFAULT_LIMIT
 
     @property
@@ -78,7 +81,7 @@ class RestRequest(NamedTuple):
         return bool(self.revision or self.moment)
 
 
-@lru_cache(256)  # clients send the same fields with each request
+@lru_cache(256)  # The cache helps because clients send the same fields with each request.
 def parse_headers(fields: tuple[tuple[str, str], ...]) -> RestHeaders:
     """Parse the header fields, whose names are in lower case. Raises a ProblemError if one is malformed."""
     values: dict[str, str] = {}
@@ -107,7 +110,7 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: P
         allowed: the names of the parameters that this request may have, besides those that name its keys.
     """
     name, is_directory = _decoded(path[len(KEYS_PATH) + 1 :]), path.endswith("/")
-    if not query and (name or is_directory):  # the usual case
+    if not query and (name or is_directory):  # This is the usual case.
         return RestRequest(name, is_directory, conditions)
     naming = ["prefix"] if is_directory else [] if name else ["key"]
     parameters = parse_parameters(query, [*naming, *allowed])
@@ -119,7 +122,7 @@ def parse_request(path: str, query: str, allowed: Collection[str], conditions: P
         detail = "The past does not change, so there is nothing to wait for. Send your ETag as If-None-Match instead."
         raise ProblemError(ProblemKind.CONTRADICTORY, detail)
     for parameter in naming:
-        if parameters.get(parameter) == b"":  # a variable that is not set must not turn into "all keys"
+        if parameters.get(parameter) == b"":  # A variable that is not set must not turn into "all keys".
             raise invalid(f"The parameter {parameter} is empty. Give it a value.")
         name += parameters.get(parameter, b"")
     if not (name or is_directory):
@@ -177,7 +180,7 @@ def page_target(request: RestRequest, revision: int, start: bytes) -> str:
 
 
 def _prefers_stream(accept: str) -> bool:
-    """Whether ``Accept`` ranks a stream above the other types that it names. Generated clients name all of them."""
+    """Whether ``Accept`` prefers an event stream to the other media types. Generated clients list all types."""
     weights: dict[str, float] = {}
     for element in accept.lower().split(","):
         media_type, *parameters = map(str.strip, element.split(";"))

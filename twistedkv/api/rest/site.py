@@ -1,4 +1,7 @@
-"""Routes the requests of the HTTP API. All that depends only on a request's head is done here, once for equal heads."""
+"""Routes the requests of the HTTP API.
+
+All work that depends only on a request's head is done here, and only once for requests with equal heads.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +48,11 @@ from twistedkv.protocols.rpc import CallPeer
 TXN_PATH: Final = "/txn"
 OPENAPI_PATH: Final = "/openapi.json"
 
-_Work: TypeAlias = Callable[[RestExchange, RestRequest, bytes], Work]  # the bytes are the body
+_Work: TypeAlias = Callable[[RestExchange, RestRequest, bytes], Work]  # The last argument is the body.
 
 _READS: Final = ("GET", "HEAD")
-_ALL_KEYS: Final = RestRequest(b"", is_directory=True)  # what a transaction may be about
-_JSON_PER_BYTE: Final = 2  # Base64 and escapes make JSON longer than the request that it stands for
+_ALL_KEYS: Final = RestRequest(b"", is_directory=True)  # A transaction may be about any key.
+_JSON_PER_BYTE: Final = 2  # Base64 and escapes make JSON longer than the request that it encodes.
 _PAGE_DROPPED: Final = ProblemError(
     ProblemKind.TOO_MANY_REQUESTS, "Read the earlier responses of this connection first."
 ).answer()
@@ -85,7 +88,7 @@ class _Resources(Protocol):
     """Finds the route of a request whose origin and method are allowed."""
 
     def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
-        """The route; ``fields`` belong to each response. Raises a ProblemError if the request is refused."""
+        """Return the route, or raise a ProblemError to refuse the request. ``fields`` are added to each response."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,7 +196,10 @@ class _Responder:
     is_change: bool
 
     def for_target(self, target: bytes) -> _Responder | None:
-        """A copy for another key. Parsing and caching a head for each key would cost more than the read itself."""
+        """Return a copy of this handler for another key, or None if ``target`` is not a plain key.
+
+        Parsing and caching a head for each key would cost more than the read itself.
+        """
         key = plain_key(target)
         if key is None:
             return None
@@ -208,7 +214,7 @@ class _Responder:
 
 
 def _check_body(headers: RestHeaders) -> None:
-    """Refuse a body that is not the whole value as it is. Source: RFC 9110 §14.5 and §15.5.16."""
+    """Refuse a body that is partial or has a content encoding. Source: RFC 9110 §14.5 and §15.5.16."""
     if headers.has_content_range:
         raise invalid("A part of a value cannot be written. Send the whole value, without Content-Range.")
     if headers.content_encoding:

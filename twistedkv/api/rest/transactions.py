@@ -1,4 +1,4 @@
-"""``POST /txn``: conditions, and operations for when they hold and when they do not, in JSON with plain text."""
+"""``POST /txn``: a transaction in JSON, with keys and values as plain text."""
 
 from __future__ import annotations
 
@@ -34,7 +34,8 @@ _LISTS: Final = ("if", "then", "else")
 _OPERATORS: Final = {"=": Compare.EQUAL, "!=": Compare.NOT_EQUAL, "<": Compare.LESS, ">": Compare.GREATER}
 _NUMBERS: Final = {"mod_revision": Compare.MOD, "create_revision": Compare.CREATE, "version": Compare.VERSION}
 _TARGETS: Final = ("value", "value_base64", *_NUMBERS, "exists")
-_MARKS_PER_ITEM: Final = 16  # quotes, or commas and brackets outside strings; a condition or an operation has fewer
+# A condition or an operation has fewer quotes than this, and fewer commas and brackets outside strings.
+_MARKS_PER_ITEM: Final = 16
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -78,10 +79,10 @@ class TransactionHandler:
         """Encode a ``TxnResponse``, which may have a large value for each operation.
 
         Args:
-            warnings: by whether the conditions hold.
+            warnings: the warning to add if the conditions held (True), and if they did not (False).
             reservation: grows with the JSON, which escapes make up to six times as long. None for a small response.
         """
-        whole = pb.TxnResponse()  # without the results
+        whole = pb.TxnResponse()  # This collects all fields except the results.
         results: list[bytes] = []
         while data := take_fields(message, slice_bytes(self.slicer.size)):
             whole.MergeFromString(data)
@@ -100,7 +101,7 @@ class TransactionHandler:
 
 
 def results_lost(cause: str) -> ProblemError:
-    """The problem of a transaction that has run, but whose response cannot be sent."""
+    """The error for a transaction that has run, but whose response cannot be sent."""
     detail = f"The transaction has run, but its results are lost: {cause}. Read the keys before you repeat it."
     return ProblemError(ProblemKind.OUTCOME_UNKNOWN, detail)
 
@@ -118,7 +119,7 @@ def parse_transaction(body: bytes, max_ops: int) -> pb.TxnRequest:
 
 
 class _Members:
-    """A JSON object whose members are taken one by one, so that those which nobody takes can be refused."""
+    """A JSON object whose members are removed as they are read, so that unknown members can be refused at the end."""
 
     def __init__(self, value: object, place: str) -> None:
         if not isinstance(value, dict):
@@ -219,7 +220,8 @@ def _operation_of(members: _Members) -> pb.RequestOp:
 
 def _parse_json(body: bytes, max_ops: int) -> object:
     try:
-        text = body.decode(json.detect_encoding(body))  # PowerShell writes UTF-16, and Notepad a byte order mark
+        # PowerShell writes UTF-16, and Notepad writes a byte order mark.
+        text = body.decode(json.detect_encoding(body))
     except UnicodeDecodeError:
         raise invalid('The body is not UTF-8. Send other bytes as "key_base64" or "value_base64".') from None
     _check_size(text, _MARKS_PER_ITEM * (len(_LISTS) * max_ops + 1))
@@ -230,7 +232,7 @@ def _parse_json(body: bytes, max_ops: int) -> object:
 
 
 def _check_size(text: str, max_marks: int) -> None:
-    """Refuse JSON that has far too many items before it is parsed, which would hold up the member."""
+    """Refuse JSON with far too many items before it is parsed, because parsing it would block the member."""
     if len(text) <= max_marks:
         return
     unescaped = text.replace("\\\\", "").replace('\\"', "")

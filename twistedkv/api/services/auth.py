@@ -45,7 +45,7 @@ class DeleteUser(Protocol):
     async def __call__(
         self, name: str, caller: CallPeer, check: Callable[[], None], delete: Callable[[], Awaitable[bytes]]
     ) -> bytes:
-        """Returns the result of ``delete``. ``check`` raises a KVError if the deletion would be refused."""
+        """Delete the user, and return the result of ``delete``. ``check`` raises a KVError if that would be refused."""
 
 
 @dataclass(kw_only=True, eq=False)
@@ -100,14 +100,14 @@ class AuthService:
         await self.until_readable()
         self.applier.checks.entry(_entry(request, call.caller))
         response = self._store.apply(request)
-        assert response is not None  # questions always have an answer
+        assert response is not None  # A query always has a response.
         return self.headers.now() + response.SerializeToString()
 
     async def _authenticate(self, call: Call) -> bytes:
-        """Check the password, and have all members learn the new token."""
+        """Check the password, and replicate the new token to all members."""
         request = pb.AuthenticateRequest.FromString(call.message)
-        call.caller = Caller(request.name, 0)  # for the audit log
-        call.message = b""  # do not keep the password in memory; CVE-2021-28235
+        call.caller = Caller(request.name, 0)  # The audit log needs the name.
+        call.message = b""  # Do not keep the password in memory (CVE-2021-28235).
         await self.until_readable()
         while True:
             if not self._store.enabled:
@@ -122,12 +122,12 @@ class AuthService:
                 raise AuthFailedError
             login = InternalAuthenticateRequest(name=request.name, simple_token=self.tokens.prefix())
             reply: bytes = await self.proposer.propose_request(InternalRaftRequest(authenticate=login))
-            if revision == self._store.revision:  # otherwise the password may have changed meanwhile
+            if revision == self._store.revision:  # Otherwise the password may have changed meanwhile.
                 return reply
 
 
 def _entry(request: Message, caller: Caller) -> InternalRaftRequest:
-    """A log entry with this request, also if the request is empty."""
+    """Build a log entry with this request. Its field is set even if the request is empty."""
     entry = InternalRaftRequest.FromString(header_of(caller))
     field = getattr(entry, _FIELDS[request.DESCRIPTOR])
     field.SetInParent()

@@ -37,7 +37,7 @@ from twistedkv.server.membership.transfer import transfer
 from twistedkv.server.replies import ResponseHeaders
 from twistedkv.server.tasks.corruption import hash_at
 
-OnDenied = Callable[[Call, bytes, bytes], None]  # see WatchService
+OnDenied = Callable[[Call, bytes, bytes], None]  # See WatchService.on_denied.
 
 
 def response_headers(member: Member) -> ResponseHeaders:
@@ -108,7 +108,7 @@ def all_methods(
     find_authors: FindAuthors | None = None,
     verifier: BackupVerifier | None = None,
 ) -> MethodTable:
-    """All methods that a member serves. Those for ``certificates`` work on its files, so the caller creates them."""
+    """All methods that a member serves. The caller creates those in ``certificates``, which use the member's files."""
     applier, database, requests = member.state.applier, member.state.database, member.requests
     headers, readable = response_headers(member), requests.reads.until_readable
     reader = reader_of(member, access.identify)

@@ -53,7 +53,7 @@ class ClusterService:
 
     async def _promote(self, call: Call) -> bytes:
         request = pb.MemberPromoteRequest.FromString(call.message)
-        token = token_of(call) if call.caller.revision else ""  # only one that was checked
+        token = token_of(call) if call.caller.revision else ""  # Only a token that was checked is passed on.
         members = await self.reconfiguration.promote(request.ID, lambda: not call.done, token)
         return self._encoded(pb.MemberPromoteResponse(members=_described(members)))
 

@@ -29,7 +29,10 @@ _CERTIFICATE_FILES: Final = (
 
 
 def common_options(config: Config) -> list[str]:
-    """The options of a member that a new one needs too, or it would protect the data less. Values may be secret."""
+    """The options of this member that a new member needs too, in order to protect the data equally well.
+
+    Most are returned without their values, which may be secret.
+    """
     if Path(config.config_file) == layout.CONFIG_FILE:
         return [f"--config-file={layout.CONFIG_FILE}", *([] if config.storage.startswith("sqlite:") else ["--storage"])]
     names = [name for name in _COMMON if getattr(config, name)]
@@ -49,7 +52,7 @@ class DiagnosisService:
     """Implements the Diagnosis service: Inspect and Rehearse.
 
     Args:
-        peer_urls: those in the member's options.
+        peer_urls: the peer URLs in the member's options.
         common_options: see :func:`common_options`.
         keyring: None without encryption.
         verifier: None without ``--backup-dir``.
@@ -67,7 +70,7 @@ class DiagnosisService:
         return [ServerMethod(INSPECT, replying(self._inspect)), ServerMethod(REHEARSE, replying(self._rehearse))]
 
     async def _inspect(self, call: Call) -> bytes:
-        """Needs no leader, because a broken link may be the reason why there is none."""
+        """Diagnosis.Inspect. It needs no leader, because a broken link may be the reason why there is none."""
         links = [] if InspectRequest.FromString(call.message).skips_links else await self.links.test()
         response = InspectResponse(links=links, peer_urls=self.peer_urls, common_options=self.common_options)
         if self.keyring is not None:

@@ -2,7 +2,10 @@
 
 As in etcd 3.5, the only known service name is the empty one, and a member is SERVING even without a leader or with
 alarms. Use ``/readyz`` to detect those. Unlike in etcd, a member that cannot write or apply is NOT_SERVING.
-Whether the others can do so makes no difference: the status would become SERVING again whenever the leader is lost.
+
+Whether the other members can write makes no difference. If it did, the status would return to SERVING whenever the
+leader is lost.
+
 Sources: grpc/grpc ``doc/health-checking.md``; etcd ``server/etcdserver/api/v3rpc/grpc.go``, Server.
 """
 
@@ -35,7 +38,8 @@ def health_methods(*, is_serving: Callable[[], bool], observe: Observe | None) -
     """The methods of the service, for the method table.
 
     Args:
-        observe: its observers are called when the result of ``is_serving`` may have changed. None if it never does.
+        observe: registers an observer that is called when the result of ``is_serving`` may have changed. None if that
+            result never changes.
     """
 
     def status() -> HealthCheckResponse:

@@ -25,9 +25,9 @@ from twistedkv.storage.backend import MAX_MAIN, Backend, TimedBackend
 from twistedkv.storage.mvcc.fetching import RevisionGoneError, StorageQuery
 from twistedkv.storage.mvcc.store import Store
 
-MAX_NUMBERS: Final = 5_000  # revisions and seconds in one request
-_PER_CALL: Final = 250  # revisions, and as many seconds; the database needs about 10 ms for them
-MAX_AUTHORS: Final = 1000  # revisions in one request
+MAX_NUMBERS: Final = 5_000  # The maximum number of revisions and seconds in one request.
+_PER_CALL: Final = 250  # One database query looks up this many revisions and as many seconds, which takes about 10 ms.
+MAX_AUTHORS: Final = 1000  # The maximum number of revisions in one Authors request.
 _AUTHORS_PER_CALL: Final = 50
 
 FindAuthors = Callable[[Mapping[int, int]], Deferred[dict[int, str]]]
@@ -69,7 +69,7 @@ class AuthorsService:
     """Implements History.Authors, which finds the users who made revisions.
 
     Args:
-        find: None if this member has no audit log.
+        find: searches the audit log; None if this member has none.
     """
 
     store: Store
@@ -120,7 +120,7 @@ def _ask_times(
     """Run :func:`find_times`; fails with NoDatabaseError if the database fails or hangs.
 
     Args:
-        after_write: first write the changes that are applied, with their times.
+        after_write: first write all applied changes, with their times, to the database.
     """
     needed_revision = MAX_MAIN if after_write else 0
     query = StorageQuery(partial(find_times, request=request, oldest=oldest, newest=newest), needed_revision)
@@ -131,13 +131,14 @@ def find_times(backend: Backend, request: TimesRequest, oldest: int, newest: int
     """Answer a request from the database. Blocks.
 
     Args:
-        oldest, newest: the revisions that can be read.
+        oldest, newest: the bounds of the revisions that can be read.
     """
     if not isinstance(backend, TimedBackend):
         return TimesResponse(
             seconds=[0] * len(request.revisions), revisions=[0] * len(request.seconds), oldest_revision=oldest
         )
-    following = backend.first_after(request.seconds)  # may be higher than newest, if changes were made meanwhile
+    # These revisions may be higher than newest, if changes were made in the meantime.
+    following = backend.first_after(request.seconds)
     reached = [min(revision - 1, newest) if revision else newest for revision in following]
     asked = [revision for revision in {oldest, *request.revisions, *reached} if 0 < revision <= newest]
     seconds = dict(zip(asked, backend.times(asked), strict=True))

@@ -50,7 +50,7 @@ from twistedkv.state.txn import ranges_read
 # again. It is decoded as part of the log entry, where it is one level deeper: protobuf decodes only a limited number of
 # levels, and an entry that has more would stop all members.
 _PUT, _DELETE, _TXN, _COMPACTION = b"\x22", b"\x2a", b"\x32", b"\x3a"
-_LARGE_TXN_BYTES = 32 << 10  # a larger one may have so many operations that decoding them would take too long
+_LARGE_TXN_BYTES = 32 << 10  # A larger transaction may have so many operations that decoding them would take too long.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -65,10 +65,10 @@ class KVService:
     quota: DatabaseQuota
     reader: ReadRunner
     reads: ReadIndexQueue
-    max_txn_ops: int  # see twistedkv.state.operations.check_txn
+    max_txn_ops: int  # See twistedkv.state.operations.check_txn.
 
     def __post_init__(self) -> None:
-        # Permissions for writes are checked again when they are applied, those for puts only then.
+        # Permissions for writes are checked again when the writes are applied. A plain put is checked only then.
         self._checks = self.applier.checks
 
     def methods(self) -> list[ServerMethod]:
@@ -132,7 +132,7 @@ class KVService:
         if cost or not is_read_only(request):
             if reads_old_revision(request):
                 body = prefixed(_TXN, nest(call.message))
-                InternalRaftRequest.FromString(body)  # two more levels
+                InternalRaftRequest.FromString(body)  # Check that the entry can still be decoded with two more levels.
             if self.applier.auth.enabled:
                 check = partial(self._checks.txn, call.caller, request)
                 when_permitted(self.reads, call, check, partial(self._propose_txn, call, body, request))
@@ -167,7 +167,7 @@ class KVService:
             call.readable_s = monotonic()
             try:
                 answer(call, request)
-            except Exception as error:  # such as MemoryError; raised to the caller, it could stop the member
+            except Exception as error:  # An error such as MemoryError could stop the member if it reached the caller.
                 call.fail(error)
 
         self.reads.when_readable(ready, call.fail)
@@ -227,6 +227,6 @@ class _Unnesting:
         self._call.reply(unnest(message))
 
     def reply_parts(self, parts: list[bytes]) -> None:
-        """A large response is not decoded. Its parts are those of :func:`twistedkv.state.responses.txn_body`."""
+        """Unwrap a large response without decoding it. See :func:`twistedkv.state.responses.txn_body` for its parts."""
         header, _succeeded, _inner_head, *inner = parts
         self._call.reply_parts([header, *inner])

@@ -38,13 +38,13 @@ from twistedkv.state.auth.caller import Caller, header_of
 
 # Tags of InternalRaftRequest's fields. See twistedkv.api.services.kv for why requests are decoded as part of the entry.
 _GRANT, _REVOKE = b"\x42", b"\x4a"
-_GRANT_COST = 64  # etcd server/etcdserver/quota.go, leaseOverhead
+_GRANT_COST = 64  # Source: etcd server/etcdserver/quota.go, leaseOverhead.
 
-_LEASE_BYTES: Final = 150  # of memory for a lease while the list is sorted and encoded
-_KEY_BYTES: Final = 50  # of memory for a listed key, without its copies
-_KEY_COPIES: Final = 3  # a follower has it in the leader's answer, decoded, and in the response
-_SAMPLED_KEYS: Final = 32  # for the average length of the keys of a lease
-_TINY_BYTES: Final = 16 << 10  # a list that needs no more reserves no memory
+_LEASE_BYTES: Final = 150  # The memory for one lease while the list of leases is sorted and encoded.
+_KEY_BYTES: Final = 50  # The memory for one listed key, without the copies of its name.
+_KEY_COPIES: Final = 3  # A follower holds each key in the leader's answer, in decoded form, and in the response.
+_SAMPLED_KEYS: Final = 32  # The average length of a lease's keys is estimated from this many.
+_TINY_BYTES: Final = 16 << 10  # A list up to this size reserves no memory.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -53,7 +53,7 @@ class LeaseService:
 
     applier: Applier
     clock: LeaseClock
-    forward: LeaseForward  # renews leases on the leader
+    forward: LeaseForward  # Renews leases on the leader.
     headers: ResponseHeaders
     identify: Identify
     keys: LeaseKeys
@@ -103,7 +103,7 @@ class LeaseService:
     def time_to_live(self, call: Call) -> None:
         """Lease.LeaseTimeToLive."""
         request = pb.LeaseTimeToLiveRequest.FromString(call.message)
-        call.key_ranges = ()  # the keys are not known yet, and are checked after they were read
+        call.key_ranges = ()  # The keys are not known yet, and are checked after they were read.
         self._reply(call, partial(self._keys_bytes, request), partial(self._time_to_live, call, request))
 
     def leases(self, call: Call) -> None:
@@ -114,7 +114,7 @@ class LeaseService:
         """Whether the permission to change a lease needs :meth:`check_many`, because it has more keys than a slice."""
         try:
             return len(self.applier.checks.keys_to_check(caller, lease_id, write=True)) > self.slicer.size.items
-        except KVError:  # the ordinary check refuses this caller at once
+        except KVError:  # The ordinary check refuses this caller at once.
             return False
 
     async def check_many(self, caller: Caller, lease_id: int) -> None:
@@ -123,17 +123,17 @@ class LeaseService:
         await self.slicer.run(self._check_each(drained(keys), partial(self.applier.auth.check_write, caller)))
 
     async def _check_revocation(self, caller: Caller, lease_id: int) -> None:
-        """Check as :func:`when_permitted` does, in slices."""
+        """Check the permission to revoke a lease like :func:`when_permitted`, but in slices."""
         try:
             await self.check_many(caller, lease_id)
-        except KVError:  # this member may not have applied the grant of the permission yet
+        except KVError:  # This member may not have applied the grant of the permission yet.
             await self.reads.until_readable()
             await self.check_many(caller, lease_id)
 
     def _reply(
         self, call: Call, estimate: Callable[[], int], work: Callable[[], Coroutine[Any, Any, list[bytes]]]
     ) -> None:
-        """Reply with the parts that ``work`` returns. Unless they are tiny, it first waits for their memory."""
+        """Reply with the parts that ``work`` returns. Unless ``estimate`` is tiny, first wait for that much memory."""
 
         async def answer() -> None:
             call.reply_parts(await work())
@@ -150,7 +150,7 @@ class LeaseService:
         answer_when(outcome, call, lambda _: None)
 
     def _keys_bytes(self, request: pb.LeaseTimeToLiveRequest) -> int:
-        """Estimate the memory for the keys of a response, by those that this member knows."""
+        """Estimate the memory for the keys of a response, from the keys that this member knows for the lease."""
         lessor = self.applier.lessor
         if not request.keys or request.ID not in lessor:
             return 0
@@ -159,7 +159,10 @@ class LeaseService:
         return len(keys) * (_KEY_BYTES + _KEY_COPIES * sum(lengths) // max(len(lengths), 1))
 
     async def _time_to_live(self, call: Call, request: pb.LeaseTimeToLiveRequest) -> list[bytes]:
-        """For a lease that does not exist the TTL is -1. Listing the keys needs READ on all of them."""
+        """Build the response to LeaseTimeToLive.
+
+        For a lease that does not exist, the TTL is -1. Listing the keys needs READ permission on all of them.
+        """
         try:
             found = await self.forward.time_to_live(request.ID, request.keys)
         except LeaseNotFoundError:
@@ -176,7 +179,10 @@ class LeaseService:
         return await self.slicer.run(encoding, call.client)
 
     async def _leases(self, call: Call) -> list[bytes]:
-        """Reads this member's state; on the leader, the leases are sorted by expiry. Needs READ on all their keys."""
+        """List the leases in this member's state, which needs READ permission on all their keys.
+
+        On the leader, the leases are sorted by expiry.
+        """
         return await self.slicer.run(self._list(call.caller), call.client)
 
     def _list(self, caller: Caller) -> Steps[list[bytes]]:
@@ -223,8 +229,9 @@ class _KeepAlive:
         self._call = call
         # Leases to renew, in order, each with the caller if its permission is still to be checked.
         self._held: deque[tuple[int, Caller | None]] = deque()
-        self._header = b""  # of the next response
-        self._renewal: Deferred[int] | None = None  # the pending renewal of the first one, if it has to wait
+        self._header = b""  # The header of the next response.
+        # The pending renewal of the first lease in _held, if it has to wait.
+        self._renewal: Deferred[int] | None = None
         self._answering = False
         self._paused = False
         self._half_closed = False
@@ -255,7 +262,7 @@ class _KeepAlive:
             self._renewal.cancel()
 
     def _answer(self) -> None:
-        """Handle queued requests, until one has to wait. Then accept more of them, or none for now."""
+        """Handle queued requests until one has to wait. Then pause or resume the stream of requests as needed."""
         if self._answering:
             return
         self._answering = True

@@ -54,8 +54,10 @@ from twistedkv.storage.paging import scan_page
 
 T = TypeVar("T")
 
-MAX_JOBS: Final = 32  # hashes and defragmentations at a time; they stay while the database hangs, even without a client
-SIZE_TIMEOUT_S: Final = 2.0  # clients wait five seconds for the status
+# At most this many hashes and defragmentations run at a time. While the database hangs, they remain even after their
+# clients have left.
+MAX_JOBS: Final = 32
+SIZE_TIMEOUT_S: Final = 2.0  # Clients wait five seconds for the status.
 
 # Members divide the recent v2 events into records differently, and etcd's Hash does not include v2 keys.
 _NOT_HASHED = (Bucket.META, Bucket.DIRECTORY, Bucket.DIRECTORY_EVENTS)
@@ -74,7 +76,7 @@ class MaintenanceService:
     clock: IReactorTime
     database: MemberDatabase
     guard: V2Guard
-    hash_at: Callable[[int], Coroutine[Any, Any, MemberHash]]  # hashes all keys at a revision
+    hash_at: Callable[[int], Coroutine[Any, Any, MemberHash]]  # Hashes all keys at a revision.
     headers: ResponseHeaders
     metrics: Metrics
     node: RaftNode
@@ -84,7 +86,7 @@ class MaintenanceService:
     release: ReportedRelease
     send_snapshot: Callable[[Call], Coroutine[Any, Any, None]]
     sweeper: CompactionSweeper
-    transfer: Callable[[int], Deferred[int]]  # makes another member the leader
+    transfer: Callable[[int], Deferred[int]]  # Makes another member the leader.
     wal_writer: WALWriter
     watchdog: Watchdog
 
@@ -105,13 +107,13 @@ class MaintenanceService:
         ]
 
     async def _alarm(self, call: Call) -> bytes:
-        """Even listing goes through the log, so that the result is linearizable.
+        """Maintenance.Alarm. Even a listing goes through the log, so that the result is linearizable.
 
         Everybody may list alarms; changing them needs the root role.
         """
         request = pb.AlarmRequest.FromString(call.message)
         if request.action not in pb.AlarmRequest.AlarmAction.values():
-            raise RPCError(Code.INVALID_ARGUMENT, "etcdserver: unknown alarm action")  # etcd 3.5 crashes on it
+            raise RPCError(Code.INVALID_ARGUMENT, "etcdserver: unknown alarm action")  # etcd 3.5 crashes on it.
         if request.action != pb.AlarmRequest.GET:
             self.applier.auth.check_admin(call.caller)
         return await self.proposer.propose_request(InternalRaftRequest(alarm=request))
@@ -138,7 +140,7 @@ class MaintenanceService:
         response.errors.extend(alarm_text(alarm.memberID, alarm.alarm) for alarm in self.applier.alarms.listed())
         if waiting := self.guard.waiting_text():
             response.errors.append(waiting)
-        may_know = self.applier.auth.is_admin(call.caller)  # the reasons may name the database server
+        may_know = self.applier.auth.is_admin(call.caller)  # The reasons may name the database server.
         reasons = {DATABASE_FAILS: failure, LOG_FAILS: self.wal_writer.failure}
         if self.watchdog.is_stuck:
             reasons[LOG_FAILS if self.watchdog.stuck is StuckReason.WRITING else APPLY_WAITS] = self.watchdog.reason
@@ -148,12 +150,14 @@ class MaintenanceService:
         return self.headers.now() + response.SerializeToString()
 
     async def _measure(self) -> tuple[Size, str | None]:
-        """The size of the database, and why it rejects writes, if it does. A failing database has its last known size.
+        """Return the size of the database, and the reason if it rejects writes.
+
+        If it fails, the last known size is used.
 
         This does not wait for pending writes: they would block this call while the disk is full.
         """
         silent_s = self.database.silent_s
-        if silent_s >= SIZE_TIMEOUT_S:  # one more call would only wait behind the one that hangs
+        if silent_s >= SIZE_TIMEOUT_S:  # One more call would only wait behind the one that hangs.
             return self.quota.size, self.database.failure or f"no answer for {silent_s:.0f} s"
         measuring: Deferred[Size] = self.database.run(lambda backend: backend.size())
         try:
@@ -219,7 +223,7 @@ class MaintenanceService:
             await self.quota.refresh()
         except DatabaseUnavailableError:
             raise
-        except BackendError as error:  # only the operator may defragment, and needs to know what prevents it
+        except BackendError as error:  # Only the operator may defragment, and needs to know what prevents it.
             raise RPCError(Code.UNKNOWN, str(error)) from error
         finally:
             metrics.defragmenting -= 1

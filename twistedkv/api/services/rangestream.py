@@ -33,11 +33,13 @@ from twistedkv.storage.mvcc.ranges import BY_KEY, encoded
 from twistedkv.storage.mvcc.sizes import bytes_to_freeze
 from twistedkv.storage.mvcc.store import Store
 
-VIEW_S = 30.0  # for how long a stream keeps the values of its revision in memory, although they are replaced
-VIEWS_BYTES = 256 << 20  # for what all streams keep, without the largest; older streams then read from the database
-FIRST_LIMIT: Final = 10  # keys in the first part
-# Of a part that is read from memory. Other clients wait while it is encoded. Also, malloc requests buffers of 128 KiB
-# or more from the kernel each time, which can double the CPU time of a stream.
+VIEW_S = 30.0  # A stream keeps the values of its revision in memory for this long, even if they are replaced.
+# The memory limit for the views of all streams, not counting the largest. Beyond it, older streams read from the
+# database.
+VIEWS_BYTES = 256 << 20
+FIRST_LIMIT: Final = 10  # The number of keys in the first part.
+# The maximum size of a part that is read from memory. Other clients wait while it is encoded. Also, malloc requests
+# buffers of 128 KiB or more from the kernel each time, which can double the CPU time of a stream.
 MAX_PART_BYTES: Final = 128 << 10
 
 
@@ -46,11 +48,11 @@ class _Stream:
     """The progress of one RangeStream call."""
 
     call: Call
-    request: RangeRequest  # for the next part
+    request: RangeRequest  # The request for the next part.
     header: bytes
-    limit: int  # of the client's request
-    sent: int = 0  # keys
-    total: int = 0  # keys in the whole range
+    limit: int  # The limit in the client's request.
+    sent: int = 0  # The number of keys sent so far.
+    total: int = 0  # The number of keys in the whole range.
     is_complete: bool = False
 
 
@@ -72,7 +74,8 @@ class RangeStreamService:
     part_bytes: int
 
     def __post_init__(self) -> None:
-        self._views: dict[Call, Store] = {}  # frozen at the revisions of the streams, oldest first
+        # Views of the store, frozen at the revisions of their streams. The oldest is first.
+        self._views: dict[Call, Store] = {}
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -88,16 +91,18 @@ class RangeStreamService:
         answer_when(outcome, call, lambda _: call.finish())
 
     async def _send(self, call: Call, request: RangeRequest) -> None:
-        """Send all parts. ``request`` is changed to ask for one after the other."""
+        """Send all parts. ``request`` is modified to ask for each part in turn."""
         if not request.serializable:
             await self.reads.until_readable()
         store = self.applier.store
         stream = _Stream(call, request, self.headers.now(), request.limit)
-        request.sort_order = RangeRequest.NONE  # the order of the keys, for which a part is read without the others
-        request.limit = min(stream.limit or FIRST_LIMIT, FIRST_LIMIT)  # a negative limit means a single part
+        # NONE also means key order, and lets a part be read without reading the other parts.
+        request.sort_order = RangeRequest.NONE
+        request.limit = min(stream.limit or FIRST_LIMIT, FIRST_LIMIT)  # A negative limit means a single part.
         if request.revision <= 0:
             request.revision = store.revision
-        self.reader.check(call, [request])  # or a stranger could displace the views of others
+        # Check first. Otherwise a client without permission could evict the views of others.
+        self.reader.check(call, [request])
         if request.revision == store.revision:
             self._open_view(call, request)
         expiry = self.reactor.callLater(VIEW_S, self._close_view, call)
@@ -107,7 +112,7 @@ class RangeStreamService:
                 if stream.is_complete:
                     return
                 await until_writable(call)
-                await deferLater(self.reactor, 0)  # serve other clients before the next part
+                await deferLater(self.reactor, 0)  # Serve other clients before the next part.
         finally:
             self._close_view(call)
             if expiry.active():

@@ -1,4 +1,4 @@
-"""Reads keys for a client. A service says which ranges it reads, and this module keeps the rules for reads that wait.
+"""Reads keys for clients. A service says which ranges it reads, and this module enforces these rules:
 
 - **Permission and data belong to the same revision.** A read looks at the store only after its last wait for a turn,
   and its caller is identified and checked in the same step.
@@ -37,13 +37,15 @@ from twistedkv.storage.mvcc.sizes import bytes_to_read
 
 T = TypeVar("T")
 
-SHARED_QUERIES = 32  # in one call of the storage thread, for which writes and other reads wait
-CLIENT_QUERIES = 2  # long ones of one client at the storage thread, while others use the member, too
+# At most this many short queries share one call of the storage thread, which delays writes and other reads.
+SHARED_QUERIES = 32
+# While other clients use the member, one client may have only this many long queries on the storage thread.
+CLIENT_QUERIES = 2
 
 
 @dataclass(frozen=True, slots=True)
 class MemoryRequest:
-    """A read yields this to wait until it may hold so much memory, if its response is larger than what it has read."""
+    """A read yields this to wait until it may hold ``size_bytes``, if its response is larger than the data it read."""
 
     size_bytes: int
 
@@ -64,11 +66,11 @@ class ReadRunner:
         self._scans = _Scans(self.database, self.slicer.contention)
 
     def check(self, call: Call, ranges: Sequence[RangeRequest]) -> None:
-        """Raise a KVError unless the caller may read these ranges now. Read them before anything else can run."""
+        """Raise a KVError unless the caller may read these ranges now. The read must follow before other code runs."""
         auth = self.applier.auth
         if not auth.enabled:
             return
-        if call.caller.revision != auth.revision:  # users or roles have changed since the call began
+        if call.caller.revision != auth.revision:  # Users or roles have changed since the call began.
             call.caller = self.identify(call)
         for key_range in ranges:
             self.applier.checks.range(call.caller, key_range)
@@ -112,7 +114,7 @@ class ReadRunner:
         """Raise unless a snapshot has replaced the state since ``applied_index``, so that the read can begin again."""
         query = StorageQuery(partial(_snapshot_after, applied_index=applied_index), revision=0)
         installed = yield _ask(self.database, query)
-        if installed > self.applier.applied_index:  # the database has the snapshot, but loading it has failed so far
+        if installed > self.applier.applied_index:  # The database has the snapshot, but loading it has failed so far.
             raise NoDatabaseError
 
 
@@ -135,7 +137,10 @@ class _Queries:
 
 
 class _Scans:
-    """Runs the long queries of all reads. The storage thread takes calls in order, so a client may only send it few."""
+    """Runs the long queries of all reads.
+
+    The storage thread takes calls in order, so each client may only have a few queries there at a time.
+    """
 
     def __init__(self, database: MemberDatabase, contention: ContentionDetector) -> None:
         self._database = database
@@ -144,7 +149,8 @@ class _Scans:
 
     def ask(self, query: StorageQuery, client: Client) -> Deferred[Any]:
         """Fires with the result of the query. The Deferred can be cancelled."""
-        # While the database takes no writes, a query that needs one would keep its turn from those that do not.
+        # While the database accepts no writes, a query that needs a write would hold a turn and block the queries that
+        # do not.
         if not self._contention.is_shared or self._database.needs_write(query):
             return _ask(self._database, query)
         turns = self._turns.setdefault(client, DeferredSemaphore(CLIENT_QUERIES))
@@ -155,7 +161,8 @@ class _Scans:
             return result
 
         def fail_waiting(failure: Failure) -> Failure:
-            # In its own turn, each would fail at once and begin the next, until the stack overflows.
+            # Fail them here. Otherwise each would fail at once in its turn and start the next, until the stack
+            # overflows.
             while failure.check(NoDatabaseError) and turns.waiting:
                 turns.waiting.pop().errback(NoDatabaseError())
             return failure
@@ -173,7 +180,8 @@ class _Lookups:
     def __init__(self, database: MemberDatabase) -> None:
         self._database = database
         self._waiting: dict[Deferred[Any], StorageQuery] = {}
-        self._turns: FairQueue[Deferred[Any]] = FairQueue()  # the same, and those that were cancelled
+        # The keys of _waiting in a fair order. Cancelled ones stay in this queue.
+        self._turns: FairQueue[Deferred[Any]] = FairQueue()
         self._is_running = False
 
     def ask(self, query: StorageQuery, client: Client) -> Deferred[Any]:
@@ -198,7 +206,7 @@ class _Lookups:
             except Exception:
                 results = [Failure()] * len(answers)
             for answer, result in zip(answers, results, strict=True):
-                if not answer.called:  # else it was cancelled
+                if not answer.called:  # Otherwise it was cancelled.
                     answer.callback(result)
         self._is_running = False
 
@@ -230,7 +238,7 @@ def _snapshot_after(backend: Backend, applied_index: int) -> int:
     """The index of the snapshot that explains a missing row. Blocks.
 
     Raises:
-        DamagedError: there is none. On the storage thread, this error starts the repair.
+        DamagedError: no snapshot explains it. On the storage thread, this error starts the repair.
     """
     installed = installed_in(backend)
     if installed <= applied_index:

@@ -57,7 +57,7 @@ class ReflectionService:
                 case "all_extension_numbers_of_type":
                     name = request.all_extension_numbers_of_type
                     self._pool.FindMessageTypeByName(name)
-                    response.all_extension_numbers_response.base_type_name = name  # etcd's messages have no extensions
+                    response.all_extension_numbers_response.base_type_name = name  # etcd's messages have no extensions.
                 case "file_containing_extension":
                     raise KeyError(request.file_containing_extension.containing_type)
                 case _:

@@ -20,8 +20,8 @@ from twistedkv.server.replies import until_writable
 from twistedkv.storage.backend import Backend
 
 BLOB_BYTES: Final = 32 * 1024
-READ_BYTES: Final = 32 * BLOB_BYTES  # read by each call on the storage thread
-MAX_DOWNLOADS: Final = 8  # at the same time; each has a temporary file as large as the state
+READ_BYTES: Final = 32 * BLOB_BYTES  # Each call on the storage thread reads this much.
+MAX_DOWNLOADS: Final = 8  # Concurrent downloads are limited, because each has a temporary file as large as the state.
 
 _log = Logger()
 

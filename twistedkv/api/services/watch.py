@@ -24,9 +24,10 @@ from twistedkv.server.watch.hub import WatchHub
 from twistedkv.server.watch.stream import WatchStream
 from twistedkv.state.auth.store import AuthStore
 
-# Kubernetes and Patroni repeat a refused watch without a pause, so the member makes that pause for them.
-PROMPT_REFUSALS: Final = 10  # in a second, of watches beyond a quota
-HELD_S: Final = 1.0  # a further request waits this long, and is then checked again
+# At most this many watches per second are refused at once for exceeding a quota. Kubernetes and Patroni repeat a
+# refused watch without a pause, so the member delays the other refusals.
+PROMPT_REFUSALS: Final = 10
+HELD_S: Final = 1.0  # A delayed request waits this long, and is then checked again.
 
 
 @dataclass(eq=False)
@@ -36,7 +37,8 @@ class WatchService:
     hub: WatchHub
     auth: AuthStore
     identify: Identify
-    on_denied: Callable[[Call, bytes, bytes], None] | None = None  # gets a call and a range that its user may not read
+    # This is called with a call and a range that its user may not read.
+    on_denied: Callable[[Call, bytes, bytes], None] | None = None
     count_watches: Callable[[], WatchCount] = WatchCount
 
     def __post_init__(self) -> None:
@@ -53,7 +55,8 @@ class WatchService:
         count = self.count_watches()
         stream = WatchStream(self.hub, call, partial(self._denial, call), count.add)
         clock = self.hub.reactor
-        held: IDelayedCall | None = None  # later requests wait, too, because clients match responses by their order
+        # The timer of a delayed request. Later requests wait, too, because clients match responses by their order.
+        held: IDelayedCall | None = None
 
         def create(request: WatchCreateRequest) -> None:
             nonlocal held
@@ -65,7 +68,10 @@ class WatchService:
                 stream.create(request, denial or excess)
 
         def create_held(request: WatchCreateRequest) -> None:
-            """Does not call ``create``, because two closures that refer to each other are a cycle."""
+            """Create or refuse the watch of a delayed request.
+
+            This does not call ``create``, because two closures that refer to each other would be a reference cycle.
+            """
             nonlocal held
             held = None
             denial = self._denial(call, request.key or b"\0", request.range_end)
@@ -83,10 +89,10 @@ class WatchService:
                     case "progress_request":
                         stream.progress()
             except BaseException:
-                close()  # the exception ends the call, but on_cancel is not called
+                close()  # The exception ends the call, but on_cancel is not called.
                 raise
             if held is not None or not call.writable:
-                call.pause()  # accept no more requests until the client has its responses
+                call.pause()  # Accept no more requests until the client has its responses.
 
         def resume() -> None:
             if held is None and call.writable:

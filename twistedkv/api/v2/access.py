@@ -30,7 +30,7 @@ from twistedkv.state.v2.tree import V2Store
 
 _BASIC: Final = "basic "
 _READS: Final = frozenset(("GET", "HEAD"))
-_GUEST: Final = V2User(GUEST, roles=(GUEST,))  # all clients without credentials
+_GUEST: Final = V2User(GUEST, roles=(GUEST,))  # This user stands for all clients without credentials.
 _MAX_VERDICTS: Final = 1_000
 _T = TypeVar("_T")
 
@@ -47,11 +47,12 @@ class BasicCredentials(NamedTuple):
 class AccessGrant(NamedTuple):
     """Records which client was allowed to use which v2 key."""
 
-    key: str  # see V2AccessControl.may_use_key
+    key: str  # See V2AccessControl.may_use_key.
     recursive: bool = False
-    user: str | None = None  # None: a guest, or anybody while auth was off
-    password_hash: str | None = None  # that the client's password was checked against; None if it has sent none
-    write: bool = False  # otherwise it is for reading
+    user: str | None = None  # None stands for a guest, or for any client while auth was off.
+    # The hash that the client's password was checked against, or None if the client sent no password.
+    password_hash: str | None = None
+    write: bool = False  # If this is False, the grant is for reading.
 
 
 def basic_credentials(field: str) -> BasicCredentials | None:
@@ -64,7 +65,7 @@ def basic_credentials(field: str) -> BasicCredentials | None:
         return None
     try:
         text = decoded.decode()
-    except UnicodeDecodeError:  # all names and passwords are UTF-8, but Python's requests and aiohttp send Latin-1
+    except UnicodeDecodeError:  # All names and passwords are UTF-8, but Python's requests and aiohttp send Latin-1.
         text = decoded.decode("latin-1")
     user, colon, password = text.partition(":")
     return BasicCredentials(user, password.encode()) if colon else None
@@ -124,7 +125,7 @@ class V2AccessControl:
         if self._checked_index != self._store.index:
             self._checked_index = self._store.index
             self._verdicts.clear()
-            enabled = self._store.node(ENABLED)  # unlike is_enabled, this does not count as a read in the statistics
+            enabled = self._store.node(ENABLED)  # Unlike is_enabled, this does not count as a read in the statistics.
             self._is_enabled = enabled is not None and enabled.value == "true"
         if not self._is_enabled:
             return True
@@ -174,7 +175,8 @@ class V2AccessControl:
             if not isinstance(is_right, Deferred):
                 break
             is_right = await is_right
-            user = self._find(stored_user, credentials.user)  # it may have lost roles, or its password, meanwhile
+            # The user may have lost roles or changed the password in the meantime.
+            user = self._find(stored_user, credentials.user)
             if user is None or user.password == checked_hash:
                 break
         if user is None or not is_right:

@@ -113,7 +113,7 @@ class V2Auth:
                 raise RequestRefusedError(400, "User JSON contains both roles and grant/revoke")
             user = await self._store.update_user(wanted)
         elif wanted.roles:
-            user = await self._store.create_user(wanted)  # answered with 200, like in etcd
+            user = await self._store.create_user(wanted)  # As in etcd, the status is then 200.
         else:
             user, created = await self._store.create_or_update_user(wanted)
         status = HTTPStatus.CREATED if created else HTTPStatus.OK
@@ -152,7 +152,7 @@ class V2Auth:
     # --- responses ---------------------------------------------------------------------------------
 
     async def _listed(self, request: V2Request, listing: Steps[CompleteResponse]) -> CompleteResponse:
-        """The result of ``listing``, unless the client has lost the role root between its slices."""
+        """Run ``listing`` and return its response, unless the client has lost the role root in the meantime."""
         index = self._store.nodes.index
         answer = await self._slicer.run(listing, request.peer.client)
         if self._store.nodes.index == index or await self._access.is_root(request):
@@ -160,7 +160,7 @@ class V2Auth:
         return UNAUTHORIZED
 
     def _list(self, kind: str, names: list[str], show: Callable[[str], str]) -> Steps[CompleteResponse]:
-        """All users or roles. Each is a slice, because it may have any number of roles or permissions.
+        """List all users or roles. Each takes a slice, because it may have any number of roles or permissions.
 
         As in etcd, they are read one after the other, not at one index.
         """
@@ -168,7 +168,7 @@ class V2Auth:
         for name in names:
             try:
                 shown = show(name)
-            except V2AuthError:  # it was deleted meanwhile
+            except V2AuthError:  # The user or role was deleted in the meantime.
                 continue
             if len(parts[-1]) >= self._slicer.size.bytes:
                 parts.append(bytearray())
@@ -180,7 +180,8 @@ class V2Auth:
     def _existing_roles(self, user: V2User) -> list[V2Role]:
         roles: list[V2Role] = []
         for name in user.roles or ():
-            with suppress(V2AuthError, ValueError):  # a deleted role that the user still has; etcd skips it, too
+            # The user may still have a role that was deleted. etcd skips it, too.
+            with suppress(V2AuthError, ValueError):
                 roles.append(v2auth.stored_role(self._store.nodes, name))
         return roles
 

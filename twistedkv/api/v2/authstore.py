@@ -28,7 +28,7 @@ from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.tree import V2Store
 
-_DIRECTORIES: Final = (v2auth.AUTH, f"{v2auth.USERS}/", f"{v2auth.ROLES}/")  # with etcd's spelling of the paths
+_DIRECTORIES: Final = (v2auth.AUTH, f"{v2auth.USERS}/", f"{v2auth.ROLES}/")  # The paths are spelled as in etcd.
 
 _log = Logger()
 
@@ -41,7 +41,7 @@ class V2AuthStore:
     cluster does not answer, and ValueError if the store has an invalid record of a user or role.
     """
 
-    nodes: V2Store  # this member's; it may lag behind the leader's
+    nodes: V2Store  # This member's v2 store, which may lag behind the leader's.
     passwords: PasswordHasher
     proposer: Proposer
     until_readable: Callable[[], Deferred[None]]
@@ -139,7 +139,7 @@ class V2AuthStore:
     # --- through the Raft log ----------------------------------------------------------------------
 
     async def _create(self, path: str, value: str, exists: V2AuthError) -> None:
-        """Create a node. Raises ``exists`` if there is one."""
+        """Create a node. Raises ``exists`` if the node already exists."""
         request = Request(Method="PUT", Path=path.encode(), Val=value.encode(), PrevExist=False)
         await self._change(request, V2Code.NODE_EXISTS, exists)
 
@@ -147,8 +147,8 @@ class V2AuthStore:
         await self._change(Request(Method="PUT", Path=path.encode(), Val=value.encode(), PrevExist=True))
 
     async def _delete(self, path: str, missing: V2AuthError) -> None:
-        """Delete a node. Raises ``missing`` if there is none."""
-        data = path.encode("utf-8", "surrogateescape")  # the name comes from a URL and may have invalid UTF-8
+        """Delete a node. Raises ``missing`` if the node does not exist."""
+        data = path.encode("utf-8", "surrogateescape")  # The name comes from a URL and may have invalid UTF-8.
         await self._change(Request(Method="DELETE", Path=data, PrevExist=True), V2Code.KEY_NOT_FOUND, missing)
 
     async def _change(

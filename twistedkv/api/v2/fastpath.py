@@ -1,8 +1,8 @@
 """Answers the most frequent requests for keys with less work than :class:`~twistedkv.api.v2.keys.KeysEndpoint`.
 
 Many requests have the same head: polls for a key, and updates of it by values of the same length. Connections cache
-each parsed head with its handler, so a handler can keep what it has derived from the head. It passes all requests
-that are not as simple as these, or need a permission, on to ``others``.
+each parsed head with its handler, so a handler can keep what it has derived from the head. It passes all requests that
+are not as simple as these, or need a permission, on to the handler ``others``.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class _Sets(NamedTuple):
 
     keys: KeysEndpoint
     path: str
-    start: bytes  # of the encoded request
+    start: bytes  # The beginning of the encoded request, up to the value.
     permit: AccessGrant
     others: RequestHandler
 

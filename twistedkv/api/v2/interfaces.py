@@ -18,9 +18,9 @@ class V2Request(NamedTuple):
     """A request whose path begins with ``/v2/``."""
 
     method: str
-    path: str  # percent-decoded, invalid UTF-8 as surrogates; has no empty, "." or ".." segments
-    query: str  # the part after "?", not decoded
-    fields: tuple[tuple[str, str], ...]  # header fields, names in lower case
+    path: str  # The path is percent-decoded, with invalid UTF-8 as surrogates. It has no empty, "." or ".." segments.
+    query: str  # The part after "?", not decoded.
+    fields: tuple[tuple[str, str], ...]  # The header fields, with their names in lower case.
     body: bytes
     peer: CallPeer
 

@@ -21,10 +21,10 @@ from twistedkv.gocompat.jsontext import go_object, go_string, timestamp
 from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.events import NodeView, V2Action, V2Event
 
-KEYS_PREFIX: Final = "/1"  # of all client keys in the store
+KEYS_PREFIX: Final = "/1"  # In the store, all keys of clients have this prefix.
 
-_NS: Final = 1_000_000_000  # per second
-_MARK: Final = orjson.Fragment(b"\0")  # encoded text never contains it
+_NS: Final = 1_000_000_000  # Nanoseconds per second.
+_MARK: Final = orjson.Fragment(b"\0")  # A placeholder for child nodes. Encoded text never contains this byte.
 _CHILDREN: Final = b',"nodes":\0'
 
 
@@ -50,13 +50,13 @@ def listing_json(slices: Iterable[list[tuple[int, NodeView]] | None], now_ns: in
         slices: see :meth:`twistedkv.state.v2.nodes.V2Listing.slices`.
     """
     pieces = [b'{"action":"get","node":']
-    ends: list[bytes] = []  # what closes each open directory
+    ends: list[bytes] = []  # The text that closes each open directory.
     last_depth = 0
     for found in slices:
         for (depth, directory), run in groupby(found or (), _run_of):
             while len(ends) > depth:
                 pieces.append(ends.pop())
-            if depth > last_depth:  # the first child; an empty directory has no member "nodes"
+            if depth > last_depth:  # This is the first child. An empty directory has no field "nodes".
                 pieces.append(b',"nodes":[')
                 ends[-1] = b"]" + ends[-1]
             elif depth:
@@ -86,7 +86,10 @@ def error_json(error: V2Error) -> bytes:
 
 
 def _run_of(listed: tuple[int, NodeView]) -> tuple[int, str]:
-    """Equal for neighbouring files, which are encoded by one call; different for each directory."""
+    """The key by which listed nodes are grouped: neighbouring files share one, and each directory has its own.
+
+    Each group is encoded by one call.
+    """
     depth, view = listed
     return depth, view.key if view.is_dir else ""
 
@@ -94,7 +97,7 @@ def _run_of(listed: tuple[int, NodeView]) -> tuple[int, str]:
 def _members(view: NodeView, now_ns: int, marked: bool = False) -> dict[str, Any]:
     """The JSON members of a node; if ``marked``, with a mark in place of its child nodes."""
     key, value, is_dir, expires_ns, _, modified, created = view
-    if value is not None and not expires_ns:  # the usual case
+    if value is not None and not expires_ns:  # This is the usual case.
         return {"key": key[2:], "value": value, "modifiedIndex": modified, "createdIndex": created}
     members: dict[str, Any] = {"key": key[2:]} if len(key) > 2 else {}
     if value is not None:
@@ -103,7 +106,7 @@ def _members(view: NodeView, now_ns: int, marked: bool = False) -> dict[str, Any
         members["dir"] = True
     if expires_ns:
         members["expiration"] = timestamp(expires_ns)
-        ttl_s = -((now_ns - expires_ns) // _NS)  # rounded up
+        ttl_s = -((now_ns - expires_ns) // _NS)  # The TTL is rounded up.
         if ttl_s:
             members["ttl"] = ttl_s
     if marked:

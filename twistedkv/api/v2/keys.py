@@ -61,7 +61,7 @@ _PREFIX: Final = "/v2/keys"
 _NO_METHOD: Final = not_allowed(",".join(METHODS))
 _WRITES: Final = frozenset((V2Action.SET, V2Action.CREATE, V2Action.UPDATE, V2Action.COMPARE_AND_SWAP))
 _FORM: Final = FormReader(NAMES)
-_METHOD, _PATH, _VAL = b"\x12", b"\x1a", b"\x22"  # tags of fields 2 to 4 of etcdserverpb.Request
+_METHOD, _PATH, _VAL = b"\x12", b"\x1a", b"\x22"  # The tags of fields 2 to 4 of etcdserverpb.Request.
 
 Respond = Callable[[CompleteResponse], None]
 """Sends the complete response to a request."""
@@ -85,7 +85,7 @@ class KeysEndpoint:
 
     def __post_init__(self) -> None:
         self._json = json_fields(self.cluster_id)
-        self._indexes = (-1, 0, 0)  # in the latest fields, which most reads can use again
+        self._indexes = (-1, 0, 0)  # The numbers in _latest_fields, which most reads can reuse.
         self._latest_fields = self._json
         self._latest_change: V2Event | None = None
         self._latest_json = b""
@@ -206,7 +206,7 @@ class KeysEndpoint:
         self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> None:
         if self.access.is_still_valid(permit):
-            self._read(params, permit, respond, peer, writer)  # a listing runs to its end, even if the client leaves
+            self._read(params, permit, respond, peer, writer)  # A listing runs to its end, even if the client leaves.
         else:
             self.fail(respond, _unauthorized())
 
@@ -234,7 +234,8 @@ class KeysEndpoint:
         if not self.access.is_still_valid(permit):
             raise _unauthorized()
         store, fields = self.store, self._fields(self.store.index)
-        listing = store.open_listing(store.node(path) or store.find(path, params.recursive))  # counts no second success
+        # Unlike find(), node() does not count a second success in the statistics.
+        listing = store.open_listing(store.node(path) or store.find(path, params.recursive))
         slices = listing.slices(params.recursive, params.sort, params.hidden, self.slicer.size)
         parts, size_bytes = list[bytes](), 0
         try:
@@ -335,7 +336,7 @@ def value_field(value: bytes) -> bytes:
 
 
 def _without_earlier_value(event: V2Event) -> V2Event:
-    node = event.node._replace(value=None) if event.refresh else event.node  # a refresh keeps the earlier value
+    node = event.node._replace(value=None) if event.refresh else event.node  # A refresh keeps the earlier value.
     return replace(event, node=node, previous=None)
 
 
@@ -371,7 +372,7 @@ class _Write(NamedTuple):
     respond: Respond
     no_value: bool
     permit: AccessGrant
-    checked_index: int  # of the store, when the permit was given
+    checked_index: int  # The index of the store when the grant was given.
     peer: CallPeer
 
     @property
@@ -387,7 +388,7 @@ class _Write(NamedTuple):
     def fail(self, error: BaseException) -> None:
         """See :class:`~twistedkv.server.waiters.Waiter`."""
         if isinstance(error, V2Error) and self._is_revoked_at(self.keys.store.index):
-            error = _unauthorized()  # nothing was changed, and a comparison that fails would show the value
+            error = _unauthorized()  # Nothing was changed, and the error of a failed comparison would reveal the value.
         self.keys.fail(self.respond, error)
 
     def _is_revoked_at(self, index: int) -> bool:

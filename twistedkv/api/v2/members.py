@@ -41,7 +41,7 @@ MEMBERS_PATH: Final = "/v2/members"
 
 _ID: Final = re.compile("[0-9a-fA-F]+")
 _ID_END: Final = 1 << 64
-_REFUSALS: Final = {  # of changes; etcd api/membership/errors.go
+_REFUSALS: Final = {  # The status and text for each refused change. Source: etcd api/membership/errors.go.
     PeerURLExistsError: (409, "membership: peerURL exists"),
     MemberExistsError: (409, "membership: ID exists"),
     InvalidMemberURLsError: (400, InvalidMemberURLsError.text),
@@ -79,7 +79,7 @@ class V2Members:
         except (PeerURLExistsError, MemberExistsError, InvalidMemberURLsError) as error:
             raise RequestRefusedError(*_REFUSALS[type(error)]) from error
 
-    # Each gets the part of the path after MEMBERS_PATH.
+    # In the following methods, ``below`` is the part of the path after MEMBERS_PATH.
 
     async def _show(self, request: V2Request, below: str) -> CompleteResponse:
         if not below:
@@ -87,7 +87,7 @@ class V2Members:
         if below != "leader":
             raise RequestRefusedError(404, "Not found")
         leader = self.membership.members.get(self.node.leader)
-        if leader is None:  # no leader is known, or it was just removed
+        if leader is None:  # No leader is known, or it was just removed.
             raise RequestRefusedError(503, "During election")
         return self._respond(200, _member_json(leader))
 
@@ -109,7 +109,7 @@ class V2Members:
             if member_id not in self.membership.removed:
                 raise RequestRefusedError(404, f"No such member: {member_id:x}") from error
             if request.method == "PUT":
-                raise  # answered with 500, like in etcd
+                raise  # As in etcd, the status is then 500.
             raise RequestRefusedError(410, f"Member permanently removed: {member_id:x}") from error
         return self._done
 
@@ -135,7 +135,7 @@ def _urls_in(request: V2Request) -> Sequence[str]:
     """Return the peer URLs in the body of a request.
 
     Raises:
-        Refusal: the content type, the JSON or a URL is invalid.
+        RequestRefusedError: the content type, the JSON or a URL is invalid.
     """
     content_type = request.field("content-type")
     name, semicolon, _ = content_type.partition(";")

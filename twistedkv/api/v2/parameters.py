@@ -14,15 +14,15 @@ from typing import Any, Final, NamedTuple
 from twistedkv.gocompat.forms import Form, parse_bool, parse_uint
 from twistedkv.state.v2.errors import V2Code, V2Error
 
-_NS: Final = 1_000_000_000  # per second
+_NS: Final = 1_000_000_000  # Nanoseconds per second.
 
 
 class _Parameter(NamedTuple):
     name: str
-    field: str  # of KeyRequest
-    parse: Callable[[str], Any]  # raises ValueError
-    code: V2Code  # of the error
-    quote: str = '"'  # around the name in the error's text
+    field: str  # The field of KeyRequest that gets the value.
+    parse: Callable[[str], Any]  # This raises ValueError for an invalid value.
+    code: V2Code  # The error code for an invalid value.
+    quote: str = '"'  # The quotation mark around the name in the error's text.
 
 
 def _parse_ttl(text: str) -> int | None:
@@ -38,7 +38,7 @@ _FIRST: Final = (
     _Parameter("dir", "is_dir", parse_bool, V2Code.INVALID_FIELD),
     _Parameter("quorum", "quorum", parse_bool, V2Code.INVALID_FIELD),
     _Parameter("stream", "stream", parse_bool, V2Code.INVALID_FIELD),
-    _Parameter("hidden", "hidden", parse_bool, V2Code.INVALID_FIELD),  # etcd ignores it
+    _Parameter("hidden", "hidden", parse_bool, V2Code.INVALID_FIELD),  # etcd ignores this parameter.
 )
 _LAST: Final = (
     _Parameter("noValueOnSuccess", "no_value", parse_bool, V2Code.INVALID_FIELD),
@@ -54,22 +54,22 @@ class KeyRequest(NamedTuple):
     """The parsed parameters of a request for keys."""
 
     method: str
-    path: str  # in the v2 store
+    path: str  # The key's path in the v2 store.
     value: str = ""
-    previous_value: str = ""  # empty: any
+    previous_value: str = ""  # An empty string matches any value.
     is_dir: bool = False
-    previous_index: int = 0  # 0: any
+    previous_index: int = 0  # 0 matches any index.
     previous_exists: bool | None = None
     ttl_s: int | None = None
     refresh: bool | None = None
     wait: bool = False
-    since: int = 0  # index of the first event to watch for; 0: the next event
+    since: int = 0  # The index of the first event to watch for. 0 means the next event.
     recursive: bool = False
     sort: bool = False
     quorum: bool = False
     stream: bool = False
-    no_value: bool = False  # omit the value in the response to a write
-    hidden: bool = False  # also list hidden keys
+    no_value: bool = False  # Whether to omit the value in the response to a write.
+    hidden: bool = False  # Whether to list hidden keys, too.
 
 
 def parse_key_request(method: str, path: str, form: Form) -> KeyRequest:
@@ -82,7 +82,7 @@ def parse_key_request(method: str, path: str, form: Form) -> KeyRequest:
     Raises:
         V2Error: a parameter is invalid.
     """
-    if form.keys() <= _VALUE:  # most requests
+    if form.keys() <= _VALUE:  # Most requests have no other parameter.
         return KeyRequest(method, path, form.get("value", ""))
     fields = _parsed(form, _FIRST)
     if fields.get("wait") and method != "GET":

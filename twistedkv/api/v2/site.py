@@ -42,7 +42,7 @@ from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.state.v2.auth import V2AuthError
 from twistedkv.state.v2.errors import V2Code, V2Error
 
-MAX_BODY_BYTES: Final = goform.MAX_BODY_BYTES + (256 << 10)  # longer requests are refused
+MAX_BODY_BYTES: Final = goform.MAX_BODY_BYTES + (256 << 10)  # Longer requests are refused.
 
 _PATH: Final = re.compile(
     r"/v2/(?:(?P<members>members)(?:/.*)?|(?P<machines>machines)"
@@ -75,7 +75,7 @@ class V2Site:
         self.too_long = refusal(self._fields, V2Error(V2Code.INVALID_FORM, "http: POST too large"))
 
     def find(self, method: str, path: str, query: str, fields: tuple[tuple[str, str], ...]) -> RequestHandler:
-        """Return what answers the requests with this head; see :class:`V2Request` for the parameters."""
+        """Return the handler of the requests with this head; see :class:`V2Request` for the parameters."""
         others = _Requests(self, method, path, query, fields)
         if self.on_answered is not None or not is_key(path):
             return others

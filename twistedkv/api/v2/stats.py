@@ -43,8 +43,8 @@ class V2Stats:
         self._wall_s = member.state.wall_s
         self._name = name
         self._stats = stats
-        self._started_at = self._led_at = ""  # formatted wall-clock times
-        self._led_s = 0.0  # monotonic time at which the leader was first seen
+        self._started_at = self._led_at = ""  # These are formatted wall-clock times.
+        self._led_s = 0.0  # The monotonic time at which the leader was first seen.
         self._leader = 0
 
     def start(self) -> None:

@@ -23,7 +23,7 @@ class KeyWatch:
     Args:
         encode: encodes an event for the client.
         hub: where this is registered.
-        access, permit: are checked before each event.
+        access, permit: before each event, ``access`` checks that ``permit`` is still valid.
         writer: for the response.
         fields: the response's header fields, which are sent before the first event.
         stream: whether to continue after the first event.
@@ -45,11 +45,12 @@ class KeyWatch:
         self._hub = hub
         self._access = access
         self._permit = permit
-        self._writer: ResponseWriter | None = writer  # None after the end
-        self._fields: HeaderFields | None = fields  # None after they were sent
+        self._writer: ResponseWriter | None = writer  # This is None after the watch has ended.
+        self._fields: HeaderFields | None = fields  # This is None after the fields were sent.
         self._stream = stream
-        self._watcher: V2Watcher | None = None  # None after the end, too, because it refers to this object
-        self._since = 0  # index of the first event that waits until the client reads; 0: none
+        # This is also None after the end, because the watcher refers to this object.
+        self._watcher: V2Watcher | None = None
+        self._since = 0  # The index of the first event that waits for the client to read, or 0 if none waits.
 
     def start(self, watcher: V2Watcher | None) -> Callable[[], None] | None:
         """Start the response after registration at the hub. Returns :meth:`cancel` if the watch is still active.
@@ -82,7 +83,7 @@ class KeyWatch:
         self._begin(writer)
         writer.write(self._encode(event))
         if not self._stream:
-            self._writer = self._watcher = None  # the hub has removed it
+            self._writer = self._watcher = None  # The hub has already removed the watcher.
             writer.end()
 
     def lost(self) -> None:

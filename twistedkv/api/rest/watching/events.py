@@ -22,7 +22,7 @@ from twistedkv.pb.rpc_pb2 import WatchResponse
 from twistedkv.protocols.parts import Part, take_fields
 from twistedkv.scheduling.slices import SLICE, SliceSize, Steps, at_once
 
-RETRY_MS: Final = 1000  # after which a client connects again
+RETRY_MS: Final = 1000  # A client waits this long before it reconnects.
 COMMENT: Final = b":\n\n"
 
 _POSITION: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?")
@@ -32,11 +32,11 @@ class StreamPosition(NamedTuple):
     """The position in a stream of events, which is sent as an event's ID."""
 
     revision: int
-    sent: int = 0  # changes of that revision; 0 if all were sent
+    sent: int = 0  # The number of changes of that revision that were sent, or 0 if all were sent.
 
     @classmethod
     def parse(cls, event_id: str) -> StreamPosition:
-        """The position of an event's ID. Raises a ProblemError if it is none."""
+        """Parse an event's ID. Raises a ProblemError if it is malformed."""
         match = _POSITION.fullmatch(event_id)
         if match is None:
             raise invalid(f"Last-Event-ID must be the id of an event, such as 7 or 7.2, not {quoted(event_id)}.")
@@ -54,18 +54,20 @@ class StreamPosition(NamedTuple):
 
 
 class EncodingState(NamedTuple):
-    """What the encoding of a response depends on, besides the response. For most responses, both are None."""
+    """The state that the encoding of one watch response passes to the next. Usually, both fields are None."""
 
-    fragment_end: StreamPosition | None = None  # of the previous response, if its last revision may go on
-    resumed_at: StreamPosition | None = None  # if the client already has the first changes of the next revision
+    # Where the previous response ended, if its last revision may continue in this one.
+    fragment_end: StreamPosition | None = None
+    # Where the client resumed, if it already has the first changes of a revision.
+    resumed_at: StreamPosition | None = None
 
 
 class EncodedEvents(NamedTuple):
     """A response of a watch, encoded as server-sent events."""
 
     parts: list[bytes]
-    cursor: EncodingState  # for the next response
-    end: WatchResponse | None = None  # the response, if it ends the watch
+    cursor: EncodingState  # The state for the next response.
+    end: WatchResponse | None = None  # The response, if it ends the watch.
 
 
 def ready(position: StreamPosition) -> bytes:
@@ -83,16 +85,16 @@ def failed(problem: ProblemError) -> bytes:
     return b"retry: %d\nevent: problem\ndata: %b\n\n" % (RETRY_MS, problem.json())
 
 
-@lru_cache(16)  # streams of the same keys get the same response one after the other
+@lru_cache(16)  # Streams of the same keys get the same response one after the other, so a small cache is enough.
 def encode_small(message: bytes, cursor: EncodingState) -> EncodedEvents:
-    """Like :func:`encode`, in one step."""
+    """Encode a small ``WatchResponse`` like :func:`encode`, but in one step."""
     return at_once(encode((message,), cursor, SLICE))
 
 
 def encode(message: Sequence[bytes], cursor: EncodingState, size: SliceSize) -> Steps[EncodedEvents]:
     """Encode the ``WatchResponse`` that is the concatenation of ``message``. It is never parsed as a whole."""
     unparsed = list[Part](message)
-    response = WatchResponse()  # without the events
+    response = WatchResponse()  # This collects all fields except the events.
     writer = _Writer(cursor.fragment_end or StreamPosition(0), cursor.resumed_at or StreamPosition(0))
     parts: list[bytes] = []
     while data := take_fields(unparsed, slice_bytes(size)):
@@ -105,7 +107,8 @@ def encode(message: Sequence[bytes], cursor: EncodingState, size: SliceSize) -> 
         return EncodedEvents([], cursor, response)
     if response.created:
         return EncodedEvents([], cursor)
-    if writer.last is None:  # a progress notice; without data it is no event, but clients keep its ID
+    # This is a progress notification. Without data it is not an event, but clients keep its ID.
+    if writer.last is None:
         return EncodedEvents([StreamPosition(response.header.revision).line + b"\n"], EncodingState())
     parts.append(writer.text_of_last(goes_on=response.fragment))
     following = EncodingState(writer.position, cursor.resumed_at) if response.fragment else EncodingState()
@@ -114,10 +117,10 @@ def encode(message: Sequence[bytes], cursor: EncodingState, size: SliceSize) -> 
 
 @dataclass(slots=True)
 class _Writer:
-    """Writes each event when the next one is known, because its ID says whether its revision goes on."""
+    """Encodes events with a delay of one, because an event's ID says whether more changes of its revision follow."""
 
-    position: StreamPosition  # of the last event
-    resumed_at: StreamPosition  # the client has the events up to this one
+    position: StreamPosition  # The position of the last event.
+    resumed_at: StreamPosition  # The client already has the events up to this position.
     last: Event | None = None
 
     def add(self, event: Event) -> bytes:

@@ -4,7 +4,8 @@ A poll compares states by their entity tags, and needs no history. So no change 
 members answer them and whatever is compacted. Polls with equal requests share a watch and the next response. A poll
 has no timer, Deferred or coroutine while it waits.
 
-A client with many polls shares nothing, and they are answered in its own turns, so that they delay nobody else.
+A client with many polls shares nothing with others. Its polls are scheduled as its own work, so that they delay no
+other client.
 """
 
 from __future__ import annotations
@@ -32,15 +33,18 @@ from twistedkv.scheduling.slices import Steps, in_slices
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.watch.hub import InternalWatch, WatchHub
 
-MAX_POLL_BYTES: Final = 256 << 20  # of all waiting polls of a member; enough for about 75,000
-MAX_SHARED_POLLS: Final = 50  # of one client; its further polls take its own turns
+MAX_POLL_BYTES: Final = 256 << 20  # The memory limit for all waiting polls of a member. It is enough for about 75,000.
+# A client may have this many polls in the shared queue. Its further polls go into a queue of its own.
+MAX_SHARED_POLLS: Final = 50
 
 _SHARED_CLIENT: Final[Client] = "clients with few long polls"
-_POLL_BYTES: Final = 3000  # approximate memory of a poll with a watch and a request head of its own, without its key
-_COPIES: Final = 3  # of its key and its header fields
-_MAX_READS: Final = 500  # of woken polls at a time; one answer of the leader lets all of them go on in the same turn
-_TICKS_PER_S: Final = 20  # polls that end in the same tick share a timer
-_ITEMS_PER_POLL: Final = 10  # of a slice, to answer it
+_POLL_BYTES: Final = 3000  # The approximate memory of a poll that has its own watch and request head, without its key.
+_COPIES: Final = 3  # A poll holds this many copies of its key and its header fields.
+# At most this many woken polls read at a time, because one answer from the leader resumes all of them in the same
+# reactor turn.
+_MAX_READS: Final = 500
+_TICKS_PER_S: Final = 20  # Polls that end in the same tick share a timer.
+_ITEMS_PER_POLL: Final = 10  # Answering one poll counts as this many items of a slice.
 
 
 class PollableResource(Protocol):
@@ -59,11 +63,11 @@ class _Poll:
     resource: PollableResource
     request: RestRequest
     last_tick: int
-    count: WatchCount  # while it waits, it is a watch of its user
-    auth_changes: int = 0  # how many there had been when its permission was last checked
-    client: Client = ""  # known from its first wait on
-    queue: Client = _SHARED_CLIENT  # whose turns it takes when it is woken
-    group: _Group | None = None  # while it waits
+    count: WatchCount  # A waiting poll counts as a watch of its user.
+    auth_changes: int = 0  # The number of auth changes at the time when its permission was last checked.
+    client: Client = ""  # This is set when the poll first waits.
+    queue: Client = _SHARED_CLIENT  # The client under which the poll is scheduled when it is woken.
+    group: _Group | None = None  # This is set while the poll waits.
 
 
 @dataclass(eq=False, slots=True)
@@ -83,7 +87,7 @@ class _Deadline:
 
 
 class _ReadTurns:
-    """A semaphore whose waiting queues take turns."""
+    """A semaphore that serves its waiting queues in rotation."""
 
     def __init__(self, limit: int) -> None:
         self._free = limit
@@ -113,7 +117,7 @@ class LongPolls:
         leaderless_s: when the member has had no leader for this long, the polls end. It may be missing changes.
 
     Attributes:
-        waiting_bytes: at most :data:`MAX_POLL_BYTES`.
+        waiting_bytes: the estimated memory of all waiting polls, at most :data:`MAX_POLL_BYTES`.
     """
 
     hub: WatchHub
@@ -126,10 +130,11 @@ class LongPolls:
 
     def __post_init__(self) -> None:
         self.waiting_bytes = 0
-        self._groups: dict[tuple[RestRequest, Client], _Group] = {}  # by queue, too; those whose watch has not fired
-        self._counts = Counter[Client]()  # of the waiting polls
-        self._deadlines: dict[int, _Deadline] = {}  # by tick; together they have all waiting polls
-        self._ended_tick = 0  # the last one whose timer has fired
+        # The groups whose watch has not fired, by request and queue.
+        self._groups: dict[tuple[RestRequest, Client], _Group] = {}
+        self._counts = Counter[Client]()  # The number of waiting polls of each client.
+        self._deadlines: dict[int, _Deadline] = {}  # The deadlines by tick. Each waiting poll is in one of them.
+        self._ended_tick = 0  # The last tick whose timer has fired.
         self._turns = _ReadTurns(_MAX_READS)
         self._auth_changes = 0
         self._leaderless: IDelayedCall | None = None
@@ -143,12 +148,12 @@ class LongPolls:
         return await self._read(_Poll(exchange, resource, request, last_tick, self.count_watches()))
 
     def auth_changed(self) -> None:
-        """Users or roles have changed, so each poll has to read again with its own permissions."""
+        """Wake all polls after a change of users or roles, so that each one reads again with its own permissions."""
         self._auth_changes += 1
         self._wake(self._all())
 
     def leader_changed(self) -> None:
-        """The member has found or lost a leader."""
+        """Start or cancel the timer that ends all polls, after the member has lost or found a leader."""
         if self.has_leader() or self._stopped:
             if self._leaderless is not None:
                 self._leaderless.cancel()
@@ -180,7 +185,10 @@ class LongPolls:
         return await poll.resource.read(poll.exchange, poll.request)
 
     def _read_in_turn(self, poll: _Poll, others: Sequence[_Poll]) -> Steps[None]:
-        """Begin to read for a poll that was woken. ``others`` are equal, and get its result."""
+        """Begin to read for a poll that was woken.
+
+        The polls in ``others`` have an equal request, and get its result.
+        """
         yield self._turns.acquire(poll.queue)
         poll.exchange.run(self._read_for_all(poll, others))
 
@@ -197,7 +205,10 @@ class LongPolls:
         return None if self._wait(poll, reading) else await self._read(poll)
 
     def _share(self, reading: Representation | None, polls: Sequence[_Poll]) -> Steps[None]:
-        """Give polls the result of an equal one. Each reads for itself if there is none, or if it cannot use it."""
+        """Give ``polls`` the result of an equal poll.
+
+        Each one reads for itself if there is no result that it can use.
+        """
         for some in in_slices(polls, max(self.slicer.size.items // _ITEMS_PER_POLL, 1)):
             for poll in some:
                 if not (poll.exchange.is_over or (reading is not None and self._use(poll, reading))):
@@ -226,7 +237,7 @@ class LongPolls:
         """Let a poll wait for the next change. Returns False if it has to read again first.
 
         Raises:
-            ProblemError, QuotaExceededError, StoppedError: it cannot wait.
+            ProblemError, QuotaExceededError, StoppedError: the poll cannot wait.
         """
         request = poll.request
         if poll.exchange.is_over:
@@ -292,13 +303,13 @@ class LongPolls:
         self._run(self._read_again(list(group.polls)), queue)
 
     def _time_is_up(self, tick: int) -> None:
-        """The polls read once more, because only that shows that this member has missed no change."""
+        """Wake the polls that end in this tick. They read once more, to be sure that this member missed no change."""
         self._ended_tick = max(self._ended_tick, tick)
         self._wake(self._deadlines[tick].polls)
 
     def _end_without_leader(self) -> None:
         self._leaderless = None
-        self._wake(self._all())  # their reads are refused
+        self._wake(self._all())  # Their reads will be refused, which ends them.
 
     def _wake(self, polls: Iterable[_Poll]) -> None:
         by_queue: dict[Client, list[_Poll]] = {}
@@ -308,7 +319,7 @@ class LongPolls:
             self._run(self._read_again(woken), queue)
 
     def _read_again(self, polls: list[_Poll]) -> Steps[None]:
-        """Let one poll of each request read, for all of them."""
+        """Read again for woken polls. Of the polls with equal requests, only one reads, and shares its result."""
         for some in in_slices(polls, self.slicer.size.items):
             by_request: dict[RestRequest, list[_Poll]] = {}
             for poll in some:

@@ -29,11 +29,12 @@ from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.storage.mvcc.store import Store
 
-HEARTBEAT_S: Final = 15.0  # proxies close a response that is silent for a minute
-KEPT_ENCODINGS: Final = 4  # of large responses, for other streams of the same keys
+HEARTBEAT_S: Final = 15.0  # Proxies close a response that is silent for a minute.
+KEPT_ENCODINGS: Final = 4  # This many encodings of large responses are kept for other streams of the same keys.
 
-_FIELDS: Final = HeaderFields([(b"Content-Type", b"text/event-stream; charset=utf-8")])  # some clients assume Latin-1
-_SMALL_BYTES: Final = 16 << 10  # a response up to this size is encoded at once
+# Without the charset, some clients assume Latin-1.
+_FIELDS: Final = HeaderFields([(b"Content-Type", b"text/event-stream; charset=utf-8")])
+_SMALL_BYTES: Final = 16 << 10  # A response up to this size is encoded at once.
 _PROGRESS: Final = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
 _MISSED: Final = (
     "Some changes can no longer be sent, because {}. Read the keys again, and continue from this event's id."
@@ -78,7 +79,10 @@ class EventStreams:
         return None
 
     def encode(self, message: Sequence[bytes], cursor: EncodingState, client: Client) -> Steps[EncodedEvents]:
-        """Encode a large response in the turns of ``client``, or wait for another stream's encoding of it."""
+        """Encode a large watch response in slices, which are scheduled as work of ``client``.
+
+        If another stream has encoded the same response, or is encoding it, that result is used instead.
+        """
         name = (cursor, *message)
         known = self._encodings.get(name)
         if isinstance(known, EncodedEvents):
@@ -112,16 +116,18 @@ def refusal(problem: ProblemError, headers: RestHeaders) -> CompleteResponse:
     should try again, as it must during each restart and election. That event repeats the client's ID, because by the
     standard, a client forgets it at the first event of a new connection.
     """
-    may_pass = (
-        problem.kind.passes or problem.kind is ProblemKind.QUOTA_EXCEEDED
-    )  # its lost stream may still count as a watch
+    # An exceeded quota may be temporary, too, because the client's lost stream may still count as a watch.
+    may_pass = problem.kind.passes or problem.kind is ProblemKind.QUOTA_EXCEEDED
     if headers.wants_stream and headers.last_event_id and may_pass:
         return CompleteResponse(200, _FIELDS, StreamPosition.parse(headers.last_event_id).line + events.failed(problem))
     return problem.answer()
 
 
 class _Stream(Call):
-    """One stream. It is not writable while it encodes a large response, so the watch service holds the later ones."""
+    """One event stream, as a call of the Watch service.
+
+    It is not writable while it encodes a large response, so that the service holds back later responses.
+    """
 
     __slots__ = ("_cursor", "_encoding", "_exchange", "_has_begun", "_heartbeat", "_queue", "_start", "_streams")
 
@@ -132,8 +138,9 @@ class _Stream(Call):
         self._exchange = exchange
         self._start = start
         self._cursor = EncodingState(resumed_at=start if start.sent else None)
-        self._queue: deque[Sequence[bytes]] = deque()  # responses that are not written yet; the first is being encoded
-        self._encoding: Deferred[None] | None = None  # works on the queue
+        # The responses that are not written yet. The first one is being encoded.
+        self._queue: deque[Sequence[bytes]] = deque()
+        self._encoding: Deferred[None] | None = None  # The work that encodes and writes the queue.
         self._heartbeat: IDelayedCall | None = None
         self._has_begun = False
 
@@ -172,7 +179,7 @@ class _Stream(Call):
         self._queue.append(parts)
         if len(self._queue) == 1:
             encoding = self._streams.slicer.run(self._write_queue(), self.client)
-            if not encoding.called:  # otherwise the watch service is still sending, and has not seen a full stream
+            if not encoding.called:  # Otherwise the watch service is still sending, and has not seen a full stream.
                 self._encoding = encoding.addCallback(lambda _: self._has_room())
             encoding.addErrback(self._broke)
 
@@ -202,7 +209,7 @@ class _Stream(Call):
         while self._queue:
             encoded = yield from self._streams.encode(self._queue[0], self._cursor, self.client)
             self._write(encoded)
-            if self._queue:  # unless that has ended the stream
+            if self._queue:  # The queue is empty if the write has ended the stream.
                 self._queue.popleft()
 
     def _write(self, encoded: EncodedEvents) -> None:
@@ -211,7 +218,7 @@ class _Stream(Call):
         self._cursor = encoded.cursor
         if encoded.end is not None:
             self._watch_ended(encoded.end)
-        elif not self._has_begun:  # the first response says that the watch exists
+        elif not self._has_begun:  # The first response says that the watch exists.
             self._has_begun = True
             writer.begin(_FIELDS)
             writer.write(events.ready(self._start))
@@ -228,7 +235,11 @@ class _Stream(Call):
             self.interrupt(_refusal_of_watch(response.cancel_reason))
 
     def _beat(self) -> None:
-        """Keep proxies from closing the stream, and give the client a newer ID, which survives later compactions."""
+        """Send a heartbeat, so that proxies keep the stream open, and request a progress notification.
+
+        The notification gives the client a newer event ID, from which it can still resume after older revisions are
+        compacted.
+        """
         self._heartbeat = self._streams.clock.callLater(HEARTBEAT_S, self._beat)
         if self.writable:
             self._exchange.writer.write(events.COMMENT)
@@ -269,6 +280,5 @@ def _refusal_of_watch(cancel_reason: str) -> KVError:
     _, is_status, text = cancel_reason.partition(" desc = ")
     if is_status:
         return error_of(Code.PERMISSION_DENIED, text)
-    return RPCError(
-        Code.RESOURCE_EXHAUSTED, cancel_reason
-    )  # the only other reason for a valid watch: there are too many
+    # The only other reason to refuse a valid watch is that there are too many.
+    return RPCError(Code.RESOURCE_EXHAUSTED, cancel_reason)

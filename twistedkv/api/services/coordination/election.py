@@ -26,7 +26,7 @@ from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, R
 from twistedkv.protocols.rpc import ServerMethod
 from twistedkv.server.replies import until_writable
 
-_KV = b"\x12"  # field of LeaderResponse
+_KV = b"\x12"  # The tag of the field kv in LeaderResponse.
 
 
 def election_methods(services: KeyServices) -> list[ServerMethod]:
@@ -50,7 +50,7 @@ async def _campaign(inner: InnerCalls, request: election.CampaignRequest) -> byt
         ),
     )
     leader = election.LeaderKey(name=request.name, key=key, rev=entered.header.revision, lease=lease)
-    if not entered.succeeded:  # this lease is already a candidate
+    if not entered.succeeded:  # This lease is already a candidate.
         pair = entered.responses[0].response_range.kvs[0]
         leader.rev = pair.create_revision
         if pair.value != request.value:
@@ -125,7 +125,7 @@ async def _resign(inner: InnerCalls, request: election.ResignRequest) -> bytes:
     """Delete the key. Succeeds even if it is no longer the leader's."""
     _check_leader_key(request)
     leader = request.leader
-    await inner.lease(leader.lease)  # as in etcd, this may create a lease that nobody uses
+    await inner.lease(leader.lease)  # As in etcd, this may create a lease that nobody uses.
     response = await inner.ask(TXN, TxnRequest(compare=[created_at(leader.key, leader.rev)], success=[_delete(leader)]))
     return election.ResignResponse(header=response.header).SerializeToString()
 
@@ -134,7 +134,7 @@ async def _if_standing(inner: InnerCalls, leader: election.LeaderKey, operations
     """Execute operations if the candidate's key still exists.
 
     Raises:
-        RPCError: it was deleted.
+        RPCError: the key was deleted.
     """
     response = await inner.ask(TXN, TxnRequest(compare=[created_at(leader.key, leader.rev)], success=operations))
     if not response.succeeded:

@@ -25,7 +25,7 @@ from twistedkv.server.replies import ResponseHeaders, replying
 from twistedkv.server.watch.hub import InternalWatch, WatchHub
 from twistedkv.storage.mvcc.store import KeyChange
 
-SESSION_TTL_S = 60  # etcd concurrency/session.go, defaultSessionTTL
+SESSION_TTL_S = 60  # Source: etcd concurrency/session.go, defaultSessionTTL.
 
 Steps: TypeAlias = "Callable[[InnerCalls, Any], Coroutine[Any, Any, bytes]]"
 """Carries out a client's request, and returns the encoded response."""
@@ -133,7 +133,7 @@ class InnerCalls:
                     break
 
     def next_changes(self, key: bytes, range_end: bytes, start_revision: int) -> Deferred[tuple[int, list[KeyChange]]]:
-        """Wait for the first revision from ``start_revision`` on that changes the range; fires with it and its changes.
+        """Wait for the first change of the range at or after ``start_revision``. Fires with its revision and changes.
 
         If the list of changes is empty, that revision was compacted: read the current state again.
         """

@@ -42,7 +42,7 @@ async def _lock(inner: InnerCalls, request: LockRequest) -> bytes:
         TxnRequest(
             compare=[created_at(key, 0)],
             success=[RequestOp(request_put=PutRequest(key=key, lease=lease)), owner],
-            failure=[mine, owner],  # the lease already has a key: it holds the lock or waits for it
+            failure=[mine, owner],  # The lease already has a key, so it holds the lock or waits for it.
         ),
     )
     header, revision = entered.header, entered.header.revision
