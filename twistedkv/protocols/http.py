@@ -2,7 +2,7 @@
 
 The connections for HTTP/1.1 (``protocols/httpserver.py``) and HTTP/2 (``protocols/grpc/plain.py``) parse a
 :class:`RequestHead`, look up its :class:`Route` in the :class:`Site`, and call the route's :class:`RequestHandler`,
-which sends the response to an :class:`ResponseWriter`.
+which sends the response to a :class:`ResponseWriter`.
 """
 
 from __future__ import annotations
@@ -15,11 +15,12 @@ from typing import Final, NamedTuple, Protocol
 
 from twistedkv.protocols.rpc import CallPeer
 
-MEASURED_BYTES: Final = 2048  # Go's server sets Content-Length for bodies up to this size; net/http/server.go
-MAX_DISCARDED_BYTES: Final = 256 << 10  # longest unused body that is read to keep the connection; from the same source
+MEASURED_BYTES: Final = 2048  # Go's server sets Content-Length for bodies up to this size. Source: net/http/server.go.
+# An unused body up to this size is read, to keep the connection open. Source: net/http/server.go.
+MAX_DISCARDED_BYTES: Final = 256 << 10
 
-# A valid request target: "*", or a path without malformed escapes, optionally with a query. The HTTP API under /kv/
-# gets its malformed escapes, too, because it explains them to the client.
+# A valid request target: "*", or a path without malformed escapes, optionally with a query. Paths under /kv/ may have
+# malformed escapes, because the HTTP API explains that error to the client.
 TARGET: Final = re.compile(r"\*|/kv/.*|/(?:[^%?]++|%[0-9A-Fa-f]{2})*+(?:\?.*)?", re.DOTALL)
 
 
@@ -27,13 +28,13 @@ class RequestHead(NamedTuple):
     """The request line, the header fields, and the parsed values of some fields."""
 
     method: str
-    target: str  # path and query
-    host: str  # as sent by the client, possibly with a port
-    fields: tuple[tuple[str, str], ...]  # in order, with lower-case names
-    length: int = 0  # of the body; 0 if unknown
-    expects: bool = False  # the client waits for a 100 (Continue) before it sends the body
-    is_chunked: bool = False  # this and the following fields are only used by HTTP/1
-    close: bool = False  # close the connection after the response
+    target: str  # The path and the query.
+    host: str  # The host as the client sent it, possibly with a port.
+    fields: tuple[tuple[str, str], ...]  # The header fields in order, with lower-case names.
+    length: int = 0  # The length of the body, or 0 if it is unknown.
+    expects: bool = False  # Whether the client waits for a 100 (Continue) before it sends the body.
+    is_chunked: bool = False  # This and the following fields are only used by HTTP/1.
+    close: bool = False  # Whether to close the connection after the response.
     is_http10: bool = False
     wants_websocket: bool = False
 
@@ -86,8 +87,8 @@ class HeaderFields:
         return tuple((name, value) for name, _, value in lines)
 
 
-# Part of every response in pieces. Without it, nginx passes nothing on until its buffer is full or the response ends,
-# and HAProxy holds back the end of each piece that it compresses.
+# Every streamed response has these fields. Without them, nginx passes nothing on until its buffer is full or the
+# response ends, and HAProxy holds back the end of each piece that it compresses.
 UNBUFFERED: Final = HeaderFields([(b"X-Accel-Buffering", b"no"), (b"Cache-Control", b"no-transform")])
 
 
@@ -97,8 +98,9 @@ class CompleteResponse(NamedTuple):
     status: int
     fields: HeaderFields
     body: bytes
-    measured: bool = True  # whether to send Content-Length; otherwise HTTP/1.1 sends the body as a chunk
-    parts: Sequence[bytes] = ()  # a large body, instead of ``body``; it is sent over several turns, and never joined
+    measured: bool = True  # Whether to send Content-Length. Otherwise HTTP/1.1 sends the body as a chunk.
+    # A large body is given here instead of in ``body``. It is sent over several reactor turns, and never joined.
+    parts: Sequence[bytes] = ()
 
 
 def sized(status: int, fields: HeaderFields, body: bytes) -> CompleteResponse:
@@ -116,7 +118,7 @@ def sized_parts(status: int, fields: HeaderFields, parts: Sequence[bytes]) -> Co
 class ResponseWriter(Protocol):
     """Sends the response to one request, complete or in pieces. Calls after its end are ignored."""
 
-    on_writable: Callable[[], None] | None  # called when ``writable`` becomes true again
+    on_writable: Callable[[], None] | None  # This is called when ``writable`` becomes true again.
 
     @property
     def writable(self) -> bool:
@@ -142,7 +144,7 @@ class ResponseWriter(Protocol):
         """End the response after the last piece."""
 
     def abort(self) -> None:
-        """Cut off a response that is not sent yet, so that the client knows that it is not complete."""
+        """Cut off a response that is not fully sent yet, in such a way that the client knows it is incomplete."""
 
 
 class RequestHandler(Protocol):
@@ -170,16 +172,17 @@ class Route(NamedTuple):
     """How to handle requests with the same head."""
 
     responder: RequestHandler
-    fields: HeaderFields  # added to every response, before its own fields
-    limit_bytes: int  # maximum size of the request body
-    too_long: Callable[[int], CompleteResponse] | None  # the response to a longer body; None: ignore the body
-    at_head: bool = False  # HTTP/1.1 calls the handler when the head has arrived, without the body
-    # The handler for a head that differs only in its target, which is given as it was sent and is not checked yet;
-    # None if that head needs a route of its own.
+    fields: HeaderFields  # These are added to every response, before its own fields.
+    limit_bytes: int  # The maximum size of the request body.
+    # Returns the response to a longer body. If this is None, the body is ignored.
+    too_long: Callable[[int], CompleteResponse] | None
+    # If this is set, HTTP/1.1 calls the handler as soon as the head has arrived, without the body.
+    at_head: bool = False
+    # Returns the handler for a head that differs only in its target, or None if that head needs a route of its own. The
+    # target is given as it was sent, and has not been checked yet.
     for_target: Callable[[bytes], RequestHandler | None] | None = None
-    dropped: CompleteResponse | None = (
-        None  # sent instead of a response in parts if an HTTP/2 client has too much unread
-    )
+    # This is sent instead of a response in parts if an HTTP/2 client has too much unread data.
+    dropped: CompleteResponse | None = None
 
 
 def bodiless(responder: RequestHandler, fields: HeaderFields) -> Route:
@@ -191,7 +194,7 @@ class Site(Protocol):
     """All endpoints for plain HTTP on one port."""
 
     def find(self, head: RequestHead, secure: bool) -> Route:
-        """The route for a request; ``secure``: whether it uses TLS."""
+        """Find the route for a request. ``secure`` is true if it uses TLS."""
 
     def date(self) -> bytes:
         """The current value for the ``Date`` field."""
@@ -221,7 +224,8 @@ NO_FIELDS: Final = HeaderFields(())
 JSON: Final = HeaderFields([(b"Content-Type", b"application/json")])
 GATEWAY_JSON: Final = HeaderFields([*JSON.pairs, (b"Grpc-Metadata-Content-Type", b"application/grpc")])
 TEXT: Final = HeaderFields([(b"Content-Type", b"text/plain; charset=utf-8")])
-ERROR_TEXT: Final = HeaderFields([*TEXT.pairs, (b"X-Content-Type-Options", b"nosniff")])  # as Go's http.Error
+# These are the fields of Go's http.Error.
+ERROR_TEXT: Final = HeaderFields([*TEXT.pairs, (b"X-Content-Type-Options", b"nosniff")])
 CORS: Final = HeaderFields(
     [
         (b"Access-Control-Allow-Headers", b"accept, content-type, authorization"),
@@ -236,7 +240,7 @@ STATUS_LINES: Final = {
 
 
 def is_refusal(status: int) -> bool:
-    """Whether a large request with this status was sent in vain. A failed condition is an ordinary result."""
+    """Whether this status means that the request was refused. A failed precondition is an ordinary result."""
     return status >= HTTPStatus.BAD_REQUEST and status != HTTPStatus.PRECONDITION_FAILED
 
 

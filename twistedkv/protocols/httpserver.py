@@ -62,21 +62,23 @@ from twistedkv.protocols.sockets.sweep import sweep
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.protocols.uploads import BodySink
 
-IDLE_TIMEOUT_S: Final = 300.0  # between requests; etcd embed/etcd.go, ReadTimeout
-REQUEST_TIMEOUT_S: Final = 60.0  # from the first byte of a request to its last; for an upload, between two pieces
-CHECK_INTERVAL_S: Final = 10.0  # a timeout may be noticed this much later
-MAX_WAITING_BYTES: Final = 64 * 1024  # of pipelined requests, before reading from the client is paused
-# If a request of this size is refused, the response comes late and the connection is closed. Otherwise a client that
-# sends nothing else would take much of the member's time.
+IDLE_TIMEOUT_S: Final = 300.0  # The time allowed between requests. Source: etcd embed/etcd.go, ReadTimeout.
+# The time allowed from the first byte of a request to its last, or between two pieces of an upload.
+REQUEST_TIMEOUT_S: Final = 60.0
+CHECK_INTERVAL_S: Final = 10.0  # A timeout may be noticed this much later.
+# Reading from a client is paused while more than this of its pipelined requests is buffered.
+MAX_WAITING_BYTES: Final = 64 * 1024
+# If a request larger than this is refused, the response is delayed and the connection is closed. Otherwise a client
+# that sends only such requests would take much of the member's time.
 LARGE_BODY_BYTES: Final = 64 * 1024
 REFUSAL_DELAY_S: Final = 0.5
-MAX_UNSENT_BYTES: Final = 64 * 1024  # of a stream in one turn, before ``writable`` becomes false
+MAX_UNSENT_BYTES: Final = 64 * 1024  # When a stream has sent this much in one reactor turn, ``writable`` becomes false.
 
 # The cache has room for the heads of 10,000 keys of the v2 API: a get needs a fifth less CPU time if its head is there.
-MAX_CACHE_BYTES: Final = 16 << 20  # of memory for parsed heads, approximately
+MAX_CACHE_BYTES: Final = 16 << 20  # The approximate memory limit for parsed heads.
 _MAX_CACHED_HEAD_BYTES: Final = 2048
-_HEAD_BYTES: Final = 800  # of memory for a head and its route, without text and header fields
-_FIELD_BYTES: Final = 170  # for each field
+_HEAD_BYTES: Final = 800  # The memory for a head and its route, without text and header fields.
+_FIELD_BYTES: Final = 170  # The memory for each header field.
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 _CANCELLABLE: Final = RESPONDING | {UPGRADED}
 
@@ -96,10 +98,12 @@ class HTTP1Server:
         self.clock = clock
         self.site = site
         self.write_batch = write_batch
-        self.known: dict[bool, dict[bytes, Known]] = {False: {}, True: {}}  # parsed heads by TLS and bytes
-        self._alike: dict[tuple[bool, bytes, bytes], Known] = {}  # by TLS, and by the bytes before and after the target
-        self._known_bytes = 0  # memory that both take
-        self._open: dict[HTTP1Connection, None] = {}  # connections whose timeouts are checked
+        # The parsed heads, by whether TLS is used and by their bytes.
+        self.known: dict[bool, dict[bytes, Known]] = {False: {}, True: {}}
+        # The parsed heads that serve any target, by whether TLS is used and by the bytes before and after the target.
+        self._alike: dict[tuple[bool, bytes, bytes], Known] = {}
+        self._known_bytes = 0  # The memory that both caches take.
+        self._open: dict[HTTP1Connection, None] = {}  # The connections whose timeouts are checked.
         self._timeout_check: IDelayedCall | None = None
 
     def connection(self, peer: CallPeer) -> HTTP1Connection:
@@ -134,7 +138,7 @@ class HTTP1Server:
             secure: whether the connection uses TLS.
 
         Raises:
-            Refusal: the head is malformed.
+            RequestRefusedError: the head is malformed.
         """
         method, _, rest = block.partition(b" ")
         target, _, rest = rest.partition(b" ")
@@ -177,16 +181,17 @@ class HTTP1Connection(Protocol):
         peer: the client.
     """
 
-    transport: Any  # ITransport, IConsumer and IPushProducer
+    transport: Any  # It provides ITransport, IConsumer and IPushProducer.
 
     # Defaults on the class save memory: thousands of connections may be idle or waiting for an event.
     on_writable: Callable[[], None] | None = None
-    request_bytes = 0  # of a body that arrives in pieces, until it is answered; or of a WebSocket message
-    sent_bytes = 0  # passed to the transport so far
-    _was_blocked = False  # since the last flush, so a stream may wait for ``on_writable``
-    _body: BodyDecoder | None = None  # decodes the body that is being received
-    _upload: BodySink | None = None  # receives it
-    _receive_upgraded: Callable[[bytes], None] | None = None  # receives all data after an upgrade
+    request_bytes = 0  # The size of a WebSocket message or of a body that arrives in pieces, until it is answered.
+    sent_bytes = 0  # The bytes passed to the transport so far.
+    # Whether output was blocked since the last flush, in which case a stream may be waiting for ``on_writable``.
+    _was_blocked = False
+    _body: BodyDecoder | None = None  # Decodes the body that is being received.
+    _upload: BodySink | None = None  # Receives that body.
+    _receive_upgraded: Callable[[bytes], None] | None = None  # Receives all data after an upgrade.
 
     def __init__(self, server: HTTP1Server, peer: CallPeer) -> None:
         self._server = server
@@ -194,17 +199,17 @@ class HTTP1Connection(Protocol):
         self.sender = peer.sender
         self._known = server.known[peer.secure]
         self._state = IDLE
-        self._serving = False  # in _serve, whose caller flushes the output
-        self._parts: list[bytes] = []  # received but not processed
-        self._size = 0  # of ``_parts``, in bytes; reading is paused while it exceeds MAX_WAITING_BYTES
-        self._out: list[Part] = []  # to be written at the end of the turn, or when the client reads again
-        self._out_bytes = 0  # size of ``_out``
-        self._blocked = False  # the client does not read; the transport's buffer is full
-        self._head: RequestHead  # of the request being answered
-        self._fields: HeaderFields  # header fields of its response
-        self._body_bytes = 0  # size of its body
-        self._cancel: Callable[[], None] | None = None  # called if the client disconnects during the request
-        self._since_s = 0.0  # start of the current request or idle period
+        self._serving = False  # This is set during _serve, whose caller flushes the output.
+        self._parts: list[bytes] = []  # The data that was received but not processed.
+        self._size = 0  # The size of ``_parts`` in bytes. Reading is paused while it exceeds MAX_WAITING_BYTES.
+        self._out: list[Part] = []  # The output to write at the end of the turn, or when the client reads again.
+        self._out_bytes = 0  # The size of ``_out``.
+        self._blocked = False  # Whether the transport's buffer is full, because the client does not read.
+        self._head: RequestHead  # The head of the request that is being answered.
+        self._fields: HeaderFields  # The header fields that the route adds to its response.
+        self._body_bytes = 0  # The size of its body.
+        self._cancel: Callable[[], None] | None = None  # This is called if the client disconnects during the request.
+        self._since_s = 0.0  # The start of the current request or idle period.
 
     @property
     def writable(self) -> bool:
@@ -243,7 +248,7 @@ class HTTP1Connection(Protocol):
         self._server.closed(self)
         self._cancel_request()
         self._out.clear()
-        self.on_writable = self._upload = self._receive_upgraded = None  # they refer to this connection
+        self.on_writable = self._upload = self._receive_upgraded = None  # They refer to this connection.
 
     def pauseProducing(self) -> None:
         self._blocked = True
@@ -288,7 +293,7 @@ class HTTP1Connection(Protocol):
         change to the store.
         """
         if self._serving:
-            return  # _serve's caller flushes
+            return  # The caller of _serve flushes.
         if self._size and self._state in READING and not self._blocked and self._out_bytes <= PIECE_BYTES:
             self._serve(self._received())
         if self._state is CLOSING and self._out_bytes <= PIECE_BYTES:
@@ -311,7 +316,7 @@ class HTTP1Connection(Protocol):
     def respond(self, answer: CompleteResponse) -> None:
         """Send a complete response to the current request. If its body is incomplete, the connection is closed."""
         if self._state not in RESPONDING:
-            return  # the client has disconnected
+            return  # The client has disconnected.
         is_late = self._body_bytes > LARGE_BODY_BYTES and is_refusal(answer.status)
         if is_late or self._state is UPLOADING:
             self._head = self._head._replace(close=True)
@@ -346,7 +351,7 @@ class HTTP1Connection(Protocol):
         self._cancel = self.on_writable = None
         self.request_bytes = 0
         self._state = TRANSITIONS[self._state][CLOSING if self._head.close else IDLE]
-        self._since_s = self._server.clock.seconds()  # the next request or idle period starts now
+        self._since_s = self._server.clock.seconds()  # The next request or idle period starts now.
         self.send(*parts)
 
     def _cancel_request(self) -> None:
@@ -354,14 +359,14 @@ class HTTP1Connection(Protocol):
         if cancel is not None:
             cancel()
 
-    # --- for responders that need more than a writer ----------------------------------------------------------------
+    # --- for handlers that need more than a writer -------------------------------------------------------------------
 
     def receive_body(self, upload: BodySink) -> None:
         """Pass the body of the current request to ``upload``. Its route must have ``at_head``."""
         if self._state is UPLOADING:
             self._upload = upload
         else:
-            upload.complete()  # there is no body
+            upload.complete()  # There is no body.
 
     def upgrade(self, opening: bytes, receive: Callable[[bytes], None]) -> None:
         """Use another protocol from now on.
@@ -396,7 +401,7 @@ class HTTP1Connection(Protocol):
         """Close the connection once all output is sent."""
         self._state = TRANSITIONS[self._state][CLOSING]
         self._since_s = self._server.clock.seconds()
-        self._server.opened(self)  # the client of an upgraded connection may never read the rest
+        self._server.opened(self)  # The client of an upgraded connection may never read the rest.
         self._server.write_batch.mark(self)
 
     # --- requests ----------------------------------------------------------------------------------------------------
@@ -407,7 +412,7 @@ class HTTP1Connection(Protocol):
             self._receive_upgraded(data)
             return
         if self._state > STREAMING:
-            return  # there are no later requests
+            return  # There are no later requests.
         was_reading = self._size <= MAX_WAITING_BYTES
         self._parts.append(data)
         self._size += len(data)
@@ -430,7 +435,7 @@ class HTTP1Connection(Protocol):
         try:
             while position < size and self._state in READING and not self._blocked:
                 if self._out_bytes > PIECE_BYTES:
-                    break  # otherwise a client that does not read could make us keep many large responses
+                    break  # Otherwise a client that does not read could make us keep many large responses.
                 body = self._body
                 taken = self._serve_one(data, position) if body is None else self._take_body(body, data, position)
                 if not taken:
@@ -506,7 +511,7 @@ class HTTP1Connection(Protocol):
         size: int,
         state: HTTP1State = ANSWERING,
     ) -> None:
-        """Let the handler answer; ``size`` is that of the body as received, which may be too long to be kept."""
+        """Pass a request to its handler. ``size`` is the body's size as received, even if it was too long to keep."""
         self._state = TRANSITIONS[self._state][state]
         self._head, self._fields, self._body_bytes = head, fields, size
         cancel = responder.serve(body, self._peer, self)
@@ -526,7 +531,7 @@ class HTTP1Connection(Protocol):
         if self._out_bytes > PIECE_BYTES:
             self._out_bytes -= PIECE_BYTES
             self.sent_bytes += PIECE_BYTES
-            self._since_s = self._server.clock.seconds()  # the client is not idle while it reads
+            self._since_s = self._server.clock.seconds()  # The client is not idle while it reads.
             self._server.write_batch.mark(self)
             self.transport.write(b"".join(take(self._out, PIECE_BYTES)))
         elif self._out:

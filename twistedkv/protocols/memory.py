@@ -8,11 +8,13 @@ from typing import Final, NamedTuple, Protocol
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
-MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20  # of all clients; beyond it, the largest connection is closed
-MAX_STALLED_BYTES: Final = 512 << 20  # of unread responses; beyond it, the largest connections are closed
-UNCOUNTED_BYTES: Final = 128 << 10  # a connection that needs no more is neither counted nor closed
+# If the requests of all clients need more memory than this, the largest connection is closed.
+MAX_REQUEST_MEMORY_BYTES: Final = 512 << 20
+# If the unread responses of stalled clients exceed this, the largest connections are closed.
+MAX_STALLED_BYTES: Final = 512 << 20
+UNCOUNTED_BYTES: Final = 128 << 10  # A connection that needs at most this much is neither counted nor closed.
 CHECK_INTERVAL_S: Final = 1.0
-STALLED_CHECKS: Final = 2  # in a row without progress; then a client counts as stalled
+STALLED_CHECKS: Final = 2  # A client counts as stalled after this many checks in a row without progress.
 
 _log = Logger()
 
@@ -43,7 +45,7 @@ class RequestMemory:
     that never completes its requests could lock out all others.
 
     Attributes:
-        size_bytes: of the connections, each as it was when it was last counted.
+        size_bytes: the total memory of the connections, each as it was when it was last counted.
     """
 
     def __init__(self) -> None:
@@ -80,12 +82,12 @@ class RequestMemory:
 
 class _Backlog(NamedTuple):
     size_bytes: int
-    sent_bytes: int  # see BufferedConnection
-    stalled_checks: int  # in a row at which nothing more had been sent
+    sent_bytes: int  # See BufferedConnection.
+    stalled_checks: int  # The number of checks in a row at which nothing more had been sent.
 
 
 class StalledOutput:
-    """Limits the responses that are kept for all clients that have stopped reading, by closing those with the most.
+    """Limits the memory of responses to clients that have stopped reading, by closing the largest connections.
 
     Clients that read do not count. A large event for a thousand watchers is in memory once, but would count a thousand
     times. The last stalled client is never closed, because a single response may have any size.
@@ -94,7 +96,7 @@ class StalledOutput:
         clients: returns the open connections.
 
     Attributes:
-        size_bytes: of the stalled clients, after the last check.
+        size_bytes: the unread output of the stalled clients, after the last check.
     """
 
     def __init__(self, clock: IReactorTime, clients: Callable[[], Collection[BufferedConnection]]) -> None:

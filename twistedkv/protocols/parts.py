@@ -11,11 +11,11 @@ from twistedkv.pb.fields import field_at
 
 Part: TypeAlias = bytes | memoryview
 
-COPIED_BYTES: Final = 16 << 10  # a message up to this size is framed by copying it, which is faster than keeping parts
+COPIED_BYTES: Final = 16 << 10  # A message up to this size is framed by copying it, which is faster than keeping parts.
 # How much of its queued output a connection writes at a time. A full socket leaves at most this much in a buffer.
 PIECE_BYTES: Final = 128 << 10
 
-_FIELD_HEAD_BYTES: Final = 20  # at most, for the tag and the length of a protobuf field
+_FIELD_HEAD_BYTES: Final = 20  # The maximum size of a protobuf field's tag and length.
 
 
 def take(parts: list[Part], size: int) -> list[Part]:
@@ -34,7 +34,7 @@ def take(parts: list[Part], size: int) -> list[Part]:
 
 
 def take_fields(parts: list[Part], size: int) -> bytes:
-    """Remove those fields of a protobuf message that begin in its first ``size`` bytes. They are a message, too."""
+    """Remove and return the protobuf fields that begin in the first ``size`` bytes. They form a valid message."""
     start = b"".join(take(parts, size + _FIELD_HEAD_BYTES))
     parts.insert(0, start)
     end = 0

@@ -49,10 +49,12 @@ from twistedkv.scheduling.fairness import ConnectionClient
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.transitions import Transitions
 
-SILENCE_TIMEOUT_S: Final = 10.0  # after accepting, or after the TLS handshake
-STOP_TIMEOUT_S: Final = 1.0  # for calls in progress; a standby waits for the end of this process
+# A client must send data within this time after it was accepted, or after the TLS handshake.
+SILENCE_TIMEOUT_S: Final = 10.0
+# Calls in progress get only this long to finish, because a standby waits for this process to end.
+STOP_TIMEOUT_S: Final = 1.0
 BACKLOG: Final = 1024
-MAX_CONNECTIONS: Final = 65_536  # of one port; further ones are closed at once
+MAX_CONNECTIONS: Final = 65_536  # The limit for one port. Further connections are closed at once.
 
 _log = Logger()
 
@@ -61,8 +63,8 @@ class PortState(IntEnum):
     """What an :class:`HTTPPort` is doing."""
 
     LISTENING = 0
-    CLOSING = 1  # the listeners are being closed
-    DRAINING = 2  # all connections were asked to end
+    CLOSING = 1  # The listeners are being closed.
+    DRAINING = 2  # All connections were asked to end.
     CLOSED = 3
 
 
@@ -77,22 +79,22 @@ TRANSITIONS: Final = {
 class AcceptedConnection(Protocol):
     """One accepted connection. Its first bytes decide whether it uses HTTP/2 or HTTP/1.1."""
 
-    transport: Any  # a DirectTransport
-    sender: ConnectionClient  # of the transport
+    transport: Any  # This is a DirectTransport.
+    sender: ConnectionClient  # This is the transport's sender.
 
     def __init__(self, port: HTTPPort, client: CallPeer | None = None) -> None:
         self._port = port
-        self._client = client  # None: as the transport says
+        self._client = client  # If this is None, the transport says who the client is.
         self._write_batch = port.write_batch
         self._contention = port.write_batch.slicer.contention
         self._timers = port.timers
         self._seconds = port.reactor.seconds
-        self._opening = b""  # first bytes, until the protocol is known
+        self._opening = b""  # The first bytes, until the protocol is known.
         self._timeout: IDelayedCall | None = None
         self._grpc: GrpcServerConnection | None = None
         self._http1: HTTP1Connection | None = None
-        self._blocked = False  # the peer does not read
-        self._was_blocked = False  # and the HTTP/2 protocol was not told yet that it reads again
+        self._blocked = False  # Whether the peer has stopped reading.
+        self._was_blocked = False  # This stays set until the HTTP/2 protocol is told that the peer reads again.
 
     def connectionMade(self) -> None:
         self.sender = self.transport.sender
@@ -135,7 +137,7 @@ class AcceptedConnection(Protocol):
         self._port.request_memory.forget(self)
         if self._grpc is not None:
             self._timers.remove(self)
-            with self._write_batch:  # cancelling calls may cause output on other connections
+            with self._write_batch:  # Cancelling calls may cause output on other connections.
                 self._grpc.lost()
         elif self._http1 is not None:
             self._http1.connectionLost(reason)
@@ -187,7 +189,7 @@ class AcceptedConnection(Protocol):
         opening = self._opening + data
         negotiated = self.transport.negotiatedProtocol
         if negotiated != b"http/1.1" and len(opening) < len(PREFACE) and PREFACE.startswith(opening):
-            self._opening = opening  # incomplete; wait for more
+            self._opening = opening  # The preface is incomplete, so wait for more.
             return
         self._opening = b""
         self._cancel_timeout()
@@ -249,7 +251,7 @@ class AcceptedConnection(Protocol):
             self.transport.write(output)
         if grpc.closing:
             self.transport.unregisterProducer()
-            self.transport.lose_gently()  # the GOAWAY has the reason
+            self.transport.lose_gently()  # The peer must be able to read the GOAWAY, which has the reason.
 
     def abort(self) -> None:
         self.transport.abortConnection()
@@ -337,14 +339,15 @@ class HTTPPort:
         self.reactor = reactor
         self.grpc_factory = grpc_factory
         self.http1_factory = http1_factory
-        self.is_for_clients = grpc_factory is not None  # and not for other members, which wait for no turn
+        # Only clients take turns. The connections of other members never wait for one.
+        self.is_for_clients = grpc_factory is not None
         self.write_batch = write_batch
         self._outgoing = outgoing
         self._http1_refusal = http1_refusal
         self.timers = PortTimers(reactor, write_batch)
         self.request_memory = RequestMemory()
         self._state = PortState.LISTENING
-        self._handshakes = HandshakeLimiter()  # of all listeners
+        self._handshakes = HandshakeLimiter()  # All listeners share this limit.
         can_poll = SUPPORTED and IReactorFDSet.providedBy(reactor)
         self._poller = Poller(reactor, write_batch, takes_turns=self.is_for_clients) if can_poll else None
         self._listeners: list[IListeningPort] = []
@@ -417,7 +420,7 @@ class HTTPPort:
         """Create the transport and protocol of a new connection.
 
         Args:
-            client: the other end, if it is in this process; None: as the transport says.
+            client: the other end, if it is in this process. With None, the transport says who it is.
         """
         connection = AcceptedConnection(self, client)
         transport: DirectTransport
@@ -486,7 +489,7 @@ class HTTPPort:
                 if connection.connected:
                     connection.go_away()
                 else:
-                    transport.abortConnection()  # during its handshake
+                    transport.abortConnection()  # It is still in its handshake.
         self._finish()
 
     def _abort_connections(self) -> None:

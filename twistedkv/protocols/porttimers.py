@@ -14,9 +14,9 @@ from twistedkv.protocols.http2.limits import WINDOW_S
 from twistedkv.protocols.sockets.sweep import AbortableConnection, sweep
 from twistedkv.protocols.sockets.writebatch import WriteBatch
 
-TICK_S: Final = 0.05  # minimum time until deadlines are checked, so a call may end this much too late
-ACK_DELAY_S: Final = 0.02  # how long the answer to a ping for the bandwidth waits for other output, at most
-KEEPALIVE_TICK_S: Final = 1.0  # minimum time between keepalive checks
+TICK_S: Final = 0.05  # Deadlines are checked at most this often, so a call may end this much too late.
+ACK_DELAY_S: Final = 0.02  # The answer to a bandwidth ping waits at most this long for other output.
+KEEPALIVE_TICK_S: Final = 1.0  # The minimum time between keepalive checks.
 
 
 class TimedConnection(AbortableConnection, Protocol):
@@ -46,10 +46,10 @@ class PortTimers:
         self._clock = clock
         self._write_batch = write_batch
         self.connections: dict[TimedConnection, None] = {}
-        self._held: dict[TimedConnection, None] = {}  # not read until the next window
-        self._owing: dict[TimedConnection, None] = {}  # may owe the answer to a ping
+        self._held: dict[TimedConnection, None] = {}  # These connections are not read until the next window.
+        self._owing: dict[TimedConnection, None] = {}  # These connections may owe the answer to a ping.
         self._ticking: IDelayedCall | None = None
-        self._tick_s = inf  # when that timer fires
+        self._tick_s = inf  # When that timer fires.
         self._acking: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
         self._keepalive: IDelayedCall | None = None

@@ -18,12 +18,14 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.fairness import MEMBER, Client, ConnectionClient, client_of
 from twistedkv.state.auth.caller import NOBODY, Caller
 
-_REQUIRE_LEADER: Final = ("hasleader", "true")  # metadata; etcd api/v3rpc/rpctypes/metadatafields.go
-NEEDS_LEADER: Final[Mapping[str, str]] = dict([_REQUIRE_LEADER])  # the metadata of a call that has nothing else
+# The metadata of a call that requires a leader. Source: etcd api/v3rpc/rpctypes/metadatafields.go.
+_REQUIRE_LEADER: Final = ("hasleader", "true")
+# The same as a mapping, for a call that has no other metadata.
+NEEDS_LEADER: Final[Mapping[str, str]] = dict([_REQUIRE_LEADER])
 
 
 class VerifiedLogin(NamedTuple):
-    """A user whose password the transport has checked. It is valid while the user has this hash of a password."""
+    """A user whose password the transport has checked. The login is valid while the user has this password hash."""
 
     user: str
     password_hash: bytes
@@ -33,9 +35,9 @@ class CallHeaders(NamedTuple):
     """A request's headers. Requests with equal headers share one object, so do not modify it."""
 
     path: str
-    metadata: Mapping[str, str]  # lower-case names; without pseudo headers and those of the transport
-    timeout_s: float | None  # from grpc-timeout
-    credentials: str | VerifiedLogin = ""  # the header with the caller's token, as it was sent, or a checked password
+    metadata: Mapping[str, str]  # The names are in lower case. Pseudo headers and those of the transport are left out.
+    timeout_s: float | None  # The timeout from grpc-timeout.
+    credentials: str | VerifiedLogin = ""  # The header with the caller's token, as it was sent, or a checked password.
 
     @classmethod
     def of(cls, path: str, metadata: Mapping[str, str], timeout_s: float | None = None) -> CallHeaders:
@@ -48,12 +50,13 @@ class CallPeer(NamedTuple):
 
     host: str
     port: int
-    common_name: str | None  # from the verified client certificate
+    common_name: str | None  # The common name in the verified client certificate.
     secure: bool
-    user: str = ""  # whom all calls count as; only for connections inside this process
-    lacks_certificate: bool = False  # clients of this port need one, so this one may only sign in to the console
-    certificate: bytes = b""  # the verified client certificate, in DER
-    sender: ConnectionClient = ConnectionClient(MEMBER)  # set by the port
+    user: str = ""  # All calls are made as this user. It is only set for connections inside this process.
+    # Clients of this port need a certificate. A client that lacks one may only sign in to the console.
+    lacks_certificate: bool = False
+    certificate: bytes = b""  # The verified client certificate, in DER.
+    sender: ConnectionClient = ConnectionClient(MEMBER)  # The port sets this.
 
     @property
     def client(self) -> Client:
@@ -62,7 +65,7 @@ class CallPeer(NamedTuple):
 
 
 class CallCost(Enum):
-    """What a call counts as for the rates of its user. A request that consists of several calls counts once."""
+    """How a call counts against the rate limits of its user. A request that consists of several calls counts once."""
 
     OF_METHOD = "a write or a read, as its method says"
     WRITE = "a write, because the request that begins with this call is one"
@@ -85,19 +88,24 @@ class Call:
     head: CallHeaders
     peer: CallPeer
     message: bytes = b""
-    caller: Caller = field(default=NOBODY, init=False)  # set before the handler is called if authentication is enabled
+    # While authentication is enabled, this is set before the handler is called.
+    caller: Caller = field(default=NOBODY, init=False)
     # What the caller must be allowed to read for as long as the call is open; see twistedkv.api.opencalls.
     key_ranges: Sequence[RangeRequest] | None = field(default=None, init=False)
     done: bool = field(default=False, init=False)
-    on_message: Callable[[bytes], None] | None = field(default=None, init=False)  # gets each message of a client stream
-    on_half_close: Callable[[], None] | None = field(default=None, init=False)  # the client will send no more
-    on_cancel: Callable[[], None] | None = field(default=None, init=False)  # by client, deadline or lost connection
-    on_writable: Callable[[], None] | None = field(default=None, init=False)  # writable is true again
-    began_s: float = field(init=False)  # set by the observer
-    # For the observer, set by handlers:
-    readable_s: float = field(default=0.0, init=False)  # when a read could begin, if it had to wait
+    # This is called with each message of a client stream.
+    on_message: Callable[[bytes], None] | None = field(default=None, init=False)
+    # This is called when the client will send no more messages.
+    on_half_close: Callable[[], None] | None = field(default=None, init=False)
+    # This is called when the client, a deadline or a lost connection ends the call.
+    on_cancel: Callable[[], None] | None = field(default=None, init=False)
+    # This is called when ``writable`` is true again.
+    on_writable: Callable[[], None] | None = field(default=None, init=False)
+    began_s: float = field(init=False)  # The observer sets this.
+    # Handlers set the next two fields for the observer.
+    readable_s: float = field(default=0.0, init=False)  # When a read could begin, if it had to wait.
     readonly_txn: bool = field(default=False, init=False)
-    cost = CallCost.OF_METHOD  # not a field, which every call would have to set
+    cost = CallCost.OF_METHOD  # This is not a field, because every call would then have to set it.
 
     @property
     def client(self) -> Client:
@@ -162,7 +170,7 @@ class Call:
         self.interrupt(RPCError(Code.UNAVAILABLE, "twistedkv: the client reads its responses too slowly"))
 
     def cancel_after(self, end: Callable[..., None], *arguments: object) -> None:
-        """Call ``end``, which ends the call, and then ``on_cancel``. That may wake the handler by ``on_writable``."""
+        """Call ``end`` to end the call, and then ``on_cancel``, which may wake the handler by ``on_writable``."""
         on_cancel, on_writable = self.on_cancel, self.on_writable
         end(*arguments)
         if on_cancel is not None:
@@ -238,7 +246,7 @@ class MethodTable:
 
     def __init__(self, methods: Iterable[ServerMethod]) -> None:
         self.by_path: dict[str, ServerMethod] = {}
-        self._with_leader = self.by_path  # for clients that want an error while there is no leader
+        self._with_leader = self.by_path  # The methods for clients that want an error while there is no leader.
         for method in methods:
             if method.path in self.by_path:
                 raise ValueError(f"{method.path} is registered twice")

@@ -5,11 +5,14 @@ from __future__ import annotations
 import socket
 from typing import Final
 
-NOTIFY_SOCKET: Final = "NOTIFY_SOCKET"  # the environment variable with the address
+NOTIFY_SOCKET: Final = "NOTIFY_SOCKET"  # The environment variable with the address.
 
 
 def notify(address: str | None, message: bytes) -> None:
-    """Send a message if there is an address; one with @ is an abstract socket. Raises OSError rather than blocking."""
+    """Send a message to the service manager, unless there is no address.
+
+    An address that begins with @ is an abstract socket. Raises OSError rather than blocking.
+    """
     if address:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.setblocking(False)

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 from twistedkv.errors import Code, KVError, MustStopError, NoDatabaseError, StoppedError, UnexpectedError
 from twistedkv.storage.backend import BackendError
 
-LogFailure = Callable[[BaseException, str], None]  # called with an unexpected exception and the method's path
+LogFailure = Callable[[BaseException, str], None]  # This is called with an unexpected exception and the method's path.
 
 DEADLINE_EXCEEDED_TEXT = "context deadline exceeded"
 
@@ -24,7 +24,7 @@ def go_text(error: KVError) -> str:
 
 
 def for_client(error: BaseException) -> KVError:
-    """The text of ``error`` that a client may see. The caller logs it, unless it is a KVError."""
+    """The error that a client may see in place of ``error``. The caller logs ``error``, unless it is a KVError."""
     if isinstance(error, KVError):
         return error
     if isinstance(error, BackendError):

@@ -21,14 +21,14 @@ class BodyReader:
     """A :class:`BodySink` for a coroutine. While it does not read, the connection is not read either.
 
     Args:
-        transport: the connection's.
+        transport: the transport of the connection.
     """
 
     def __init__(self, transport: Any) -> None:
         self._transport = transport
-        self._parts: list[bytes] = []  # received, but not read
+        self._parts: list[bytes] = []  # The data that was received, but not read yet.
         self._is_complete = False
-        self._reader: Deferred[None] | None = None  # waits for more
+        self._reader: Deferred[None] | None = None  # This is set while the coroutine waits for more data.
 
     async def read(self) -> bytes:
         """Return what has arrived, after waiting for it if necessary; empty at the end of the body."""
@@ -59,7 +59,7 @@ class BodyReader:
     def complete(self) -> None:
         self._is_complete = True
         if self._parts:
-            self._transport.resumeProducing()  # what follows is another request
+            self._transport.resumeProducing()  # What follows is the next request.
         self._wake()
 
     def _wake(self) -> None:

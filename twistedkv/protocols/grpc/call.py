@@ -21,8 +21,8 @@ from twistedkv.protocols.parts import COPIED_BYTES
 from twistedkv.protocols.rpc import Call, CallObserver, CallPeer, ServerMethod
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT, LogFailure, status_of
 
-_BATCHED_BYTES: Final = 1024  # messages of this average size are joined, however many they are
-_ALWAYS_SENT_BYTES: Final = 4096  # a response up to this size is sent even to a client with too much unread
+_BATCHED_BYTES: Final = 1024  # Messages up to this average size are joined, however many there are.
+_ALWAYS_SENT_BYTES: Final = 4096  # A response up to this size is sent even if the client has too much unread data.
 _RESPONSE_DROPPED: Final = (
     "the request was carried out, but this connection has too many unread responses for its result"
 )
@@ -54,7 +54,7 @@ class CallConnection(ServerConnection[GrpcRequest]):
         self.max_message_bytes = max_message_bytes
         self.log_failure = log_failure
         self.observer = observer
-        self._held_bytes = 0  # buffered request data of all calls
+        self._held_bytes = 0  # The buffered request data of all calls.
 
     @property
     def request_bytes(self) -> int:
@@ -72,18 +72,18 @@ class CallConnection(ServerConnection[GrpcRequest]):
             raise limit_exceeded("too many incomplete requests")
 
 
-@mypyc_attr(native_class=False)  # calls have weak references, which outlive the objects of a native class
+@mypyc_attr(native_class=False)  # Calls have weak references, which outlive the objects of a native class.
 class GrpcCall(Call, HTTP2Stream):
     """One RPC over HTTP/2. It is both the call that the handler sees and the connection's stream."""
 
-    # What every call uses. The other attributes have defaults in the class, so that most calls need no dictionary.
+    # Every call uses these attributes. The others have defaults in the class, so that most calls need no dictionary.
     __slots__ = ("_headed", "connection", "reader", "remote_closed", "request", "stream_id")
 
     deadline_s: float = inf
-    _held_bytes = 0  # size of the data buffered in the reader
-    _body_bytes = 0  # total size received, to compare with content-length
-    _handed = False  # the request message is complete
-    _half_closed = False  # on_half_close was called
+    _held_bytes = 0  # The size of the data that is buffered in the reader.
+    _body_bytes = 0  # The total size received, to compare with content-length.
+    _handed = False  # Whether the request message is complete.
+    _half_closed = False  # Whether on_half_close was called.
     _paused = False
     _delivering = False
 
@@ -95,8 +95,8 @@ class GrpcCall(Call, HTTP2Stream):
         self.stream_id = stream_id
         self.request = request
         self.remote_closed = False
-        self.reader: MessageReader | None = None  # None as long as the fast path is enough
-        self._headed = False  # the response's headers were sent
+        self.reader: MessageReader | None = None  # This is None as long as the fast path is enough.
+        self._headed = False  # Whether the response's headers were sent.
 
     # --- called by the handler ----------------------------------------------------------------------
 
@@ -116,7 +116,7 @@ class GrpcCall(Call, HTTP2Stream):
         size = len(message) + PREFIX_BYTES
         if size <= flow.quick_bytes and size <= flow.window and self.remote_closed and not self._headed:
             self.done = True
-            self.on_cancel = None  # see Call.forget_callbacks
+            self.on_cancel = None  # See Call.forget_callbacks.
             flow.window -= size
             request = self.request
             stream_id = self.stream_id
@@ -226,7 +226,7 @@ class GrpcCall(Call, HTTP2Stream):
 
     def data_received(self, data: bytes) -> None:
         if self.done:
-            return  # give no flow control credit
+            return  # Give no flow control credit.
         reader = self._begin_reading() if self.reader is None else self.reader
         length = self.request.content_length
         if length is not None:
@@ -263,7 +263,7 @@ class GrpcCall(Call, HTTP2Stream):
         self.cut(int(Code.DEADLINE_EXCEEDED), DEADLINE_EXCEEDED_TEXT)
 
     def broke(self, error: Exception) -> None:
-        """The handler or one of its callbacks has raised ``error``."""
+        """Handle an exception from the handler or its callbacks. It fails the call, or is logged if that is done."""
         if self.done:
             self.connection.log_failure(error, self.head.path)
         else:
@@ -300,7 +300,7 @@ class GrpcCall(Call, HTTP2Stream):
         self.forget_callbacks()
         self._release()
         connection = self.connection
-        if self.stream_id in connection.streams:  # otherwise it was reset, or the connection is lost
+        if self.stream_id in connection.streams:  # Otherwise it was reset, or the connection is lost.
             tail = trailers(code, text) if self._headed else trailers_only(self.request.content_type, code, text)
             connection.end(self, tail)
         if connection.observer is not None:
@@ -313,7 +313,7 @@ class GrpcCall(Call, HTTP2Stream):
     def _account(self, held_bytes: int) -> None:
         """Report to the connection how many bytes of the request are buffered."""
         if not (self.remote_closed or self.done):
-            held_bytes += len(self.message)  # a complete message waits for the end of the request
+            held_bytes += len(self.message)  # A complete message waits for the end of the request.
         more = held_bytes - self._held_bytes
         self._held_bytes = held_bytes
         self.connection.hold(more)

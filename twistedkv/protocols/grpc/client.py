@@ -27,16 +27,17 @@ from twistedkv.protocols.http2.hpack import Fields, encode_block
 from twistedkv.protocols.http2.limits import HTTP2Limits
 from twistedkv.protocols.http2.streams import HTTP2Stream
 
-OnReply = Callable[[int, str, bytes], None]  # code, text, message; the message is empty if the code is not 0
+# The arguments are the status code, its text, and the message, which is empty if the code is not 0.
+OnReply = Callable[[int, str, bytes], None]
 OnMessage = Callable[[bytes], None]
-OnEnd = Callable[[int, str], None]  # code, text
+OnEnd = Callable[[int, str], None]  # The arguments are the status code and its text.
 Metadata = Sequence[tuple[str, str]]
 
-# The status text of a call that the server has certainly not processed (RFC 9113 §8.7), as grpc-go words it
+# The status text of a call that the server has certainly not processed (RFC 9113 §8.7), in grpc-go's wording.
 REFUSED: Final = "stream terminated by RST_STREAM with error code: REFUSED_STREAM"
 
-_BLOCKS: Final = 256  # request header blocks cached per connection
-_MAX_MESSAGE_BYTES: Final = 2**31 - 1  # what an etcd client accepts
+_BLOCKS: Final = 256  # Each connection caches this many request header blocks.
+_MAX_MESSAGE_BYTES: Final = 2**31 - 1  # This is the limit of etcd's client.
 _NO_TRAILERS: Final = "server closed the stream without sending trailers"
 
 _WHOLE_PACK: Final = WHOLE.pack
@@ -56,10 +57,10 @@ _CODE_OF_RESET: Final = {
 class _ClientStream(HTTP2Stream):
     """The base class of unary and streaming calls."""
 
-    stream_id = 0  # until it is opened
+    stream_id = 0  # This is 0 until the stream is opened.
     connection: GrpcClientConnection
     done = False
-    paused = False  # the server gets no flow control credit, so that it stops sending
+    paused = False  # While this is set, the server gets no flow control credit, so it stops sending.
     _headed = False
     _reader: MessageReader | None = None
 
@@ -75,7 +76,7 @@ class _ClientStream(HTTP2Stream):
                 if self.stream_id in self.connection.streams and (self.queue or not self.local_closed):
                     # RFC 9113 §8.1: the response is complete, so the rest of our request is not needed.
                     self.connection.reset(self, ErrorCode.CANCEL)
-        elif answer.code is not None:  # not gRPC; a body may follow, which is ignored
+        elif answer.code is not None:  # The response is not gRPC. A body may follow, which is ignored.
             self._drop(answer.code, answer.text)
         elif self._headed:
             self._drop(int(Code.INTERNAL), "server sent a second head")
@@ -165,7 +166,7 @@ class ClientStream(_ClientStream):
         self.connection = connection
         self.on_message = on_message
         self.on_end = on_end
-        self._early: list[bytes] = []  # framed messages sent before the server allows the stream
+        self._early: list[bytes] = []  # The framed messages that were sent before the stream could be opened.
 
     def send(self, message: bytes) -> None:
         """Send one message."""
@@ -359,7 +360,7 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
             data_word, data_flags, data_id, packed, size = _WHOLE_UNPACK(data, body)
             tail = body + WHOLE.size + size
             if (
-                data_word != (size + PREFIX_BYTES) << 8  # a DATA frame with only this message
+                data_word != (size + PREFIX_BYTES) << 8  # This is not a DATA frame with exactly one message.
                 or data_flags
                 or data_id != stream_id
                 or packed

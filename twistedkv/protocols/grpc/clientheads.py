@@ -27,11 +27,12 @@ _CODE_OF_HTTP: Final = {
 class HeaderBlock(NamedTuple):
     """A parsed header block of a response: its headers, its trailers, or both in one."""
 
-    code: int | None  # from grpc-status, or from :status if that is not 200; None in normal headers
+    # The gRPC code from grpc-status, or from :status if that is not 200. It is None in normal headers.
+    code: int | None
     text: str
     gzip: bool
-    is_head: bool  # it has a :status
-    interim: bool  # a 1xx status; the final headers follow
+    is_head: bool  # Whether the block has a :status.
+    interim: bool  # Whether the status is 1xx, in which case the final headers follow.
 
 
 def parse_header_block(fields: Fields) -> HeaderBlock:

@@ -14,14 +14,14 @@ from typing import Final
 
 from twistedkv.errors import Code, RPCError
 
-PREFIX: Final = Struct(">BI")  # compressed flag, length
+PREFIX: Final = Struct(">BI")  # The compressed flag and the length.
 PREFIX_BYTES: Final = PREFIX.size
-WHOLE: Final = Struct(">IBIBI")  # header of a DATA frame, and prefix of the only message in it
+WHOLE: Final = Struct(">IBIBI")  # The header of a DATA frame, and the prefix of the only message in it.
 
-UNITS_S: Final = {b"n": 1e-9, b"u": 1e-6, b"m": 1e-3, b"S": 1.0, b"M": 60.0, b"H": 3600.0}  # of grpc-timeout
+UNITS_S: Final = {b"n": 1e-9, b"u": 1e-6, b"m": 1e-3, b"S": 1.0, b"M": 60.0, b"H": 3600.0}  # The units of grpc-timeout.
 _MAX_TIMEOUT_DIGITS: Final = 8
-_GZIP: Final = 31  # zlib's wbits for a gzip stream
-_ESCAPED: Final = re.compile(rb"[^ -$&-~]")  # everything except printable ASCII; also the percent sign
+_GZIP: Final = 31  # This is zlib's wbits for a gzip stream.
+_ESCAPED: Final = re.compile(rb"[^ -$&-~]")  # Matches the percent sign and everything except printable ASCII.
 
 
 def frame_message(message: bytes) -> bytes:
@@ -70,7 +70,8 @@ class MessageReader:
         flag, size = PREFIX.unpack_from(buffer)
         if flag:
             self._check_flag(flag)
-        if size > self._max_message_bytes:  # checked before the message is received, so that it is never buffered
+        # This is checked before the message is received, so that a message that is too long is never buffered.
+        if size > self._max_message_bytes:
             raise too_long(size, self._max_message_bytes)
         end = PREFIX_BYTES + size
         if len(buffer) < end:
@@ -89,7 +90,7 @@ class MessageReader:
         limit = self._max_message_bytes
         unpacker = zlib.decompressobj(_GZIP)
         try:
-            message = unpacker.decompress(packed, limit + 1)  # the second argument limits memory
+            message = unpacker.decompress(packed, limit + 1)  # The second argument limits the memory that this takes.
         except zlib.error as error:
             raise RPCError(Code.INTERNAL, f"grpc: failed to decompress the received message {error}") from None
         if len(message) > limit:

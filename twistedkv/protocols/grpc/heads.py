@@ -22,14 +22,15 @@ from twistedkv.protocols.rpc import CallHeaders, MethodTable, ServerMethod
 from twistedkv.protocols.status import DEADLINE_EXCEEDED_TEXT
 
 _CONTENT_TYPE: Final = b"application/grpc"
-_CLIENT_VERSION: Final = b"client-api-version"  # sent by etcd's clients
+_CLIENT_VERSION: Final = b"client-api-version"  # etcd's clients send this header.
 _PSEUDO: Final = frozenset({b":method", b":scheme", b":path", b":authority"})
 _CONNECTION_SPECIFIC: Final = frozenset(  # RFC 9113 §8.2.2
     {b"connection", b"proxy-connection", b"keep-alive", b"transfer-encoding", b"upgrade"}
 )
 _TRANSPORT: Final = frozenset({b"content-type", b"content-length", b"te", b"grpc-encoding", b"grpc-accept-encoding"})
 _NAME_FORBIDDEN: Final = bytes(range(0x21)) + bytes(range(0x41, 0x5B)) + bytes(range(0x7F, 0x100))  # RFC 9113 §8.2.1
-_WHOLE_KINDS: Final = (StreamingKind.UNARY, StreamingKind.SERVER_STREAM)  # kinds whose request is a single message
+# In calls of these kinds, the request is a single message.
+_WHOLE_KINDS: Final = (StreamingKind.UNARY, StreamingKind.SERVER_STREAM)
 
 
 @dataclass(eq=False, slots=True)
@@ -37,20 +38,21 @@ class GrpcRequest:
     """Parsed request headers. Requests with equal headers share one cached object, so do not modify it."""
 
     head: CallHeaders
-    method: ServerMethod | None  # None if the request is refused or not gRPC
+    method: ServerMethod | None  # This is None if the request is refused or not gRPC.
     content_type: bytes = _CONTENT_TYPE
     content_length: int | None = None
     gzip: bool = False
-    refusal: bytes | None = None  # the header block with which the request is refused
-    plain: PlainRequest | None = None  # set if the request is not gRPC
-    whole: bool = field(init=False)  # the handler gets the request as a single message
-    quick: bool = field(init=False)  # the fast path can handle the request
-    answer_block: bytes = field(init=False)  # the payload of the response's first HEADERS frame
-    answer_start: bytes = field(init=False)  # length, type and flags of that frame
+    refusal: bytes | None = None  # The header block with which the request is refused.
+    plain: PlainRequest | None = None  # This is set if the request is not gRPC.
+    whole: bool = field(init=False)  # Whether the handler gets the request as a single message.
+    quick: bool = field(init=False)  # Whether the fast path can handle the request.
+    answer_block: bytes = field(init=False)  # The payload of the response's first HEADERS frame.
+    answer_start: bytes = field(init=False)  # The length, type and flags of that frame.
 
     def __post_init__(self) -> None:
         self.whole = self.method is not None and self.method.kind in _WHOLE_KINDS
-        self.quick = self.whole and self.head.path not in ENDLESS_PATHS  # those are refused while a server stops
+        # Endless calls are refused while a server stops, which the fast path does not check.
+        self.quick = self.whole and self.head.path not in ENDLESS_PATHS
         self.answer_block = _answer_block(self.content_type)
         self.answer_start = frames.HEAD.pack(len(self.answer_block) << 8 | frames.HEADERS, frames.END_HEADERS, 0)[:5]
 
@@ -62,7 +64,7 @@ class GrpcRequest:
     def with_timeout(self, text: bytes) -> GrpcRequest:
         """A copy of this request with a grpc-timeout."""
         twin = GrpcRequest.__new__(GrpcRequest)
-        for name in _REQUEST_FIELDS:  # faster than copy()
+        for name in _REQUEST_FIELDS:  # This is faster than copy().
             setattr(twin, name, getattr(self, name))
         try:
             timeout_s = parse_timeout(text)
@@ -201,7 +203,7 @@ def _answer_content_type(given: bytes) -> bytes | None:
 
 
 def _metadata(fields: Fields) -> dict[str, str]:
-    """The headers that are not part of the protocol. For repeated headers the first value, which is what etcd reads."""
+    """The headers that are not part of the protocol. As in etcd, the first value of a repeated header counts."""
     metadata: dict[str, str] = {}
     for name, value in fields:
         if name[:1] != b":" and name not in _TRANSPORT:

@@ -45,16 +45,16 @@ class PlainStream(HTTP2Stream):
         self._hold = hold
         self._log_failure = log_failure
         self._body: list[bytes] = []
-        self._size = 0  # of the received body
-        self._held_bytes = 0  # how much of the body is buffered
-        self._begun = False  # a response in pieces was started
-        self._over = False  # the response is complete, or the client has disconnected
+        self._size = 0  # The size of the body that was received so far.
+        self._held_bytes = 0  # How much of the body is buffered.
+        self._begun = False  # Whether a streamed response was started.
+        self._over = False  # Whether the response is complete, or the client has disconnected.
         self._cancel: Callable[[], None] | None = None
 
     # --- called by the connection -----------------------------------------------------------------------
 
     def start(self, ended: bool) -> None:
-        """Handle the request; ``ended``: whether it has no body."""
+        """Start handling the request. ``ended`` is true if it has no body."""
         self.remote_closed = ended
         if ended:
             self.data_received(b"")
@@ -98,12 +98,12 @@ class PlainStream(HTTP2Stream):
             self.on_writable()
 
     def go_away(self) -> None:
-        """Abort a response in pieces, because it may never end."""
+        """Abort a streamed response when the server shuts down, because it may never end."""
         if self._begun and not self._over:
             self._connection.reset(self, ErrorCode.CANCEL)
             self.closed(ErrorCode.CANCEL)
 
-    # --- Writer -----------------------------------------------------------------------------------------
+    # --- ResponseWriter ---------------------------------------------------------------------------------
 
     @property
     def writable(self) -> bool:
@@ -116,7 +116,8 @@ class PlainStream(HTTP2Stream):
     def respond(self, answer: CompleteResponse) -> None:
         if self._over:
             return
-        if answer.parts and self._connection.has_too_much_unread:  # it was built after the request was admitted
+        # Admission did not prevent this, because the response was built after the request was admitted.
+        if answer.parts and self._connection.has_too_much_unread:
             answer = self._route.dropped or error_text(503, "too many unread answers")
         status, fields, body, measured, parts = answer
         size = sum(map(len, parts)) if parts else len(body)
@@ -190,7 +191,7 @@ class PlainStream(HTTP2Stream):
         self._held_bytes = 0
 
 
-@lru_cache(64)  # apart from a response's own fields, which may differ each time
+@lru_cache(64)  # This is cached separately from a response's own fields, which may differ each time.
 def _encoded_start(status: int, block: bytes) -> bytes:
     return encode_block([(b":status", b"%d" % status)]) + _encoded(block)
 

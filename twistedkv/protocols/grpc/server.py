@@ -26,8 +26,8 @@ from twistedkv.protocols.http2.limits import STREAM_POINTS, HTTP2Limits
 from twistedkv.protocols.rpc import CallObserver, CallPeer, MethodTable
 from twistedkv.protocols.status import LogFailure
 
-_REQUESTS: Final = 256  # parsed requests cached per connection
-_REQUEST_BYTES: Final = 2048  # requests with longer headers are not cached
+_REQUESTS: Final = 256  # Each connection caches this many parsed requests.
+_REQUEST_BYTES: Final = 2048  # Requests with longer headers are not cached.
 
 _WHOLE_UNPACK: Final = WHOLE.unpack_from
 
@@ -55,12 +55,12 @@ class GrpcServerConnection(CallConnection):
         site: Site | None = None,
     ) -> None:
         super().__init__(limits, keepalive, max_message_bytes, log_failure, observer)
-        self.user_agent = b""  # of the first call that has one
+        self.user_agent = b""  # The user agent of the first call that has one.
         self._methods = methods
         self._peer = peer
         self._site = site
         self._requests: dict[Fields, GrpcRequest] = {}
-        self._soonest_s = inf  # no open call has an earlier deadline
+        self._soonest_s = inf  # No open call has an earlier deadline.
         # Longer messages do not fit into one frame, and so not on the fast path.
         self._quick_bytes = min(max_message_bytes, frames.DEFAULT_FRAME_BYTES - PREFIX_BYTES)
 
@@ -96,7 +96,7 @@ class GrpcServerConnection(CallConnection):
         """
         if call.head.path not in ENDLESS_PATHS:
             return
-        if call.queue:  # the status would wait behind messages that the client does not read
+        if call.queue:  # The status would wait behind messages that the client does not read.
             call.abandon()
         else:
             call.interrupt(StoppedError())
@@ -159,7 +159,7 @@ class GrpcServerConnection(CallConnection):
             else:
                 waiting = streams.get(stream_id)
                 if (
-                    word != (size + PREFIX_BYTES) << 8  # not a DATA frame with exactly one message
+                    word != (size + PREFIX_BYTES) << 8  # This is not a DATA frame with exactly one message.
                     or flags != END_STREAM
                     or packed
                     or size > self._quick_bytes
@@ -179,7 +179,7 @@ class GrpcServerConnection(CallConnection):
                     waiting.method.handler(waiting)
                 except Exception as error:
                     waiting.broke(error)
-                if self.closing:  # the handler has closed the connection
+                if self.closing:  # The handler has closed the connection.
                     return end
         if incomplete:
             self._control_frames.points += incomplete * STREAM_POINTS
@@ -232,7 +232,7 @@ class GrpcServerConnection(CallConnection):
             self._set_deadline(call, head.head.timeout_s)
         if self.observer is not None:
             self.observer.started(call)
-        if self._draining:  # the client has not seen the GOAWAY yet
+        if self._draining:  # The client has not seen the GOAWAY yet.
             self._end_if_endless(call)
         if not call.done:
             call.begin()

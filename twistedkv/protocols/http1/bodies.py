@@ -13,13 +13,13 @@ from typing import Final, NamedTuple, Protocol
 
 from twistedkv.protocols.http1.heads import FIELD, LENGTH
 
-MAX_LINE_BYTES: Final = 4096  # of the line with a chunk's size and extensions
+MAX_LINE_BYTES: Final = 4096  # The maximum length of the line with a chunk's size and extensions.
 MAX_TRAILER_BYTES: Final = 16 * 1024
 LAST_CHUNK: Final = b"0\r\n\r\n"
 
 _STATUS_LINE: Final = re.compile(r"HTTP/1\.([01]) ([1-5][0-9]{2})(?: [^\x00\r\n]*)?")
 _CHUNK_SIZE: Final = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;.*)?", re.DOTALL)
-BODILESS: Final = frozenset({204, 304})  # statuses of responses without a body; RFC 9110 §15.3.5, §15.4.5
+BODILESS: Final = frozenset({204, 304})  # Responses with these statuses have no body. RFC 9110 §15.3.5, §15.4.5.
 
 
 class InvalidDataError(Exception):
@@ -29,8 +29,8 @@ class InvalidDataError(Exception):
 class BodyDecoder(Protocol):
     """Decodes the body of one HTTP/1.1 message."""
 
-    done: bool  # whether the body is complete
-    rest: bytes  # data after the body, once it is complete
+    done: bool  # Whether the body is complete.
+    rest: bytes  # The data after the body, once the body is complete.
 
     def feed(self, data: bytes) -> bytes:
         """Decode received data; returns the part of the body in it.
@@ -63,10 +63,10 @@ class ChunkedBody:
     def __init__(self) -> None:
         self.done = False
         self.rest = b""
-        self._held = b""  # an incomplete line
-        self._left = 0  # remaining bytes of the current chunk
-        self._after_chunk = False  # the next line must be the empty one after a chunk
-        self._trailer_bytes: int | None = None  # None until the last chunk
+        self._held = b""  # An incomplete line.
+        self._left = 0  # The remaining bytes of the current chunk.
+        self._after_chunk = False  # If this is set, the next line must be the empty one after a chunk.
+        self._trailer_bytes: int | None = None  # This is None until the last chunk.
 
     def feed(self, data: bytes) -> bytes:
         if self._held:
@@ -133,16 +133,16 @@ class ResponseHead(NamedTuple):
     """The head of a response."""
 
     status: int
-    fields: Mapping[str, str]  # lower-case names; the last value of repeated fields
+    fields: Mapping[str, str]  # The names are in lower case. Of repeated fields, the last value is kept.
     body: BodyDecoder
-    close: bool  # the connection closes after this response
+    close: bool  # Whether the connection closes after this response.
 
 
 def parse_response(block: bytes) -> ResponseHead:
     """Parse the head of a response; ``block`` ends before the blank line.
 
     Raises:
-        InvalidDataError: it is malformed or ambiguous.
+        InvalidDataError: the head is malformed or ambiguous.
     """
     lines = block.decode("latin-1").split("\r\n")
     status_line = _STATUS_LINE.fullmatch(lines[0])
@@ -169,6 +169,6 @@ def parse_response(block: bytes) -> ResponseHead:
         body = ChunkedBody()
     elif length is not None and LENGTH.fullmatch(length):
         body = SizedBody(int(length))
-    else:  # members never end a body by closing the connection
+    else:  # Members never end a body by closing the connection.
         raise InvalidDataError("missing or invalid Content-Length")
     return ResponseHead(status, fields, body, close)

@@ -14,7 +14,7 @@ from twistedkv.protocols.http import TARGET, RequestHead, RequestRefusedError
 
 MAX_HEAD_BYTES: Final = 16 * 1024
 HEAD_END: Final = b"\r\n\r\n"
-EMPTY_LINES: Final = re.compile(rb"[\r\n]+")  # are ignored before a request; RFC 9112 §2.2
+EMPTY_LINES: Final = re.compile(rb"[\r\n]+")  # Empty lines before a request are ignored. RFC 9112 §2.2.
 
 _REQUEST_LINE: Final = re.compile(r"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([!-~\x80-\xff]+) HTTP/1\.([01])")
 _LINE_BEGINNING: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+(?: [ -~\x80-\xff]*)?")
@@ -28,7 +28,7 @@ def parse_head(block: bytes) -> RequestHead:
     """Parse a request's head; ``block`` ends before the blank line.
 
     Raises:
-        Refusal: it is malformed or ambiguous.
+        RequestRefusedError: the head is malformed or ambiguous.
     """
     line, _, fields = block.partition(b"\r\n")
     request = _REQUEST_LINE.fullmatch(line.decode("latin-1"))
@@ -46,9 +46,10 @@ def parse_head(block: bytes) -> RequestHead:
     return RequestHead(method, target, host, *head[3:])
 
 
-@lru_cache(256)  # clients send the same fields with every request; this is a fifth of the CPU of a v2 get
+# Clients send the same fields with every request, and parsing them takes a fifth of the CPU time of a v2 get.
+@lru_cache(256)
 def _parse_fields(block: bytes, is_http10: bool) -> RequestHead:
-    """A head without its request line."""
+    """Parse the header fields. The result is a head whose method and target are empty."""
     fields: list[tuple[str, str]] = []
     values: dict[str, list[str]] = {}
     for line in block.decode("latin-1").split("\r\n") if block else ():
@@ -99,7 +100,8 @@ def refuse_incomplete(data: bytes) -> None:
     """Check an incomplete head, to refuse an invalid one early.
 
     Raises:
-        Refusal: it is too long, its lines do not end with CRLF, or it does not begin with a request line.
+        RequestRefusedError: the head is too long, its lines do not end with CRLF, or it does not begin with a request
+            line.
     """
     if len(data) > MAX_HEAD_BYTES:
         raise RequestRefusedError(431, "431 Request Header Fields Too Large")

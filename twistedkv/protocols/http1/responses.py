@@ -22,7 +22,7 @@ def encode_response(answer: CompleteResponse, head: RequestHead, fields: HeaderF
     status, own, body, measured, parts = answer
     block = fields.block + own.block
     is_small = len(body) <= COPIED_BYTES and not parts and status not in BODILESS
-    if measured and is_small and not head.close and head.method != "HEAD":  # the usual case
+    if measured and is_small and not head.close and head.method != "HEAD":  # This is the usual case.
         values = (STATUS_LINES[status], block, date, len(body), body)
         return [b"%b%bDate: %b\r\nContent-Length: %d\r\n\r\n%b" % values]
     parts = parts or (body,)

@@ -11,18 +11,18 @@ from twistedkv.scheduling.transitions import Transitions
 class HTTP1State(IntEnum):
     """What a connection is doing. An IntEnum, because its members are hashed faster."""
 
-    IDLE = 0  # between requests, or the head of the next one is incomplete
-    RECEIVING = 1  # the body of a request is incomplete
-    UPLOADING = 2  # like RECEIVING, but the handler gets the body in pieces and may respond before its end
-    ANSWERING = 3  # a request is complete, and its response has not begun
-    STREAMING = 4  # the response is sent in pieces
-    UPGRADED = 5  # the connection uses another protocol
-    DETACHED = 6  # the rest of the response is written directly to the transport
-    CLOSING = 7  # the last response is complete, but not written yet
+    IDLE = 0  # The connection is between requests, or the head of the next one is incomplete.
+    RECEIVING = 1  # The body of a request is incomplete.
+    UPLOADING = 2  # As in RECEIVING, but the handler gets the body in pieces and may respond before its end.
+    ANSWERING = 3  # A request is complete, and its response has not begun.
+    STREAMING = 4  # The response is sent in pieces.
+    UPGRADED = 5  # The connection uses another protocol.
+    DETACHED = 6  # The rest of the response is written directly to the transport.
+    CLOSING = 7  # The last response is complete, but not written yet.
     CLOSED = 8
 
 
-# In Python 3.11, looking up a member in its class takes 0.1 µs.
+# These aliases save time: in Python 3.11, looking up a member in its class takes 0.1 µs.
 IDLE, RECEIVING, UPLOADING, ANSWERING, STREAMING, UPGRADED, DETACHED, CLOSING, CLOSED = HTTP1State
 
 TRANSITIONS: Final = {
@@ -34,7 +34,8 @@ TRANSITIONS: Final = {
     UPGRADED: Transitions(CLOSING, CLOSED),
     DETACHED: Transitions(CLOSED),
     CLOSING: Transitions(CLOSED),
-    CLOSED: Transitions(CLOSED),  # closed by us, and then lost
+    CLOSED: Transitions(CLOSED),  # A connection that we have closed is later reported as lost.
 }
-READING: Final = frozenset({IDLE, RECEIVING, UPLOADING})  # received data is processed at once
-RESPONDING: Final = frozenset({UPLOADING, ANSWERING, STREAMING})  # a response, or the rest of it, can be sent
+READING: Final = frozenset({IDLE, RECEIVING, UPLOADING})  # In these states, received data is processed at once.
+# In these states, a response or the rest of one can be sent.
+RESPONDING: Final = frozenset({UPLOADING, ANSWERING, STREAMING})

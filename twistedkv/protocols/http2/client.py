@@ -12,7 +12,7 @@ from twistedkv.protocols.http2.frames import MAX_STREAM_ID, ErrorCode, StreamErr
 from twistedkv.protocols.http2.limits import ControlFrames, HTTP2Limits
 from twistedkv.protocols.http2.streams import HTTP2Stream
 
-H = TypeVar("H")  # parsed headers; defined by the subclass
+H = TypeVar("H")  # The type of parsed headers, which the subclass defines.
 
 
 class ClientConnection(HTTP2Connection[H]):
@@ -20,9 +20,11 @@ class ClientConnection(HTTP2Connection[H]):
 
     def __init__(self, limits: HTTP2Limits) -> None:
         super().__init__(limits)
-        self._control_frames = ControlFrames(inf)  # a client has only itself to serve
+        # There is no limit, because a client has no other connections to protect.
+        self._control_frames = ControlFrames(inf)
         self._next_id = 1
-        self._last_served_id = MAX_STREAM_ID  # from the server's GOAWAY; after one, no new streams are opened
+        # The last stream ID in the server's GOAWAY. After a GOAWAY, no new streams are opened.
+        self._last_served_id = MAX_STREAM_ID
 
     @property
     def has_settings(self) -> bool:

@@ -1,9 +1,9 @@
 """The part of an HTTP/2 connection that client and server share: frames, streams, settings, flow control. RFC 9113.
 
-There is no I/O: received data goes into ``receive``, and ``take_output`` returns the data to send. ``roles.py`` adds
-the differences between client and server. The meaning of headers and the content of streams are added by the gRPC
-server and client, which may also handle a whole request or response in one step (``_take_whole``) instead of frame by
-frame. Server push, priorities and CONNECT are not supported.
+There is no I/O: received data goes into ``receive``, and ``take_output`` returns the data to send. ``client.py`` and
+``server.py`` add what differs between the two sides. The meaning of headers and the content of streams are added by the
+gRPC server and client, which may also handle a whole request or response in one step (``_take_whole``) instead of frame
+by frame. Server push, priorities and CONNECT are not supported.
 """
 
 from __future__ import annotations
@@ -20,17 +20,19 @@ from twistedkv.protocols.http2.hpack import NO_TABLE, Fields, HeaderDecoder
 from twistedkv.protocols.http2.limits import MAX_WAITS, STREAM_POINTS, ControlFrames, HTTP2Limits, limit_exceeded
 from twistedkv.protocols.http2.streams import HTTP2Stream
 
-_MEMO_BLOCKS: Final = 256  # decoded header blocks cached per connection
-_MEMO_BLOCK_BYTES: Final = 1024  # longer blocks are not cached
-_RESET_IDS: Final = 256  # streams that we have reset; frames that the peer had already sent on them are ignored
+_MEMO_BLOCKS: Final = 256  # Each connection caches this many decoded header blocks.
+_MEMO_BLOCK_BYTES: Final = 1024  # Longer blocks are not cached.
+# We remember this many streams that we have reset, and ignore frames that the peer had already sent on them.
+_RESET_IDS: Final = 256
 
-_QUICK_FLAGS: Final = {frames.HEADERS: frames.END_HEADERS, frames.DATA: frames.END_STREAM}  # for _take_whole
+# Only frames with exactly these flags are offered to _take_whole.
+_QUICK_FLAGS: Final = {frames.HEADERS: frames.END_HEADERS, frames.DATA: frames.END_STREAM}
 _UNPACK_HEAD: Final = HEAD.unpack_from
 
-H = TypeVar("H")  # parsed headers; defined by the subclass
+H = TypeVar("H")  # The type of parsed headers, which the subclass defines.
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # the client is not compiled
+@mypyc_attr(allow_interpreted_subclasses=True)  # The client is not compiled.
 class HTTP2Connection(Generic[H]):
     """One side of an HTTP/2 connection.
 
@@ -40,31 +42,33 @@ class HTTP2Connection(Generic[H]):
             after ``WINDOW_S``.
     """
 
-    piece_bytes = 1 << 20  # of queued data that one call of take_output returns
+    piece_bytes = 1 << 20  # One call of take_output returns at most this much queued data.
 
     def __init__(self, limits: HTTP2Limits) -> None:
-        self._on_output: Callable[[], None] = lambda: None  # see _announce()
+        self._on_output: Callable[[], None] = lambda: None  # See _announce().
         self.closing = False
         self.held = False
         self.flow = SendQueue(limits.send_buffer_bytes)
         self.limits = limits
         self._inflow = ReceiveWindow(limits.connection_window_bytes)
         self._decoder = HeaderDecoder(limits.header_list_bytes)
-        self._memo: dict[bytes, H] = {}  # cache of parsed header blocks; cleared when the decoder's table changes
+        # A cache of parsed header blocks. It is cleared when the decoder's table changes.
+        self._memo: dict[bytes, H] = {}
         self.streams: dict[int, HTTP2Stream] = {}
         self._reset_ids: dict[int, None] = {}
         self._control_frames = ControlFrames(limits.control_frame_points)
-        self._waits = 0  # how often the peer had to wait in a row
-        self._partial = b""  # an incomplete frame
-        self._block: bytearray | None = None  # a header block without END_HEADERS yet
-        self._block_head = (0, 0)  # its stream and flags
+        self._waits = 0  # How many times in a row the peer had to wait.
+        self._partial = b""  # An incomplete frame.
+        self._block: bytearray | None = None  # A header block whose END_HEADERS has not arrived yet.
+        self._block_head = (0, 0)  # The stream ID and the flags of that block.
         self._continuations = 0
-        self._greeted = True  # the peer's preface was received; servers do not send one
-        self._settled = False  # the peer's first SETTINGS frame was received
-        self._peer_streams = MAX_STREAM_ID  # how many streams we may have open
-        self.quiet = False  # _on_output need not be called: we are inside receive, or have already called it
-        self._unread_bytes = 0  # output created while the transport was paused
-        self._unread_frames = 0  # number of elements of flow.out that are included in it
+        self._greeted = True  # Whether the peer's preface was received. Servers do not send one.
+        self._settled = False  # Whether the peer's first SETTINGS frame was received.
+        self._peer_streams = MAX_STREAM_ID  # How many streams we may have open.
+        # If this is set, _on_output need not be called: we are inside receive, or have already called it.
+        self.quiet = False
+        self._unread_bytes = 0  # The size of the output that was created while the transport was paused.
+        self._unread_frames = 0  # How many elements of flow.out are counted in _unread_bytes.
         self._now_s = 0.0
 
     @property
@@ -128,7 +132,7 @@ class HTTP2Connection(Generic[H]):
         self.flow.update_quick_bytes()
 
     def resume_output(self) -> None:
-        """The transport has room again."""
+        """Resume sending, because the transport's buffer has room again."""
         self.flow.paused = False
         self._unread_bytes = 0
         self.flow.update_quick_bytes()
@@ -144,7 +148,8 @@ class HTTP2Connection(Generic[H]):
         self._drop_streams(ErrorCode.CANCEL)
         self.flow.out.clear()
         self.flow.turns.clear()
-        self._on_output = lambda: None  # the transport refers to us; a cycle would wait for the garbage collector
+        # The transport refers to us, and a reference cycle would have to wait for the garbage collector.
+        self._on_output = lambda: None
 
     def _count_unread(self) -> None:
         """Limit the output for a peer that does not read. Flow control covers only DATA, not acks and refusals."""
@@ -224,7 +229,7 @@ class HTTP2Connection(Generic[H]):
                     at = after
                     continue
             length = word >> 8
-            if length > frames.DEFAULT_FRAME_BYTES:  # we announce no larger one
+            if length > frames.DEFAULT_FRAME_BYTES:  # We never announce a larger frame size.
                 raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "frame too large")
             start = at + HEAD_BYTES
             if start + length > end:
@@ -269,7 +274,8 @@ class HTTP2Connection(Generic[H]):
                 if len(payload) != 5:
                     raise StreamError(stream_id, ErrorCode.FRAME_SIZE_ERROR, "PRIORITY is not 5 bytes")
             elif kind == frames.PUSH_PROMISE:
-                raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "PUSH_PROMISE")  # never allowed: we disable it
+                # This is never allowed, because we disable server push.
+                raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "PUSH_PROMISE")
             elif kind in (frames.SETTINGS, frames.PING, frames.GOAWAY):
                 if stream_id:
                     raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "connection frame on a stream")
@@ -279,7 +285,7 @@ class HTTP2Connection(Generic[H]):
                     self._on_ping(flags, payload)
                 else:
                     self._on_goaway(*frames.parse_goaway(payload))
-            # RFC 9113 §4.1: a frame of unknown type is ignored
+            # A frame of unknown type is ignored. RFC 9113 §4.1.
 
     def _on_data(self, flags: int, stream_id: int, payload: bytes) -> None:
         size = len(payload)
@@ -300,7 +306,7 @@ class HTTP2Connection(Generic[H]):
         if flags & frames.END_STREAM:
             stream.remote_closed = True
             self._control_frames.points -= STREAM_POINTS
-        elif size < HEAD_BYTES:  # less than the frame's own head
+        elif size < HEAD_BYTES:  # The payload is smaller than the frame's own header.
             self._control_frames.points += 1
         stream.data_received(payload)
         self._remote_end(stream)
@@ -360,7 +366,7 @@ class HTTP2Connection(Generic[H]):
         if stream is None:
             self._check_not_idle(stream_id)
             return
-        if stream.remote_closed:  # otherwise its points are still counted
+        if stream.remote_closed:  # Otherwise the points for its incomplete request are still counted.
             self._control_frames.points += STREAM_POINTS
         self._forget(stream)
         stream.closed(code)
@@ -408,7 +414,7 @@ class HTTP2Connection(Generic[H]):
             self.flow.out.append(frames.ping(payload, ack=True))
 
     def _on_goaway(self, last_id: int, code: int, debug: bytes) -> None:
-        """The peer accepts no new streams."""
+        """Handle a GOAWAY frame, after which the peer accepts no new streams."""
 
     # --- stream states ------------------------------------------------------------------------------
 
@@ -428,7 +434,10 @@ class HTTP2Connection(Generic[H]):
             raise StreamError(stream_id, ErrorCode.STREAM_CLOSED, "frame on a closed stream")
 
     def _fail_stream(self, error: StreamError) -> None:
-        """Reset a stream after an error of the peer. This counts, too, against the "made you reset" attack."""
+        """Reset a stream after an error of the peer.
+
+        This counts towards the limit of control frames, as a defence against the "made you reset" attack.
+        """
         self._control_frames.points += STREAM_POINTS
         self._send_reset(error.stream_id, error.code)
         stream = self.streams.get(error.stream_id)
@@ -452,7 +461,7 @@ class HTTP2Connection(Generic[H]):
         self.streams.pop(stream.stream_id, None)
 
     def _local_end(self, stream: HTTP2Stream) -> None:
-        """We have sent END_STREAM."""
+        """Update the state of ``stream`` after we have sent END_STREAM."""
         raise NotImplementedError
 
     def _remote_end(self, stream: HTTP2Stream) -> None:

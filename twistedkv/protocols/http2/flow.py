@@ -11,7 +11,7 @@ from twistedkv.protocols.http2.frames import HEAD, ErrorCode, ProtocolError, Str
 from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import COPIED_BYTES, PIECE_BYTES, Part, take
 
-_TINY_BYTES: Final = 1024  # sending a message of this size takes no longer than creating it
+_TINY_BYTES: Final = 1024  # Sending a message of this size takes no longer than creating it.
 
 _HEAD_PACK: Final = HEAD.pack
 
@@ -28,7 +28,7 @@ class ReceiveWindow:
     def __init__(self, window_bytes: int) -> None:
         self._window_bytes = window_bytes
         self._half_bytes = window_bytes // 2
-        self.used_bytes = 0  # received since the last credit
+        self.used_bytes = 0  # The bytes received since the last credit.
 
     def take(self, size: int) -> int:
         """Count received bytes; returns the credit to give to the peer now, usually 0.
@@ -76,21 +76,22 @@ class SendQueue:
 
     def __init__(self, send_buffer_bytes: int) -> None:
         self._send_buffer_bytes = send_buffer_bytes
-        self.out: list[Part] = []  # encoded frames, in order
-        self.framed_bytes = 0  # that send_data has added to ``out`` since that was emptied
-        self.window = frames.DEFAULT_WINDOW_BYTES  # the connection's send window
-        self._credited_bytes = frames.DEFAULT_WINDOW_BYTES  # initial window plus all credit received
-        self._header_blocks = 0  # number sent by send_headers
-        self.initial_window = frames.DEFAULT_WINDOW_BYTES  # from the peer's SETTINGS
-        self.max_frame_bytes = frames.DEFAULT_FRAME_BYTES  # from the peer's SETTINGS
-        self.paused = False  # the transport's buffer is full: send no DATA frames
-        self.prefix = b""  # an HPACK table size update to send with the next header block
-        self.turns: deque[HTTP2Stream] = deque()  # streams with queued data and room in their own window
-        self._dropped_turns = 0  # streams that were dropped while in ``turns``, since it was last cleaned
-        self.unsent_bytes = 0  # sum of all queues
-        self.pumped_bytes = 0  # sent from the queues so far
-        # Fast path: a stream that has sent nothing yet may send a DATA frame up to this size if it fits ``window``. 0
-        # if the fast path cannot be used now.
+        self.out: list[Part] = []  # The encoded frames, in order.
+        self.framed_bytes = 0  # The bytes that send_data has added to ``out`` since that was last emptied.
+        self.window = frames.DEFAULT_WINDOW_BYTES  # The connection's send window.
+        self._credited_bytes = frames.DEFAULT_WINDOW_BYTES  # The initial window plus all credit received.
+        self._header_blocks = 0  # The number of header blocks that send_headers has sent.
+        self.initial_window = frames.DEFAULT_WINDOW_BYTES  # This comes from the peer's SETTINGS.
+        self.max_frame_bytes = frames.DEFAULT_FRAME_BYTES  # This also comes from the peer's SETTINGS.
+        self.paused = False  # While the transport's buffer is full, this is set and no DATA frames are sent.
+        self.prefix = b""  # An HPACK table size update to send with the next header block.
+        self.turns: deque[HTTP2Stream] = deque()  # The streams with queued data and room in their own window.
+        # The number of streams that were dropped while in ``turns``, since that was last cleaned.
+        self._dropped_turns = 0
+        self.unsent_bytes = 0  # The total size of all queues.
+        self.pumped_bytes = 0  # The bytes sent from the queues so far.
+        # On the fast path, a stream that has sent nothing yet may send a DATA frame up to this size, if it fits
+        # ``window``. This is 0 if the fast path cannot be used now.
         self.quick_bytes = 0
         self.update_quick_bytes()
 
@@ -192,7 +193,7 @@ class SendQueue:
             stream = turns.popleft()
             queue = stream.queue
             room = min(self.window, self.initial_window + stream.send_delta, self.max_frame_bytes)
-            if not queue or room <= 0:  # dropped, or its window is used up
+            if not queue or room <= 0:  # The stream was dropped, or its window is used up.
                 stream.in_turn = False
                 continue
             size = min(room, left, stream.queued_bytes)
@@ -242,7 +243,7 @@ class SendQueue:
         self.update_quick_bytes()
 
     def _count_dropped_turn(self) -> None:
-        """Remove dropped streams from the turns once they may be half of them.
+        """Count a dropped stream, and remove all dropped streams from ``turns`` once they may make up half of it.
 
         :meth:`pump` removes them, too, but it never runs for a peer that gives no credit for the connection.
         """

@@ -49,7 +49,7 @@ DEFAULT_TABLE_BYTES: Final = 4096  # RFC 9113 §6.5.2
 MAX_WINDOW_BYTES: Final = 2**31 - 1  # RFC 9113 §6.9.1
 MAX_STREAM_ID: Final = 2**31 - 1
 
-HEAD: Final = Struct(">IBI")  # length << 8 | type, flags, stream id
+HEAD: Final = Struct(">IBI")  # The fields are length << 8 | type, the flags, and the stream ID.
 WORD: Final = Struct(">I")
 _SETTING = Struct(">HI")
 _GOAWAY = Struct(">II")
@@ -200,7 +200,7 @@ def unpad(flags: int, payload: bytes) -> bytes:
             raise ProtocolError(ErrorCode.FRAME_SIZE_ERROR, "padded frame without a pad length")
         start, end = 1, end - payload[0]
     if flags & PRIORITY_FLAG:
-        start += 5  # RFC 9113 §5.3.2: read and ignored
+        start += 5  # The priority fields are ignored. RFC 9113 §5.3.2.
     if start > end:
         raise ProtocolError(ErrorCode.PROTOCOL_ERROR, "padding exceeds the frame")
     return payload[start:end]

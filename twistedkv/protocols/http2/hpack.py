@@ -15,13 +15,13 @@ from typing import Final
 from twistedkv.protocols.http2.frames import DEFAULT_TABLE_BYTES, ErrorCode, ProtocolError
 from twistedkv.protocols.http2.huffman import decode_huffman
 
-Field = tuple[bytes, bytes]  # name, value
+Field = tuple[bytes, bytes]  # The name and the value.
 Fields = tuple[Field, ...]
 
-NO_TABLE: Final = b"\x20"  # a table size update to 0; required if the peer reduces its table (RFC 7541 §4.2)
+NO_TABLE: Final = b"\x20"  # A table size update to 0, which is required if the peer reduces its table (RFC 7541 §4.2).
 
 _FIELD_OVERHEAD_BYTES: Final = 32  # RFC 7541 §4.1
-_MAX_INTEGER_SHIFT: Final = 21  # at most four continuation bytes: we never need integers above 2^28
+_MAX_INTEGER_SHIFT: Final = 21  # This allows four continuation bytes. We never need integers above 2^28.
 
 _NAMES_WITH_VALUES: Final = (
     ":authority= :method=GET :method=POST :path=/ :path=/index.html :scheme=http :scheme=https :status=200 :status=204"
@@ -36,7 +36,7 @@ _NAMES_WITH_VALUES: Final = (
 
 
 def _static_fields() -> list[Field]:
-    """RFC 7541 Appendix A: entry i of the table is element i - 1 here."""
+    """The static table of RFC 7541 Appendix A. Entry i of the table is element i - 1 of the list."""
     pairs = (text.partition("=") for text in _NAMES_WITH_VALUES.split())
     return [(name.encode(), value.replace("_", " ").encode()) for name, _, value in pairs]
 
@@ -51,7 +51,8 @@ _STATIC: Final = (((b"", b""), 0), *((field, _size(field)) for field in _STATIC_
 _FIRST_DYNAMIC: Final = len(_STATIC)
 _INDEX_OF_FIELD: Final = {field: index for index, field in enumerate(_STATIC_FIELDS, 1)}
 _INDEX_OF_NAME: Final = {field[0]: index for index, field in reversed(list(enumerate(_STATIC_FIELDS, 1)))}
-_SECRET: Final = frozenset({b"authorization", b"token"})  # sent as never-indexed literals: RFC 7541 §7.1.3
+# These fields are sent as never-indexed literals. RFC 7541 §7.1.3.
+_SECRET: Final = frozenset({b"authorization", b"token"})
 
 
 def _broken(text: str) -> ProtocolError:
@@ -95,10 +96,10 @@ class HeaderDecoder:
     """
 
     def __init__(self, max_list_bytes: int) -> None:
-        self.changes = 0  # number of changes to the dynamic table; each one invalidates cached results
+        self.changes = 0  # The number of changes to the dynamic table. Each one invalidates cached results.
         self._max_list_bytes = max_list_bytes
-        self._limit_bytes = DEFAULT_TABLE_BYTES  # chosen by the peer's encoder, at most the default
-        self._table: deque[tuple[Field, int]] = deque()  # newest first: index 62 is element 0
+        self._limit_bytes = DEFAULT_TABLE_BYTES  # The peer's encoder chooses this size, which is at most the default.
+        self._table: deque[tuple[Field, int]] = deque()  # The newest entry is first, so index 62 is element 0.
         self._table_bytes = 0
 
     def decode(self, block: bytes) -> Fields:

@@ -18,9 +18,9 @@ _LENGTHS: Final = (
     "vvporsruvvvwwvtuoqvwwvwtqqvvxwwwptpqrqqsrruuttvsvwvvwwwwwxwwwwwvz"
 )
 _EOS: Final = 256
-_LEAF: Final = 1 << 16  # a child at or above this is the symbol child - _LEAF
+_LEAF: Final = 1 << 16  # A child at or above this value is a leaf, whose symbol is child - _LEAF.
 
-_Step = tuple[int, bytes] | None  # next node and decoded symbols; None if the byte contains EOS
+_Step = tuple[int, bytes] | None  # The next node and the decoded symbols, or None if the byte contains EOS.
 
 
 def _tree() -> list[list[int]]:

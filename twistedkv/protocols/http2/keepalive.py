@@ -12,8 +12,8 @@ from typing import Final
 
 from twistedkv.protocols.http2.limits import limit_exceeded
 
-NO_MIN_TIME_S: Final = 300.0  # grpc-go's default, used if etcd's option is 0
-IDLE_MIN_TIME_S: Final = 7200.0  # as in grpc-go, if the client has no open stream
+NO_MIN_TIME_S: Final = 300.0  # This is grpc-go's default, which is used if etcd's option is 0.
+IDLE_MIN_TIME_S: Final = 7200.0  # As in grpc-go, this applies while the client has no open stream.
 MAX_STRIKES: Final = 2
 
 
@@ -21,10 +21,10 @@ MAX_STRIKES: Final = 2
 class KeepaliveSettings:
     """Keepalive settings; the defaults are etcd's."""
 
-    min_time_s: float = 5.0  # minimum time between a client's pings; 0 means NO_MIN_TIME_S, as in etcd
-    interval_s: float = 7200.0  # time without data from the client before it is pinged; 0: never
-    timeout_s: float = 20.0  # time to answer the ping; 0: unlimited, so no pings are sent
-    policed: bool = True  # disconnect clients that ping too often
+    min_time_s: float = 5.0  # The minimum time between a client's pings. As in etcd, 0 means NO_MIN_TIME_S.
+    interval_s: float = 7200.0  # A client is pinged after this long without data from it. 0 means never.
+    timeout_s: float = 20.0  # The time to answer the ping. 0 means unlimited, so no pings are sent.
+    policed: bool = True  # Whether to disconnect clients that ping too often.
 
     @property
     def pings(self) -> bool:

@@ -16,32 +16,33 @@ from typing import Final
 from twistedkv.protocols.http2.frames import ErrorCode, ProtocolError
 
 WINDOW_S: Final = 0.2
-MAX_WAITS: Final = 25  # windows in a row; then the connection is closed
-LARGE_RESPONSES: Final = 8  # so many of any size do not count as unread, because reading one may take long
-STREAM_POINTS: Final = 20  # for a stream until its request is complete, and for a reset
-CALL_BYTES: Final = 2048  # approximate memory of an open call, without its request
+MAX_WAITS: Final = 25  # A connection is closed if it has to wait for more than this many windows in a row.
+LARGE_RESPONSES: Final = 8  # This many responses of any size do not count as unread, because reading one may take long.
+STREAM_POINTS: Final = 20  # A stream costs this many points until its request is complete, and so does a reset.
+CALL_BYTES: Final = 2048  # The approximate memory of an open call, without its request.
 
 
 @dataclass(frozen=True, slots=True)
 class HTTP2Limits:
     """The limits of a single HTTP/2 connection."""
 
-    concurrent_streams: int = 4096  # announced to the peer; further streams are refused
-    header_list_bytes: int = 65536  # announced to the peer; for both the encoded size and that by RFC 9113 §6.5.2
-    continuation_frames: int = 16  # per header block
-    control_frame_points: int = 5_000  # per window, see ControlFrames
-    unsent_bytes: int = 64 << 20  # unread responses; further requests then close the connection
-    held_bytes: int = 64 << 20  # incomplete requests, and data for paused calls
-    connection_window_bytes: int = 16 << 20  # receive window of the connection
-    stream_window_bytes: int = 1 << 20  # receive window of a stream
-    send_buffer_bytes: int = 64 << 10  # a stream with more queued data is not writable
+    concurrent_streams: int = 4096  # This is announced to the peer. Further streams are refused.
+    # This is announced to the peer. It limits both the encoded size and the size as RFC 9113 §6.5.2 defines it.
+    header_list_bytes: int = 65536
+    continuation_frames: int = 16  # The limit for one header block.
+    control_frame_points: int = 5_000  # The limit for one window. See ControlFrames.
+    unsent_bytes: int = 64 << 20  # With more unread responses than this, a further request closes the connection.
+    held_bytes: int = 64 << 20  # The limit for incomplete requests and for the data of paused calls.
+    connection_window_bytes: int = 16 << 20  # The receive window of the connection.
+    stream_window_bytes: int = 1 << 20  # The receive window of a stream.
+    send_buffer_bytes: int = 64 << 10  # A stream with more queued data is not writable.
 
 
 class ControlFrames:
     """Counts the work that a peer causes without a request, such as answers to PINGs, in points of up to 10 µs.
 
-    A client that causes too much of it in ``WINDOW_S`` has to wait for the next such window. What it may cause is done
-    at once, so it delays only the few requests of others that arrive at that moment.
+    A client that causes too much of this work within ``WINDOW_S`` has to wait for the next window. Work within the
+    limit is done at once, so it delays only the few requests of other clients that arrive at that moment.
 
     Args:
         limit: points per window.
@@ -50,7 +51,7 @@ class ControlFrames:
     def __init__(self, limit: float) -> None:
         self.limit = limit
         self.points = 0
-        self._since_s = 0.0  # start of the window
+        self._since_s = 0.0  # The start of the window.
 
     def begin(self, now_s: float) -> None:
         """Begin a new window."""

@@ -15,23 +15,24 @@ from twistedkv.protocols.http2.limits import LARGE_RESPONSES, HTTP2Limits, limit
 from twistedkv.protocols.http2.streams import HTTP2Stream
 from twistedkv.protocols.parts import PIECE_BYTES
 
-H = TypeVar("H")  # parsed headers; defined by the subclass
+H = TypeVar("H")  # The type of parsed headers, which the subclass defines.
 
 _DRAIN_PING: Final = b"draining"
-_KEEPALIVE_PING: Final = bytes(8)  # as grpc-go's
-_BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))  # grpc-go internal/transport/bdp_estimator.go
+_KEEPALIVE_PING: Final = bytes(8)  # grpc-go uses the same payload.
+_BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))  # Source: grpc-go internal/transport/bdp_estimator.go.
 _BANDWIDTH_ACK: Final = frames.ping(_BANDWIDTH_PING, ack=True)
-_DRAIN_TIMEOUT_S: Final = 1.0  # how long to wait for the answer to the ping in go_away
+_DRAIN_TIMEOUT_S: Final = 1.0  # How long to wait for the answer to the ping in go_away.
 
 
 class ServerConnection(HTTP2Connection[H]):
     """The server side of an HTTP/2 connection: the peer opens streams, and we respond.
 
     To estimate the bandwidth, grpc-go sends a ping whenever it receives data and its last ping is answered. A prompt
-    answer would double the reads and writes of both sides for small requests. So it follows the next output instead.
+    answer would double the reads and writes of both sides for small requests. So the answer is sent with the next
+    output instead.
 
     Attributes:
-        owes_ack: such a ping is not answered yet. If no output comes soon, call :meth:`send_owed_ack`.
+        owes_ack: a bandwidth ping is not answered yet. If no output comes soon, call :meth:`send_owed_ack`.
     """
 
     piece_bytes = PIECE_BYTES
@@ -40,13 +41,13 @@ class ServerConnection(HTTP2Connection[H]):
         super().__init__(limits)
         self._keepalive = keepalive
         self._ping_limiter = PingLimiter(keepalive.min_time_s) if keepalive.policed else None
-        self._pinged_s = -inf  # when we last sent a keepalive ping
+        self._pinged_s = -inf  # When we last sent a keepalive ping.
         self.owes_ack = False
         self._greeted = False
-        self._last_id = 0  # the last stream that the client opened
-        self._draining = False  # go_away was called
+        self._last_id = 0  # The last stream that the client opened.
+        self._draining = False  # Whether go_away was called.
         self._drain_since_s: float | None = None
-        self._final_id = MAX_STREAM_ID  # streams with higher ids are refused
+        self._final_id = MAX_STREAM_ID  # Streams with higher ids are refused.
 
     def start(self, on_output: Callable[[], None] = lambda: None) -> None:
         """Queue our SETTINGS. ``on_output`` is called when there is new output, except during :meth:`receive`."""
@@ -172,7 +173,7 @@ class ServerConnection(HTTP2Connection[H]):
 
     @property
     def has_too_much_unread(self) -> bool:
-        """Whether the responses that the client has not read exceed the limit, without the few largest ones."""
+        """Whether the responses that the client has not read exceed the limit, not counting the few largest ones."""
         excess = self.flow.unsent_bytes - self.limits.unsent_bytes
         return excess > 0 and excess > sum(nlargest(LARGE_RESPONSES, [s.queued_bytes for s in self.streams.values()]))
 

@@ -17,15 +17,17 @@ class HTTP2Stream:
     """
 
     stream_id: int
-    remote_closed: bool = False  # END_STREAM was received
-    local_closed: bool = False  # END_STREAM was sent, or is queued in ``tail``
-    send_delta: int = 0  # the stream's send window minus the peer's INITIAL_WINDOW_SIZE
-    unconsumed_bytes: int = 0  # received without giving credit yet; limited by the window that we announced
-    queue: list[Part] | None = None  # data waiting for a flow control window or the transport; never empty
-    queued_bytes: int = 0  # size of ``queue``
-    tail: bytes | None = None  # trailers to send after the queue; b"": end the stream without trailers
-    in_turn: bool = False  # is in SendQueue.turns
-    stuffed: bool = False  # the queue is longer than the send buffer
+    remote_closed: bool = False  # Whether END_STREAM was received.
+    local_closed: bool = False  # Whether END_STREAM was sent, or is queued in ``tail``.
+    send_delta: int = 0  # The stream's send window minus the peer's INITIAL_WINDOW_SIZE.
+    # The bytes received for which no credit was given yet. The window that we announced limits them.
+    unconsumed_bytes: int = 0
+    # The data that waits for a flow control window or the transport. The list is never empty.
+    queue: list[Part] | None = None
+    queued_bytes: int = 0  # The size of ``queue``.
+    tail: bytes | None = None  # The trailers to send after the queue. b"" ends the stream without trailers.
+    in_turn: bool = False  # Whether the stream is in SendQueue.turns.
+    stuffed: bool = False  # Whether the queue is longer than the send buffer.
 
     def data_received(self, data: bytes) -> None:
         """Handle the content of a DATA frame; ``remote_closed`` is true if it is the last one.
@@ -43,4 +45,4 @@ class HTTP2Stream:
         raise NotImplementedError
 
     def room(self) -> None:
-        """More data can be sent again."""
+        """Called when the stream can accept more data again."""

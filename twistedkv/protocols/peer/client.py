@@ -27,9 +27,9 @@ from twistedkv.protocols.tls.layer import ClientContext, open_connection
 from twistedkv.scheduling.reactor import Reactor
 
 DIAL_TIMEOUT_S: Final = 5.0
-ANSWER_TIMEOUT_S: Final = 5.0  # for requests that take a member no time
-MAX_IDLE_CONNECTIONS: Final = 4  # idle connections to a peer that are kept for further requests
-MAX_ANSWER_BYTES: Final = 256 << 20  # the keys of a lease are the longest answer
+ANSWER_TIMEOUT_S: Final = 5.0  # The timeout of requests that a member can answer at once.
+MAX_IDLE_CONNECTIONS: Final = 4  # This many idle connections to a peer are kept for further requests.
+MAX_ANSWER_BYTES: Final = 256 << 20  # The longest answer is the list of a lease's keys.
 
 
 class ConnectionListener(Protocol):
@@ -54,11 +54,11 @@ class ConnectionListener(Protocol):
 class PeerClient(TwistedProtocol):
     """One HTTP/1.1 connection to a peer. It closes if the listener raises an InvalidDataError."""
 
-    transport: Any  # a DirectTransport
+    transport: Any  # This is a DirectTransport.
 
     def __init__(self, listener: ConnectionListener) -> None:
         self._listener = listener
-        self._held = b""  # an incomplete head
+        self._held = b""  # An incomplete head.
         self._body: BodyDecoder | None = None
         self._reason: Failure | None = None
         self._notified = False
@@ -148,7 +148,7 @@ class UrlPicker:
         return self._urls[0]
 
     def failed(self, url: MemberURL) -> None:
-        """``url`` has failed. Several users share this object, so it only matters if it is still the current one."""
+        """Move on to the next URL if ``url`` is still the current one. Several connections may report one failure."""
         if url == self._urls[0]:
             self._urls.rotate(-1)
 
@@ -164,9 +164,9 @@ class PersistentConnection:
         self._connected = False
         self._request: Callable[[MemberURL], bytes] | None = None
         self._waiting: Deferred[PeerReply] | None = None
-        self._deadline: IDelayedCall | None = None  # of the request in progress
+        self._deadline: IDelayedCall | None = None  # The timeout of the request in progress.
         self._head: ResponseHead | None = None
-        self._body = BytesIO()  # its getvalue() does not copy
+        self._body = BytesIO()  # BytesIO.getvalue() does not copy.
 
     @property
     def busy(self) -> bool:
@@ -204,7 +204,7 @@ class PersistentConnection:
         if client is not None:
             client.drop()
 
-    # --- Listener ----------------------------------------------------------------------------------------------------
+    # --- ConnectionListener ------------------------------------------------------------------------------------------
 
     def connected(self) -> None:
         if self._client is not None and self._request is not None:

@@ -17,25 +17,28 @@ MAX_SENDER_LABELS: Final = 1024
 
 @dataclass(frozen=True, slots=True)
 class PeerContext:
-    """This member, as its connections to the others see it."""
+    """The parts of this member that its connections to other members need."""
 
     reactor: Reactor
     identity: PeerIdentity
     receiver: PeerReceiver
     observer: PeerObserver
     dialler: PeerDialer
-    wall_s: Callable[[], float]  # the time of day in seconds since 1970
-    entries: EntryEncoder = field(default_factory=EntryEncoder)  # encodes log entries for all peers
+    wall_s: Callable[[], float]  # Returns the wall-clock time in seconds since 1970.
+    entries: EntryEncoder = field(default_factory=EntryEncoder)  # Encodes log entries for all peers.
     _labelled: set[int] = field(default_factory=set, init=False)
 
     def label_of(self, sender: int) -> int:
-        """The ID under which metrics count a posted message: 0 after too many IDs, because a sender can claim any."""
+        """The ID under which metrics count a posted message.
+
+        After too many different IDs, it is 0 for new ones, because a sender can claim any ID.
+        """
         if len(self._labelled) < MAX_SENDER_LABELS:
             self._labelled.add(sender)
         return sender if sender in self._labelled else 0
 
     def report_dropped(self, member_id: int, count: int) -> None:
-        """Report that messages to this member were dropped."""
+        """Report that ``count`` messages to the member ``member_id`` were dropped."""
         for _ in range(count):
             self.observer.send_failed(member_id)
         self.receiver.unreachable(member_id)

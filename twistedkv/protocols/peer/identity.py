@@ -25,16 +25,18 @@ VERSION_PATH: Final = "/version"
 LEASES_PATH: Final = "/leases"
 LEASES_INTERNAL_PATH: Final = "/leases/internal"
 
-LEVEL_FIELD: Final = "X-Twistedkv-Feature-Level"  # see twistedkv.state.cluster.levels; etcd does not send it
-CRC_FIELD: Final = "X-Twistedkv-Crc32c"  # of a snapshot's database, 8 hexadecimal digits; etcd does not send it
-HASHES_FIELD: Final = "X-Twistedkv-Ignores-Compaction-Hashes"  # 1 or 0; etcd and release 0.1 do not send it
+LEVEL_FIELD: Final = "X-Twistedkv-Feature-Level"  # See twistedkv.state.cluster.levels. etcd does not send this field.
+# The checksum of a snapshot's database, in 8 hexadecimal digits. etcd does not send this field.
+CRC_FIELD: Final = "X-Twistedkv-Crc32c"
+# The value is 1 or 0. etcd and release 0.1 do not send this field.
+HASHES_FIELD: Final = "X-Twistedkv-Ignores-Compaction-Hashes"
 INCOMPATIBLE: Final = "incompatible version"
 CLUSTER_ID_MISMATCH: Final = "cluster ID mismatch"
-HOW_TO_JOIN: Final = (  # for a member that has bootstrapped its own cluster by mistake
+HOW_TO_JOIN: Final = (  # This advice is for a member that has bootstrapped its own cluster by mistake.
     "stop it, remove its data directory, and start it with --initial-cluster-state=existing"
 )
 
-_NO_VERSION: Final = "2.0.0"  # assumed if the header is missing
+_NO_VERSION: Final = "2.0.0"  # This version is assumed if the header is missing.
 _HEX: Final = re.compile(r"0*[0-9a-fA-F]{1,16}", re.ASCII)
 
 
@@ -44,9 +46,9 @@ class PeerIdentity:
 
     member_id: int
     cluster_id: int
-    version: str  # see WAL_VERSION in twistedkv.state.cluster.versions
-    urls: tuple[str, ...]  # peer URLs by which others reach it
-    ignores_hashes: bool = False  # see PeerVersion
+    version: str  # See WAL_VERSION in twistedkv.state.cluster.versions.
+    urls: tuple[str, ...]  # The peer URLs at which other members reach it.
+    ignores_hashes: bool = False  # See PeerVersion.
 
     def fields(self) -> str:
         """The header fields for every request."""
@@ -80,7 +82,7 @@ class PeerIdentity:
         they_need, ours = major_minor(fields.get("x-min-cluster-version", _NO_VERSION)), major_minor(self.version)
         if not they_need or not ours or they_need > ours:
             return INCOMPATIBLE
-        return self.refusal_of_answer({"x-etcd-cluster-id": "", **fields})  # only an answer may lack the id
+        return self.refusal_of_answer({"x-etcd-cluster-id": "", **fields})  # Only a response may lack the cluster ID.
 
     def refusal_of_answer(self, fields: Mapping[str, str]) -> str | None:
         """Why a response with these header fields does not come from a compatible peer; ``None`` if it does."""
@@ -90,7 +92,7 @@ class PeerIdentity:
         return CLUSTER_ID_MISMATCH if self.is_stranger(fields) else None
 
     def is_stranger(self, fields: Mapping[str, str]) -> bool:
-        """Whether these header fields name another cluster, whose member may have got a member's address."""
+        """Whether these header fields name another cluster, whose member may have taken over a peer's address."""
         ours = f"{self.cluster_id:x}"
         return fields.get("x-etcd-cluster-id", ours) != ours
 
@@ -107,7 +109,7 @@ def get_request(path: str, url: MemberURL) -> bytes:
 
 
 def incompatible(fields: Mapping[str, str]) -> str:
-    """Say that a peer with these header fields is incompatible, and what to do if that is because it is too old."""
+    """The message for an incompatible peer with these header fields, with advice if the peer is too old."""
     version = fields.get("x-server-version", "")
     return f"{INCOMPATIBLE}: {too_old(version)}" if is_too_old(version) else INCOMPATIBLE
 

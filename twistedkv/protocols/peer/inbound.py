@@ -15,7 +15,8 @@ from twistedkv.protocols.uploads import BodyReader
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.wire import DecodeError, UnknownTypeError, decode_message
 
-# It contains all keys of the v2 API. The database after it has no limit. etcd 3.5 rafthttp/http.go, snapshotLimitByte
+# The message of a snapshot contains all keys of the v2 API. The database that follows it has no limit. Source: etcd 3.5
+# rafthttp/http.go, snapshotLimitByte.
 MAX_SNAPSHOT_MESSAGE_BYTES: Final = 1024 * 1024 * 1024
 
 _LENGTH = struct.Struct(">Q")
@@ -28,7 +29,7 @@ def process_message(context: PeerContext, body: bytes, peer: CallPeer) -> Comple
     """Pass an encoded message to Raft. Returns the response for its sender."""
     try:
         message = decode_message(body)
-    except UnknownTypeError as problem:  # etcd ignores them, too (raft/node.go, Step)
+    except UnknownTypeError as problem:  # etcd ignores unknown types, too (raft/node.go, Step).
         _log.warn("ignored a message from {peer}: {problem}", peer=peer.host, problem=problem)
         return _DONE
     except DecodeError as problem:
@@ -38,7 +39,7 @@ def process_message(context: PeerContext, body: bytes, peer: CallPeer) -> Comple
     refusal = _refusal_of(context, message, peer)
     if refusal is not None:
         return refusal
-    if message.type is MessageType.SNAPSHOT:  # snapshots have a path of their own
+    if message.type is MessageType.SNAPSHOT:  # Snapshots must be sent to their own path.
         return error_text(500, "error processing raft message")
     if message.type is MessageType.APPEND:
         context.observer.appends_received(context.label_of(message.sender), len(body), 1)
@@ -113,7 +114,7 @@ async def _read_message(body: BodyReader) -> tuple[Message, bytes]:
     """Read the message at the beginning of a snapshot. Returns it, and the data that was read after it.
 
     Raises:
-        DecodeError: it is malformed; the text is etcd's.
+        DecodeError: the message is malformed. The error has etcd's text.
     """
     received = await body.read_at_least(_LENGTH.size)
     if len(received) < _LENGTH.size:

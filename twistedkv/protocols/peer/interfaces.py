@@ -20,15 +20,15 @@ class PeerVersion(NamedTuple):
 
     major: int
     minor: int
-    is_ours: bool = False  # it runs twistedkv, later than the first release
-    ignores_hashes: bool = False  # it says that it does not compare the hashes of compactions
+    is_ours: bool = False  # Whether the member runs twistedkv, in a later release than the first.
+    ignores_hashes: bool = False  # Whether it says that it does not compare the hashes of compactions.
 
 
 class PeerReply(NamedTuple):
     """The response to a request to another member's peer port."""
 
     status: int
-    fields: Mapping[str, str]  # names in lower case
+    fields: Mapping[str, str]  # The names are in lower case.
     body: bytes
 
     @property

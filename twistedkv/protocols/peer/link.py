@@ -27,7 +27,7 @@ from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.raft.messages import Message, MessageType
 
 PROBE_INTERVAL_S: Final = 4.0  # etcd rafthttp/transport.go, ConnReadTimeout - time.Second
-MAX_REQUESTS: Final = 64  # concurrent requests to one peer, each on its own connection
+MAX_REQUESTS: Final = 64  # The limit for concurrent requests to one peer, each of which has its own connection.
 CLOCK_DRIFT_WARNING_S: Final = 1.0  # etcd rafthttp/probing_status.go, clock difference
 
 _log = Logger()
@@ -48,10 +48,11 @@ class PeerLink:
             StreamReader(context, member_id, kind, picker, self._streams_changed) for kind in StreamKind
         )
         self._pipeline = Pipeline(context, member_id, picker, self._mark_active)
-        self.snapshots: set[SnapshotConnection] = set()  # being sent
+        self.snapshots: set[SnapshotConnection] = set()  # The snapshots that are being sent.
         self._prober = PersistentConnection(context.dialler, UrlPicker(urls))
-        self._pool = ConnectionPool(context.dialler, picker)  # prefers the URL at which this member has answered
-        self._probe_s = context.reactor.seconds() + PROBE_INTERVAL_S  # time of the next probe
+        # Sharing the picker makes requests prefer the URL at which the peer has answered.
+        self._pool = ConnectionPool(context.dialler, picker)
+        self._probe_s = context.reactor.seconds() + PROBE_INTERVAL_S  # The time of the next probe.
 
     @property
     def version(self) -> PeerVersion | None:
@@ -171,11 +172,11 @@ class PeerLink:
     def _lost(self, kind: StreamKind) -> None:
         self._writers.pop(kind, None)
         _log.info("lost the {kind} stream to {member:x}", kind=kind.value, member=self._member_id)
-        self._context.receiver.unreachable(self._member_id)  # messages in transit may be lost
+        self._context.receiver.unreachable(self._member_id)  # Messages in transit may be lost.
 
     def _snapshot_done(self, result: PeerReply | Failure, connection: SnapshotConnection) -> None:
         if connection not in self.snapshots:
-            return  # the link was closed
+            return  # The link was closed.
         self.snapshots.discard(connection)
         connection.close()
         ok = isinstance(result, PeerReply) and result.status == 204

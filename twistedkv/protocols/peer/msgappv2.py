@@ -40,8 +40,8 @@ _pack = _NUMBER.pack
 _unpack_from = _NUMBER.unpack_from
 
 _ALIVE, _ENTRIES, _MESSAGE = 0, 1, 2
-_COUNT_BYTES: Final = 1 + 8  # type and count
-_MIN_ENTRY_BYTES: Final = 8  # an empty entry still has its length
+_COUNT_BYTES: Final = 1 + 8  # The size of a frame's type and count.
+_MIN_ENTRY_BYTES: Final = 8  # An empty entry still has its length.
 
 
 class StreamKind(StrEnum):
@@ -57,7 +57,7 @@ class _Pieces:
     def __init__(self) -> None:
         self._parts: list[bytes] = []
         self._size = 0
-        self.needed = 0  # number of bytes required to continue
+        self.needed = 0  # The number of bytes required to continue.
 
     def add(self, data: bytes) -> bytes:
         """Add data; returns everything buffered, or nothing if that is still too little."""
@@ -144,7 +144,7 @@ class AppendEncoder:
         """Encode the next message.
 
         Raises:
-            ValueError: it is not of type APPEND.
+            ValueError: the message is not of type APPEND.
         """
         if message.type is not MessageType.APPEND:
             raise ValueError(f"{message.type.name} on the append stream")
@@ -176,8 +176,8 @@ class AppendDecoder:
         self._limit_bytes = limit_bytes
         self._pieces = _Pieces()
         self._term = self._index = 0
-        self._missing = 0  # number of entries still to come in the current frame
-        self._entries: list[Entry] | None = None  # entries of the current frame; None between frames
+        self._missing = 0  # The number of entries still to come in the current frame.
+        self._entries: list[Entry] | None = None  # The entries of the current frame, or None between frames.
         self._entries_bytes = 0
 
     def feed(self, data: bytes) -> Iterator[Message]:

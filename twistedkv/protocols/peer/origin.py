@@ -1,6 +1,7 @@
-"""Whether a peer connects from an address that its certificate names.
+"""Checks that a peer connects from an address that its certificate names.
 
-Otherwise a stolen certificate could be used from anywhere. One without names and addresses is accepted from everywhere.
+Otherwise a stolen certificate could be used from anywhere. A certificate without names and addresses is accepted from
+everywhere.
 
 Source: etcd ``client/pkg/transport/listener_tls.go`` (checkCertSAN, isHostInDNS).
 """
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from cryptography import x509
 
 BelongsTo = Callable[[str, Sequence[str]], bool]
-"""Whether an address belongs to one of some DNS names. May block."""
+"""Returns whether an address belongs to any of the given DNS names. May block."""
 
 _log = Logger()
 
@@ -36,8 +37,8 @@ class PeerConnection(HTTP1Connection):
     """A connection from a peer.
 
     Args:
-        is_new_refusal: given if the peer's certificate must name its address (see ``TLSConfig.checks_origin``): whether
-            to log the refusal of an address.
+        is_new_refusal: returns whether to log the refusal of an address. It is None unless the peer's certificate must
+            name its address (see ``TLSConfig.checks_origin``).
     """
 
     def __init__(self, server: HTTP1Server, peer: CallPeer, is_new_refusal: Callable[[str], bool] | None) -> None:
@@ -47,8 +48,8 @@ class PeerConnection(HTTP1Connection):
     def connectionMade(self) -> None:
         super().connectionMade()
         if self._is_new_refusal is not None and (certificate := self.transport.getPeerCertificate()) is not None:
-            self.transport.pauseProducing()  # it may send a whole snapshot while DNS is asked
-            self.pauseProducing()  # serves no request that has already arrived
+            self.transport.pauseProducing()  # Otherwise the peer could send a whole snapshot during the DNS lookup.
+            self.pauseProducing()  # Do not serve requests that have already arrived, either.
             origin = check_origin(certificate, self._peer.host, cast(Reactor, self._server.clock))
             origin.addCallback(self._admit, self._is_new_refusal).addErrback(self._not_checked)
 
@@ -115,5 +116,5 @@ def belongs_to_name(address: str, names: Sequence[str]) -> bool:
 def _addresses_of(name: str) -> set[str]:
     try:
         return {str(found[4][0]) for found in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
-    except (OSError, UnicodeError):  # a name that is too long for DNS cannot be encoded
+    except (OSError, UnicodeError):  # A name that is too long for DNS cannot be encoded.
         return set()

@@ -39,8 +39,8 @@ from twistedkv.protocols.tls.refusals import http1_refusal
 from twistedkv.raft.messages import Message
 from twistedkv.scheduling.reactor import Reactor
 
-TICK_S: Final = ALIVE_INTERVAL_S / 2  # how often streams are checked
-MAX_REMOTES: Final = 64  # members that may get responses although they are not peers yet
+TICK_S: Final = ALIVE_INTERVAL_S / 2  # How often streams are checked.
+MAX_REMOTES: Final = 64  # At most this many members may get responses although they are not peers yet.
 
 _log = Logger()
 
@@ -53,7 +53,8 @@ class Peers:
         client_tls: for https URLs of peers; must offer only ``http/1.1``.
         wall_s: the time of day in seconds since 1970; the reactor's time by default.
         ignores_hashes: tell the other members that this one does not compare the hashes of compactions.
-        accepts_any_member: make each member of the cluster that connects a peer; for one that has lost the list.
+        accepts_any_member: treat each member of the cluster that connects as a peer. This is for a member that has lost
+            its list of members.
     """
 
     def __init__(
@@ -72,7 +73,7 @@ class Peers:
         ignores_hashes: bool = False,
         accepts_any_member: bool = False,
     ) -> None:
-        self.links: dict[int, PeerLink] = {}  # by member id
+        self.links: dict[int, PeerLink] = {}  # The keys are member IDs.
         self._reactor = reactor
         self._accepts_any_member = accepts_any_member
         self._context = PeerContext(
@@ -151,7 +152,8 @@ class Peers:
         link = self.links.get(member_id)
         if link is not None and link.urls == parsed:
             return
-        if link is not None and link.snapshots:  # it is aborted with the link, so Raft must send another one
+        # A snapshot in progress is aborted with the link, so Raft must send another one.
+        if link is not None and link.snapshots:
             self._reactor.callLater(0, self._context.receiver.snapshot_sent, member_id, False)
         self.remove_peer(member_id)
         self.links[member_id] = link = PeerLink(self._context, member_id, parsed)
@@ -223,7 +225,7 @@ class Peers:
         return link.ask_anew(parse_url(url), request).addCallback(self._of_our_cluster)
 
     def _of_our_cluster(self, reply: PeerReply) -> PeerReply:
-        """``reply``, unless it names another cluster. Older members do not name one in every answer."""
+        """Return ``reply``, or raise if it names another cluster. Older members do not name one in every response."""
         if self._context.identity.is_stranger(reply.fields):
             raise ConnectionError(f"a member of cluster {reply.fields['x-etcd-cluster-id']} has answered")
         return reply
@@ -248,7 +250,7 @@ class Peers:
         for link in list(self.links.values()):
             try:
                 link.tick(now_s)
-            except Exception:  # the other links would never be checked
+            except Exception:  # Otherwise the remaining links would never be checked.
                 _log.failure("cannot check the connections to a member")
 
 

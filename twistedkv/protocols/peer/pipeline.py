@@ -28,14 +28,14 @@ from twistedkv.protocols.sockets.reasons import connection_reason
 from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.wire import encode_message
 
-IN_FLIGHT: Final = 4  # concurrent posts; etcd rafthttp/pipeline.go, connPerPipeline
+IN_FLIGHT: Final = 4  # The number of concurrent posts. Source: etcd rafthttp/pipeline.go, connPerPipeline.
 MAX_QUEUED: Final = 64  # etcd rafthttp/pipeline.go, pipelineBufSize
-MAX_QUEUED_BYTES: Final = 128 << 20  # of the entries in queued messages
-SNAPSHOT_STALL_S: Final = 30.0  # timeout without progress
-SNAPSHOT_ANSWER_S: Final = 300.0  # time for the peer to save the snapshot
-SNAPSHOT_TURN_BYTES: Final = 1024 * 1024  # sent per reactor turn
+MAX_QUEUED_BYTES: Final = 128 << 20  # The size limit for the entries in queued messages.
+SNAPSHOT_STALL_S: Final = 30.0  # Sending a snapshot fails after this long without progress.
+SNAPSHOT_ANSWER_S: Final = 300.0  # The peer has this long to save a snapshot.
+SNAPSHOT_TURN_BYTES: Final = 1024 * 1024  # This much of a snapshot is sent per reactor turn.
 
-_REMOVED: Final = b"removed member"  # the only 403 after which retrying is useless
+_REMOVED: Final = b"removed member"  # This text marks the only 403 after which retrying is useless.
 
 _log = Logger()
 
@@ -54,7 +54,7 @@ class Pipeline:
         self._remote = remote
         self._observer = context.observer
         self._alive = alive
-        self.queued_bytes = 0  # of the entries in the queued messages
+        self.queued_bytes = 0  # The size of the entries in the queued messages.
         self._queue: deque[Message] = deque()
         self._pool = ConnectionPool(context.dialler, urls)
         self._stopped = False
@@ -121,7 +121,7 @@ class SnapshotConnection(PersistentConnection):
 
     Args:
         url: where to connect to.
-        message: of type SNAPSHOT.
+        message: the Raft message, of type SNAPSHOT.
         chunks: yields the database in parts.
     """
 
@@ -132,7 +132,8 @@ class SnapshotConnection(PersistentConnection):
         self._context = context
         self._message = message
         self._chunks = chunks
-        self._unread: Iterator[bytes] | None = None  # the rest of the database; None before and after sending it
+        # The rest of the database. This is None before and after it is sent.
+        self._unread: Iterator[bytes] | None = None
         self._blocked = False
         self._next_turn: IDelayedCall | None = None
 
@@ -147,7 +148,8 @@ class SnapshotConnection(PersistentConnection):
     def connected(self) -> None:
         super().connected()
         if self._client is not None:
-            message = MessageEncoder().encode(self._message)  # it has all keys of the v2 API
+            # The message may be large, because it has all keys of the v2 API.
+            message = MessageEncoder().encode(self._message)
             starts = range(0, len(message), SNAPSHOT_TURN_BYTES)
             self._unread = chain((message[start : start + SNAPSHOT_TURN_BYTES] for start in starts), self._chunks())
             self._client.transport.registerProducer(self, True)
@@ -175,7 +177,7 @@ class SnapshotConnection(PersistentConnection):
                 break
             try:
                 piece = next(self._unread, None)
-            except Exception:  # reading a file or a database may raise anything
+            except Exception:  # Reading a file or a database may raise anything.
                 self.close(Failure())
                 return
             if piece is None:

@@ -12,7 +12,7 @@ from twistedkv.raft.messages import Message
 
 
 class SnapshotSink(Protocol):
-    """Receives the database of one snapshot. It is aborted if it fails or the connection does."""
+    """Receives the database of one snapshot. The sink is aborted if it fails, or if the connection is lost."""
 
     def write(self, chunk: bytes) -> Deferred[None] | None:
         """Write a part. If this returns a Deferred, the next part comes after it has fired."""
@@ -21,7 +21,7 @@ class SnapshotSink(Protocol):
         """The database is complete. Fires when the snapshot is saved and Raft has its message; fails if it is not."""
 
     def abort(self) -> None:
-        """The rest will not arrive."""
+        """Give up the snapshot, because its rest will not arrive."""
 
 
 class PeerReceiver(Protocol):
@@ -41,16 +41,16 @@ class PeerReceiver(Protocol):
         """
 
     def unreachable(self, member_id: int) -> None:
-        """A message to this member was lost. May be called during ``send``."""
+        """A message to the member ``member_id`` was lost. May be called during ``send``."""
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
-        """A snapshot for this member was delivered, or has failed."""
+        """A snapshot for the member ``member_id`` was delivered, or has failed."""
 
     def removed(self) -> None:
         """Another member says that we were removed from the cluster."""
 
     def is_removed(self, member_id: int) -> bool:
-        """Whether this member was removed from the cluster."""
+        """Whether the member ``member_id`` was removed from the cluster."""
 
     def members_json(self) -> bytes:
         """The member list for ``/members``, which joining members read."""
@@ -62,7 +62,8 @@ class PeerReceiver(Protocol):
 class PeerObserver:
     """Collects statistics of the peer connections. This base class ignores all events."""
 
-    clock_s: Callable[[], float] = float  # monotonic, or 0.0 if nobody needs to know how long appends take
+    # Returns a monotonic time, or always 0.0 if nobody needs to know how long appends take.
+    clock_s: Callable[[], float] = float
 
     def sent_bytes(self, member_id: int, count: int) -> None:
         """``count`` bytes of messages were written to a connection."""

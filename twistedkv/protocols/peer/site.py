@@ -59,18 +59,22 @@ from twistedkv.protocols.rpc import CallPeer
 from twistedkv.protocols.uploads import BodyReader
 from twistedkv.state.cluster.levels import OWN_LEVEL
 
-MAX_BODY_BYTES: Final = 64 * 1024 * 1024  # of all requests but snapshots
-MAX_SNAPSHOTS: Final = 4  # received at the same time; more than one only after a change of the leader
-MAX_REFUSALS: Final = 64  # remembered, so that each sender from another cluster is logged only once
+MAX_BODY_BYTES: Final = 64 * 1024 * 1024  # The limit for all requests except snapshots.
+# At most this many snapshots are received at once. There is more than one only after a change of leader.
+MAX_SNAPSHOTS: Final = 4
+# This many refusals are remembered, so that each sender from another cluster is logged only once.
+MAX_REFUSALS: Final = 64
 
-_RAFT_PATHS: Final = frozenset({PIPELINE_PATH, SNAPSHOT_PATH, STREAM_PATH})  # only for compatible members
-_NAMES_CLUSTER: Final = _RAFT_PATHS | {  # etcd does not name it in answers to the last three
+# Only compatible members may use these paths.
+_RAFT_PATHS: Final = frozenset({PIPELINE_PATH, SNAPSHOT_PATH, STREAM_PATH})
+# Responses for these paths name the cluster. etcd does not name it for the last three.
+_NAMES_CLUSTER: Final = _RAFT_PATHS | {
     MEMBERS_PATH,
     VERSION_PATH,
     LEASES_PATH,
     LEASES_INTERNAL_PATH,
 }
-_METHODS: Final = {  # others are refused
+_METHODS: Final = {  # For these paths, all other methods are refused.
     PIPELINE_PATH: "POST",
     SNAPSHOT_PATH: "POST",
     STREAM_PATH: "GET",
@@ -100,8 +104,8 @@ class PeerPortSite:
     def __post_init__(self) -> None:
         self.date = DateField(self.context.wall_s).value
         self._member_api: MemberAPI | None = None
-        self._snapshots = 0  # that are being received
-        self._refusals: set[tuple[str, ...]] = set()  # already logged
+        self._snapshots = 0  # The number of snapshots that are being received.
+        self._refusals: set[tuple[str, ...]] = set()  # The refusals that were already logged.
         self._handlers: dict[str, _Handler] = {
             PIPELINE_PATH: self._take_message,
             SNAPSHOT_PATH: self._take_snapshot,
@@ -140,7 +144,7 @@ class PeerPortSite:
         handler = self._handlers.get(place, self._ask_member) if refusal is None else self._refuse
         request = _Requests(handler, head.method, path, fields, refusal or "")
         at_head = refusal is not None or place == SNAPSHOT_PATH
-        if head.length > MAX_BODY_BYTES and not at_head:  # do not receive the body
+        if head.length > MAX_BODY_BYTES and not at_head:  # Do not receive the body.
             return Route(FixedHandler(_too_long(head.length)), HeaderFields(own), 0, None, at_head=True)
         return Route(request, HeaderFields(own), MAX_BODY_BYTES, _too_long, at_head)
 
@@ -188,7 +192,7 @@ class PeerPortSite:
         self, request: _Requests, body: bytes, peer: CallPeer, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         assert isinstance(writer, HTTP1Connection)
-        if self._snapshots >= MAX_SNAPSHOTS:  # each needs a file as large as the state
+        if self._snapshots >= MAX_SNAPSHOTS:  # Each snapshot needs a file as large as the state.
             writer.respond(error_text(503, "too many snapshots are being received"))
             return None
         self._note_sender(request.fields)
@@ -261,9 +265,9 @@ class _Requests(NamedTuple):
 
     handler: _Handler
     method: str
-    path: str  # without the query
-    fields: Mapping[str, str]  # names in lower case
-    refusal: str  # why they are refused; empty if they are not
+    path: str  # The path without the query.
+    fields: Mapping[str, str]  # The names are in lower case.
+    refusal: str  # Why the requests are refused, or empty if they are not.
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
@@ -272,7 +276,7 @@ class _Requests(NamedTuple):
 
 def _respond_later(writer: ResponseWriter, answer: Deferred[CompleteResponse]) -> None:
     def failed(failure: Failure) -> None:
-        if not failure.check(CancelledError):  # the connection is lost
+        if not failure.check(CancelledError):  # A cancellation only means that the connection was lost.
             _log.failure("cannot respond to a peer", failure)
             writer.respond(error_text(500, "Internal Server Error"))
 

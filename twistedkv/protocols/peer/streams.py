@@ -38,11 +38,13 @@ from twistedkv.scheduling.transitions import Transitions
 READ_TIMEOUT_S: Final = 5.0  # etcd rafthttp/peer.go, ConnReadTimeout
 WRITE_TIMEOUT_S: Final = 5.0  # etcd rafthttp/peer.go, ConnWriteTimeout
 ALIVE_INTERVAL_S: Final = READ_TIMEOUT_S / 3  # etcd rafthttp/stream.go, streamWriter.run
-REDIAL_S: Final = 0.1  # pause between attempts, as in etcd
-MAX_REDIAL_S: Final = 1.0  # a peer that returns connects to us, and then we connect at once
-MAX_WAITING: Final = 4096  # messages; etcd rafthttp/peer.go, streamBufSize
-MAX_WAITING_BYTES: Final = 128 << 20  # of their entries; twice what a follower forwards in one message
-WRITE_BYTES: Final = 256 * 1024  # per write, before checking whether the peer still reads
+REDIAL_S: Final = 0.1  # The first pause between attempts to connect, as in etcd.
+# The pause may grow this long, because a peer that returns connects to us, and then we connect at once.
+MAX_REDIAL_S: Final = 1.0
+MAX_WAITING: Final = 4096  # The limit for queued messages. Source: etcd rafthttp/peer.go, streamBufSize.
+# The size limit for the entries in queued messages. It is twice what a follower forwards in one message.
+MAX_WAITING_BYTES: Final = 128 << 20
+WRITE_BYTES: Final = 256 * 1024  # After writing this much, the writer checks whether the peer still reads.
 
 _MAX_ERROR_BYTES: Final = 4096
 # These may be forwarded, so their sender need not be the peer itself (etcd raft.go, stepFollower).
@@ -55,7 +57,7 @@ class WriterState(IntEnum):
     """The states of a :class:`StreamWriter`."""
 
     READY = 0
-    BLOCKED = 1  # the peer does not read, so messages wait
+    BLOCKED = 1  # The peer does not read, so messages wait.
     CLOSED = 2
 
 
@@ -73,13 +75,13 @@ class StreamWriter:
     """Sends messages on a stream that a peer has opened.
 
     Messages passed to one call of :meth:`send` are written together. While the peer does not read, messages are queued,
-    up to a number and a size.
+    up to :data:`MAX_WAITING` and :data:`MAX_WAITING_BYTES`.
 
     Args:
         transport: the connection; the head of the response was already written.
         encoder: a new encoder, because its state belongs to the stream.
         now_s: the time now; :meth:`tick` updates it.
-        sent: called after each write with the number of bytes, of messages, and the seconds it took.
+        sent: called after each write with the number of bytes, the number of messages, and the seconds it took.
         clock_s: measures these seconds.
         lost: called once when the connection is lost, but not after :meth:`close`.
     """
@@ -92,12 +94,12 @@ class StreamWriter:
     lost: Callable[[], None]
 
     def __post_init__(self) -> None:
-        self.waiting_bytes = 0  # of the entries in the queued messages
+        self.waiting_bytes = 0  # The size of the entries in the queued messages.
         self._waiting: deque[Message] = deque()
         self._state = READY
         self._written_s = self.now_s
         self._blocked_s = self.now_s
-        self._wrote = False  # whether anything was written since the last tick
+        self._wrote = False  # Whether anything was written since the last tick.
         self.transport.registerProducer(self, True)
 
     @property
@@ -195,16 +197,16 @@ class StreamReader:
         self._changed = changed
         self._client: PeerClient | None = None
         self._decoder: Decoder | None = None
-        self._error = b""  # body of an error response
+        self._error = b""  # The body of an error response.
         self._status = 0
-        self._incompatibility = ""  # what to say if it refuses us because of the version
+        self._incompatibility = ""  # The message to log if the peer refuses us because of the version.
         self._redial: IDelayedCall | None = None
         self._pause_s = REDIAL_S
         self._heard_s = 0.0
-        self._append_bytes = 0  # received since the last complete append
+        self._append_bytes = 0  # The bytes received since the last complete append.
         self._reported = ""
         self._running = False
-        self.version = PeerVersion(0, 0)  # of the peer, when the stream was last opened
+        self.version = PeerVersion(0, 0)  # The peer's version when the stream was last opened.
 
     @property
     def active(self) -> bool:
@@ -239,7 +241,7 @@ class StreamReader:
             self._report(f"no data for {READ_TIMEOUT_S:.0f} s")
             self._client.abort()
 
-    # --- Listener ----------------------------------------------------------------------------------------------------
+    # --- ConnectionListener ------------------------------------------------------------------------------------------
 
     def connected(self) -> None:
         if self._client is not None:
@@ -250,8 +252,9 @@ class StreamReader:
         self._heard_s = self._dialler.reactor.seconds()
         self._status, self._error = head.status, b""
         self._incompatibility = incompatible(head.fields)
-        if head.status == 410 and self._identity.is_stranger(head.fields):  # a restored cluster has the same CA
-            self._status = 0  # so that the loss is reported
+        # This 410 is from another cluster, which can pass the TLS checks: a restored cluster has the same CA.
+        if head.status == 410 and self._identity.is_stranger(head.fields):
+            self._status = 0  # With status 0, the loss of the connection is reported.
             raise InvalidDataError(CLUSTER_ID_MISMATCH)
         if head.status != 200:
             return
@@ -281,7 +284,7 @@ class StreamReader:
         messages: list[Message] = []
         try:
             self._decode(self._decoder, data, messages)
-        finally:  # also those before a malformed one
+        finally:  # The messages before a malformed one are delivered, too.
             if messages:
                 self._receiver.received_all(messages)
 
@@ -306,7 +309,7 @@ class StreamReader:
             self._append_bytes = 0
 
     def end(self) -> None:
-        """The response has ended, which happens only if the peer refuses the stream."""
+        """Handle the end of the response, which only happens if the peer refuses the stream."""
         status, text = self._status, self._error.decode("latin-1").strip()
         if status == 410:
             self._running = False
@@ -329,7 +332,8 @@ class StreamReader:
 
     def lost(self, reason: Failure) -> None:
         self._urls.failed(self._url)
-        if self._running:  # first, because an error below would otherwise leave the peer without this stream for good
+        # Schedule the next attempt first. Otherwise an error below would leave the peer without this stream for good.
+        if self._running:
             self._redial = self._dialler.reactor.callLater(self._pause_s, self._dial)
             self._pause_s = min(self._pause_s * 1.5, MAX_REDIAL_S)
         try:
@@ -342,7 +346,8 @@ class StreamReader:
             self._observer.receive_failed(self._remote)
         if self._status == 0 and reason.check(ConnectionDone, ConnectionLost):
             self._report("it closed the connection without a response; its log may say why")
-        elif self._status in (0, 200) and not reason.check(CancelledError):  # we have said why we gave up
+        # In the other cases, the reason has already been logged.
+        elif self._status in (0, 200) and not reason.check(CancelledError):
             self._report(loss_reason(reason))
 
     def _dial(self) -> None:
@@ -381,7 +386,8 @@ def entry_bytes(message: Message) -> int:
 def loss_reason(failure: Failure) -> str:
     """Why there is no connection to a peer, for the operator."""
     error = failure.value
-    if isinstance(error, ssl.SSLCertVerificationError) and hasattr(error, "verify_message"):  # OpenSSL's, not ours
+    # Only OpenSSL's errors have a verify_message, not those that we raise.
+    if isinstance(error, ssl.SSLCertVerificationError) and hasattr(error, "verify_message"):
         return (
             f"its certificate was refused: {error.verify_message.rstrip('.')}; members need certificates that include "
             "their addresses, from a CA that all of them trust"

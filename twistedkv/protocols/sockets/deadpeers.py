@@ -17,9 +17,9 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.internet.tcp import Port, Server
 from twisted.python.failure import Failure
 
-IDLE_S = 30  # until the first probe, as in etcd's transport/keepalive_listener.go
-DEAD_S = 60  # without any acknowledgement
-PROBES: Final = 3  # the number of probes or retransmissions that a dead peer has left unanswered
+IDLE_S = 30  # The idle time before the first probe, as in etcd's transport/keepalive_listener.go.
+DEAD_S = 60  # A peer that acknowledges nothing for this long is dead.
+PROBES: Final = 3  # The number of probes or retransmissions that a dead peer has left unanswered.
 
 # The fields tcpi_retransmits, tcpi_probes and tcpi_last_ack_recv of Linux's struct tcp_info.
 _TCP_INFO: Final = Struct("=2xBB52xI")
@@ -36,7 +36,7 @@ class _ProbedConnection(Server):
         self._interval_s = (DEAD_S - IDLE_S) // PROBES
         # macOS has TCP_KEEPALIVE in place of TCP_KEEPIDLE.
         options = {"KEEPIDLE": IDLE_S, "KEEPALIVE": IDLE_S, "KEEPINTVL": self._interval_s, "KEEPCNT": PROBES}
-        with suppress(OSError):  # macOS refuses options if the peer has already reset the connection
+        with suppress(OSError):  # macOS refuses options if the peer has already reset the connection.
             for name, value in options.items():
                 option = getattr(socket, f"TCP_{name}", None)
                 if option is not None:

@@ -25,14 +25,14 @@ from zope.interface import implementer
 
 from twistedkv.scheduling.transitions import Transitions
 
-MAX_UNREAD_BYTES: Final = 65536  # after this, the other end's producer is paused
+MAX_UNREAD_BYTES: Final = 65536  # With more unread data than this, the other end's producer is paused.
 
 
 class EndState(IntEnum):
     """The states of one end of a connection."""
 
     OPEN = 0
-    CLOSING = 1  # the connection is lost once the protocol has read everything
+    CLOSING = 1  # The connection is lost once the protocol has read everything.
     LOST = 2
 
 
@@ -52,10 +52,10 @@ class LoopbackTransport:
     def __init__(self, reactor: IReactorTime, protocol: IProtocol) -> None:
         self._reactor = reactor
         self._protocol = protocol
-        self._other = self  # until connect()
+        self._other = self  # connect() replaces this.
         self._state = OPEN
         self._unread = bytearray()
-        self._paused = False  # the protocol does not read
+        self._paused = False  # Whether the protocol has stopped reading.
         self._producer: IPushProducer | None = None
         self._producer_paused = False
         self._delivery: IDelayedCall | None = None

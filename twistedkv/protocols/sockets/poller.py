@@ -6,7 +6,7 @@ that is readable whenever one of its descriptors is (epoll(7)). So the reactor w
 read the connections directly.
 
 A group of connections is read and decrypted before any of its requests is processed. The processor's caches are too
-small for the code of both, so taking turns costs a tenth of a small request.
+small for the code of both steps, so alternating between them would cost a tenth of a small request.
 
 The responses are sent together. If they were sent one by one, a client would wake up for each, which costs more than
 the rest of the system call, especially in a virtual machine. ``MAX_HELD_S`` limits how long a response may wait.
@@ -34,11 +34,12 @@ from twistedkv.protocols.sockets.writebatch import WriteBatch
 from twistedkv.scheduling.fairness import ConnectionClient, FairQueue
 from twistedkv.scheduling.slices import Steps
 
-GROUP: Final = 16  # connections read together; their data is in memory at the same time
-DELIVERED_BYTES: Final = 16 << 10  # at a time; that can be several hundred requests
-SHARED_DELIVERED_BYTES: Final = 4 << 10  # the same while several clients use the member
-MAX_HELD_S: Final = 0.001  # how long a response may wait while other connections are served
-SUPPORTED: Final = sys.platform == "linux" and hasattr(select, "epoll")  # elsewhere the reactor reads the connections
+GROUP: Final = 16  # This many connections are read together. Their data is in memory at the same time.
+DELIVERED_BYTES: Final = 16 << 10  # This much is delivered at a time, which can be several hundred requests.
+SHARED_DELIVERED_BYTES: Final = 4 << 10  # This replaces DELIVERED_BYTES while several clients use the member.
+MAX_HELD_S: Final = 0.001  # How long a response may wait while other connections are served.
+# On other systems, the reactor reads the connections.
+SUPPORTED: Final = sys.platform == "linux" and hasattr(select, "epoll")
 
 _log = Logger()
 
@@ -67,7 +68,7 @@ class Poller:
     Args:
         reactor: watches the epoll instance.
         write_batch: sends the responses together.
-        takes_turns: whether the connections are those of clients.
+        takes_turns: whether connections wait in the queues of their clients. This is true for the client port.
     """
 
     def __init__(self, reactor: IReactorFDSet, write_batch: WriteBatch, *, takes_turns: bool = False) -> None:
@@ -75,12 +76,14 @@ class Poller:
         self._contention = write_batch.slicer.contention
         self._reactor = reactor
         self._write_batch = write_batch
-        self._epoll: Any = None  # a select.epoll, which does not exist on every platform
+        self._epoll: Any = None  # This is a select.epoll, a type that does not exist on every platform.
         self._connections: dict[int, Pollable] = {}
-        self._ready: deque[tuple[int, int]] = deque()  # descriptors that were polled, but not read yet
-        self._received: deque[tuple[int, Pollable, bytes]] = deque()  # read, but not delivered yet
-        self._queues: FairQueue[tuple[int, Pollable, bytes]] = FairQueue()  # the same, or no data if it is not read yet
-        self._queued: set[Pollable] = set()  # must not be read again, or their data could get out of order
+        self._ready: deque[tuple[int, int]] = deque()  # The descriptors that were polled, but not read yet.
+        self._received: deque[tuple[int, Pollable, bytes]] = deque()  # The data that was read, but not delivered yet.
+        # The postponed work of each client. The data is empty if the connection was not read yet.
+        self._queues: FairQueue[tuple[int, Pollable, bytes]] = FairQueue()
+        # The connections in _queues. They must not be read again, or their data could get out of order.
+        self._queued: set[Pollable] = set()
         self._is_serving_queues = False
 
     def add(self, descriptor: int, connection: Pollable) -> None:
@@ -113,7 +116,7 @@ class Poller:
             try:
                 self._epoll.unregister(descriptor)
             except OSError:
-                return  # it is closed
+                return  # The descriptor is already closed.
         else:
             self._reactor.removeReader(self)
             self._close()
@@ -137,7 +140,8 @@ class Poller:
         else:
             self._ready += self._epoll.poll(0)
         is_shared = self._contention.was_shared and self._takes_turns and self._contention.is_shared
-        # The more writes there are in a turn, the fewer syncs the log needs. A lone client need not pay for it.
+        # The more writes there are in a turn, the fewer syncs the log needs, so poll again. A single client is spared
+        # that cost.
         polls = len(self._ready) > 1 and not self._queues
         if self._serve(polls, SHARED_DELIVERED_BYTES if is_shared else DELIVERED_BYTES):
             return
@@ -198,7 +202,7 @@ class Poller:
             descriptor, _ = ready.popleft()
             connection = self._connections.get(descriptor)
             if connection is None:
-                continue  # closed while another connection was served
+                continue  # It was closed while another connection was served.
             try:
                 data = connection.receive()
             except Exception:
@@ -208,7 +212,7 @@ class Poller:
                 return
             received.append((descriptor, connection, data))
 
-    # While several clients use the member.
+    # The following methods are used while several clients use the member.
 
     def _poll_beside_queues(self) -> None:
         """Find the readable connections. Only those of clients with nothing queued are served at once."""
@@ -240,7 +244,7 @@ class Poller:
     def _serve_queues(self) -> Steps[None]:
         try:
             while self._queues:
-                yield  # first, because this turn has had its millisecond
+                yield  # Yield first, because this turn has already had its millisecond.
                 with self._write_batch:
                     until_s = perf_counter() + MAX_HELD_S
                     while self._queues and perf_counter() <= until_s:
@@ -253,7 +257,8 @@ class Poller:
         descriptor, connection, data = self._queues.popleft()
         self._queued.remove(connection)
         try:
-            if not data and self._connections.get(descriptor) is connection:  # else it is paused or closed
+            # A connection that is no longer registered is paused or closed.
+            if not data and self._connections.get(descriptor) is connection:
                 data = connection.receive()
             if len(data) > SHARED_DELIVERED_BYTES:
                 self._queued.add(connection)

@@ -7,12 +7,12 @@ from typing import Final
 
 from twisted.internet import error as tcp
 
-_REASONS: Final = (  # a subclass comes before its base class
+_REASONS: Final = (  # A subclass comes before its base class.
     (tcp.ConnectionRefusedError, "connection refused: no server is listening there"),
     (tcp.DNSLookupError, "the host name cannot be resolved"),
     (tcp.TimeoutError, "connection timed out"),
     (tcp.TCPTimedOutError, "connection timed out"),
-    (tcp.ConnectionAborted, "the server does not respond"),  # so this side has given up
+    (tcp.ConnectionAborted, "the server does not respond"),  # This side has given up waiting.
     (tcp.ConnectionDone, "the connection was closed"),
     (tcp.ConnectionLost, "the connection was lost"),
 )

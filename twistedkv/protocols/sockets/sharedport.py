@@ -23,11 +23,12 @@ from twistedkv.config.addresses import is_wildcard
 from twistedkv.protocols.sockets.deadpeers import ProbingPort
 from twistedkv.scheduling.reactor import Reactor
 
-MAX_ACCEPTS: Final = 32  # connections in one reactor turn
+MAX_ACCEPTS: Final = 32  # At most this many connections are accepted in one reactor turn.
 
 _EVERY_IPV4: Final = "0.0.0.0"
 _EVERY_IPV6: Final = "::"
-_NO_FAMILY: Final = (EAFNOSUPPORT, EADDRNOTAVAIL)  # the kernel has no such addresses
+# These errors mean that the kernel does not support the address family.
+_NO_FAMILY: Final = (EAFNOSUPPORT, EADDRNOTAVAIL)
 
 _log = Logger()
 
@@ -41,7 +42,8 @@ class _Port(ProbingPort):
     shared = False
 
     def doRead(self) -> None:
-        self.numberAccepts = min(self.numberAccepts, MAX_ACCEPTS)  # Twisted raises it for as long as clients wait
+        # Twisted keeps raising this number as long as clients are waiting.
+        self.numberAccepts = min(self.numberAccepts, MAX_ACCEPTS)
         super().doRead()
 
     def createInternetSocket(self) -> socket.socket:
@@ -105,13 +107,13 @@ def _listen_everywhere(
     """Listen on all interfaces, with the versions of IP that this machine has."""
     ports: list[Port] = []
     for host in (_EVERY_IPV4, _EVERY_IPV6):
-        number = ports[0].getHost().port if ports else port  # the system chooses the first one if ``port`` is 0
+        number = ports[0].getHost().port if ports else port  # The system chooses the first one if ``port`` is 0.
         try:
             ports.append(_listen(reactor, number, factory, backlog, host, shared))
         except CannotListenError as error:
             if error.socketError.errno in _NO_FAMILY and (ports or host == _EVERY_IPV4):
                 continue
-            if ports and wildcard == _EVERY_IPV4:  # IPv6 was not requested explicitly
+            if ports and wildcard == _EVERY_IPV4:  # IPv6 was not requested explicitly.
                 _log.warn("port {port} accepts only IPv4: {error}", port=number, error=error)
                 continue
             for opened in ports:

@@ -22,7 +22,7 @@ Connection = TypeVar("Connection", bound=AbortableConnection)
 
 def sweep(connections: Iterable[Connection], check: Callable[[Connection], object]) -> None:
     """Call ``check`` for each connection. If it raises an exception, log that and close only this connection."""
-    for connection in list(connections):  # copied, because a check may close its connection
+    for connection in list(connections):  # Iterate over a copy, because a check may close its connection.
         try:
             check(connection)
         except Exception:

@@ -44,19 +44,19 @@ from twistedkv.scheduling.transitions import Transitions
 if TYPE_CHECKING:
     from twistedkv.scheduling.reactor import Reactor
 
-READ_BYTES: Final = 65536  # maximum per read, so that other connections get their turn
-CLOSE_TIMEOUT_S: Final = 10.0  # closing waits this long for the peer to read queued data
-RESET_DELAY_S: Final = 0.5  # how long a peer that is still sending can read our response, as in Go's net/http
+READ_BYTES: Final = 65536  # One read takes at most this much, so that other connections get their turn.
+CLOSE_TIMEOUT_S: Final = 10.0  # Closing waits this long for the peer to read queued data.
+RESET_DELAY_S: Final = 0.5  # How long a peer that is still sending can read our response, as in Go's net/http.
 
 
 class TransportState(IntEnum):
     """The states of a :class:`DirectTransport`. ``inner`` is the protocol on top of it."""
 
-    CONNECTING = 0  # ``inner`` is not connected yet
+    CONNECTING = 0  # ``inner`` is not connected yet.
     OPEN = 1
-    CLOSING = 2  # loseConnection was called, but the producer has not unregistered yet
-    CLOSED = 3  # accepts no more data, and waits for the end of the connection
-    LOST = 4  # ``inner`` was told, or was never connected
+    CLOSING = 2  # loseConnection was called, but the producer has not unregistered yet.
+    CLOSED = 3  # The transport accepts no more data, and waits for the end of the connection.
+    LOST = 4  # ``inner`` was told of the loss, or was never connected.
 
 
 CONNECTING, OPEN, CLOSING, CLOSED, LOST = TransportState
@@ -122,18 +122,18 @@ class DirectTransport(Protocol):
         inner: the protocol on top of this transport.
         clock: for the timeout when closing.
         on_closed: called once, after the connection was lost; also if ``inner`` was never connected.
-        poller: reads the socket; None: Twisted reads it. Always Twisted if the transport is not a socket.
+        poller: reads the socket. Twisted reads instead if this is None, or if the transport is not a socket.
 
     Attributes:
         sender: the other end. At first only its address is known.
     """
 
-    negotiatedProtocol: bytes | None = None  # from ALPN
-    common_name: str | None = None  # from the peer's verified certificate
-    certificate = b""  # that certificate, in DER
-    lacks_certificate = False  # the port requests certificates, but the client has none
+    negotiatedProtocol: bytes | None = None  # The protocol that ALPN has selected.
+    common_name: str | None = None  # The common name in the peer's verified certificate.
+    certificate = b""  # That certificate, in DER.
+    lacks_certificate = False  # Whether the port requests certificates, but the client has none.
     secure = False
-    transport: Any  # a TCP transport; it is also an IConsumer, which Twisted's annotation lacks
+    transport: Any  # This is a TCP transport. It is also an IConsumer, which Twisted's annotation lacks.
 
     def __init__(
         self,
@@ -149,13 +149,13 @@ class DirectTransport(Protocol):
         self._producer: IPushProducer | None = None
         self._backlog = _Backlog(self._filled, self._drained)
         self._write_some: Callable[[Any], int | BaseException] | None = None
-        self._queued = False  # Twisted has queued data
-        self._gently = False  # close only our side at first
+        self._queued = False  # Whether Twisted has queued data.
+        self._gently = False  # Whether to close only our side at first.
         self._state = CONNECTING
         self._closing: IDelayedCall | None = None
         self._poller = poller
-        self._descriptor = -1  # of the socket, if there is a poller
-        self._recv: Callable[[int], bytes]  # of the socket, if there is a poller
+        self._descriptor = -1  # The socket's file descriptor, if there is a poller.
+        self._recv: Callable[[int], bytes]  # The socket's recv method, if there is a poller.
 
     # --- called by Twisted's TCP transport ---------------------------------------------------------------------------
 
@@ -169,7 +169,7 @@ class DirectTransport(Protocol):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._stop_reading()
-        self._poller = None  # another connection may now get the same descriptor
+        self._poller = None  # Another connection may now get the same descriptor.
         was_connected = self._state in (OPEN, CLOSING, CLOSED)
         self._state = TRANSITIONS[self._state][LOST]
         if self._closing is not None:
@@ -197,7 +197,7 @@ class DirectTransport(Protocol):
             return
         self._poller = None
         self._write_some = getattr(self.transport, "writeSomeData", None)
-        if self._write_some is None:  # not a socket: it only reports when its buffer is full
+        if self._write_some is None:  # The transport is not a socket, and only reports when its buffer is full.
             self.transport.registerProducer(self._backlog, True)
 
     # --- the socket --------------------------------------------------------------------------------------------------
@@ -242,7 +242,7 @@ class DirectTransport(Protocol):
         except (BlockingIOError, InterruptedError):
             return b""
         except OSError:
-            self.lost(Failure(CONNECTION_LOST))  # the same reason that Twisted gives
+            self.lost(Failure(CONNECTION_LOST))  # Twisted gives the same reason.
             return b""
         if data:
             return self._decoded(data)
@@ -317,7 +317,7 @@ class DirectTransport(Protocol):
 
     def _drained(self) -> None:
         if not self._queued:
-            return  # Twisted calls every pull producer once when it is registered
+            return  # Twisted calls every pull producer once when it is registered.
         self._queued = False
         if self._write_some is not None:
             self.transport.unregisterProducer()
@@ -356,7 +356,7 @@ class DirectTransport(Protocol):
 
     def _finish(self) -> None:
         if self._closing is not None:
-            return  # a second timer would take the place of this one, which nobody could cancel then
+            return  # A second timer would replace this one, which could then never be cancelled.
         self._close()
         self._stop_reading()
         if self._write_some is None:
@@ -366,7 +366,8 @@ class DirectTransport(Protocol):
         elif self._gently:
             self._closing = self._clock.callLater(RESET_DELAY_S, self._reset)
             self.transport.loseWriteConnection()
-            self.transport.resumeProducing()  # discards what arrives, and sees the peer close
+            # Keep reading, to discard what arrives and to notice when the peer closes.
+            self.transport.resumeProducing()
             return
         self.transport.loseConnection()
 
@@ -382,7 +383,7 @@ class DirectTransport(Protocol):
         """Pause ``producer`` while data is queued.
 
         Raises:
-            ValueError: it is a pull producer.
+            ValueError: ``producer`` is a pull producer.
             RuntimeError: another producer is already registered.
         """
         if not streaming:

@@ -3,9 +3,9 @@
 A batch of committed entries may answer a hundred calls on ten connections in one turn. Each connection should then
 encrypt and call ``send`` only once.
 
-A connection writes only one piece of a large response at a time. Those with more, and those beyond ``MAX_AT_ONCE``,
-take turns by client, for a few milliseconds in each reactor turn. The response to a small request does not wait for
-them.
+A connection writes only one piece of a large response at a time. Connections with more to write, and those beyond
+``MAX_AT_ONCE``, take turns by client, for a few milliseconds in each reactor turn. The response to a small request does
+not wait for them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from twistedkv.scheduling.fairness import ConnectionClient, FairQueue
 from twistedkv.scheduling.slices import Steps
 from twistedkv.scheduling.turns import Slicer
 
-MAX_AT_ONCE: Final = 64  # connections
+MAX_AT_ONCE: Final = 64  # At most this many connections are flushed at once.
 
 _log = Logger(__name__)
 
@@ -32,7 +32,7 @@ class Flushable(Protocol):
     sender: ConnectionClient
 
     def flush(self) -> None:
-        """Send the buffered output. If it is much, send a piece of it, and call :meth:`WriteBatch.mark` again."""
+        """Send the buffered output. If there is a lot, send one piece, and call :meth:`WriteBatch.mark` again."""
 
     def abort(self) -> None:
         """Close the connection, because :meth:`flush` failed."""
@@ -51,8 +51,8 @@ class WriteBatch:
         self._depth = 0
         self._marked: dict[Flushable, None] = {}
         self._scheduled = False
-        self._queue: FairQueue[Flushable] = FairQueue()  # connections that take turns
-        self._queued: set[Flushable] = set()  # the same
+        self._queue: FairQueue[Flushable] = FairQueue()  # The connections that take turns.
+        self._queued: set[Flushable] = set()  # The same connections, as a set.
         self._taking_turns = False
 
     def mark(self, connection: Flushable) -> None:

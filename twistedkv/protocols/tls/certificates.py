@@ -3,7 +3,8 @@
 They are useful if the authority also issues certificates to others. Sources: etcd ``client/pkg/transport/listener.go``
 (AllowedCN, AllowedHostname) and ``listener_tls.go`` (checkCRL), and Go's ``crypto/x509/verify.go`` (VerifyHostname).
 
-The command line imports this module, but seldom needs ``cryptography``, which is slow to import. So functions do that.
+The command line imports this module, but seldom needs ``cryptography``, which is slow to import. So each function
+imports it when it is called.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ if TYPE_CHECKING:
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
-OUR_AUTHORITY: Final = "twistedkv CA"  # is in the name of each CA of twistedkv
+OUR_AUTHORITY: Final = "twistedkv CA"  # The name of each CA of twistedkv contains this text.
 
-_DIRECT_PATH: Final = 2  # certificates: that of a client, and that of its CA
+_DIRECT_PATH: Final = 2  # The number of certificates without an intermediate CA: the client's and its CA's.
 _PEM_CRL: Final = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
 
 
@@ -34,10 +35,10 @@ class CertificateRules:
     """The rules that the certificates of a TLS peer must comply with.
 
     Args:
-        common_names: one of them must be its common name; empty allows all.
-        hosts: it must be valid for one of them, a name or an IP address; empty allows all.
-        revoked: serial numbers.
-        revoked_keys: see :func:`key_id`.
+        common_names: the peer's common name must be one of these; empty allows all.
+        hosts: the peer's certificate must be valid for one of these names or IP addresses; empty allows all.
+        revoked: the serial numbers of revoked certificates.
+        revoked_keys: the IDs of revoked keys; see :func:`key_id`.
     """
 
     def __init__(
@@ -64,8 +65,8 @@ class CertificateRules:
         """Why the other side is refused; empty if it is accepted.
 
         Args:
-            chain: what it has sent: its own certificate, then those of its authorities. Names only count in the first,
-                but a revoked authority has issued nothing that is still valid.
+            chain: what the other side has sent: its own certificate, then those of its CAs. Names are only checked in
+                the first certificate, but revocations in all, because nothing from a revoked CA is valid.
         """
         for certificate in chain:
             if certificate.serial_number in self._revoked:
@@ -121,15 +122,15 @@ def _check(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
 
 
 def _check_issued_directly(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
-    """Refuse a client from an intermediate CA below a CA of twistedkv.
+    """Refuse a client whose certificate was issued by an intermediate CA below a CA of twistedkv.
 
-    Our CAs allow intermediate ones only to cross-sign for servers. The registry would not list the clients of one that
-    somebody has made with a stolen key.
+    Our CAs allow intermediate CAs only in order to cross-sign for servers. If somebody made one with a stolen key, the
+    registry would not list its clients.
     """
     if sys.version_info >= (3, 13):
         has_certificate = connection.getpeercert(binary_form=True) is not None
         path = connection.get_verified_chain() if has_certificate else []
-    else:  # the same method, before it became public
+    else:  # Before Python 3.13, the same method is private.
         path = connection._sslobj.get_verified_chain() or []  # type: ignore[union-attr]
     if len(path) <= _DIRECT_PATH:
         return
@@ -142,18 +143,18 @@ def check_handshake(connection: ssl.SSLObject | ssl.SSLSocket, rules: Certificat
     """Check the other side of a connection whose handshake has just ended.
 
     Raises:
-        ssl.SSLCertVerificationError: its certificates violate ``rules``.
+        ssl.SSLCertVerificationError: the other side's certificates violate ``rules``.
     """
     if rules is None:
         return
     has_certificate = connection.getpeercert(binary_form=True) is not None
     if not has_certificate and connection.context.verify_mode is ssl.CERT_OPTIONAL:
-        return  # a browser; what it may do is checked later
+        return  # This may be a browser. What it may do is checked later.
     try:
         chain = peer_chain(connection) if has_certificate else []
         violation = rules.violation(chain)
         is_revoked = bool(violation) and rules.has_revoked_key(chain)
-    except ValueError as error:  # OpenSSL is less strict
+    except ValueError as error:  # OpenSSL accepts some certificates that cryptography cannot parse.
         raise ssl.SSLCertVerificationError(1, f"a certificate cannot be read: {error}") from error
     if is_revoked:
         raise RevokedKeyError(1, violation)
@@ -170,7 +171,7 @@ def peer_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> list[x509.Certifica
 
     if sys.version_info >= (3, 13):
         chain = connection.get_unverified_chain()
-    else:  # the same method, before it became public
+    else:  # Before Python 3.13, the same method is private.
         sent = connection._sslobj.get_unverified_chain() or ()  # type: ignore[union-attr]
         chain = [ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in sent]
     return [x509.load_der_x509_certificate(der) for der in chain]
@@ -186,9 +187,9 @@ def read_crl(name: str) -> frozenset[int]:
 
 
 def trusted_authorities(name: str, crl: str) -> str:
-    """The certificates in a CA file that a list of their own issuer does not revoke, in PEM.
+    """The certificates of a CA file in PEM, without those that their own issuer has revoked in the file ``crl``.
 
-    Clients need not send an intermediate CA that we have, so :class:`CertificateRules` may not see it.
+    Clients need not send an intermediate CA that we already have, so :class:`CertificateRules` may never see it.
 
     Raises:
         OSError, ValueError: a file cannot be read.
@@ -207,7 +208,9 @@ def trusted_authorities(name: str, crl: str) -> str:
 
 
 def foreign_issuer(crl: str, authorities: str) -> str:
-    """The issuer of a file's revocation lists, or "" if it is one of ``authorities``, a PEM file.
+    """The name of the issuer of the revocation lists in ``crl``, if it is not a trusted CA.
+
+    Returns "" if any of the lists was issued by a CA in the PEM file ``authorities``.
 
     Raises:
         OSError, ValueError: a file cannot be read.
@@ -256,7 +259,7 @@ def alternative_names(certificate: x509.Certificate) -> tuple[list[IPv4Address |
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
         return [], []
-    addresses = names.get_values_for_type(x509.IPAddress)  # in an authority's constraints these may be networks
+    addresses = names.get_values_for_type(x509.IPAddress)  # In an authority's constraints these may be networks.
     hosts = [ip for ip in addresses if isinstance(ip, IPv4Address | IPv6Address)]
     return hosts, names.get_values_for_type(x509.DNSName)
 
@@ -277,7 +280,7 @@ def is_good_for(certificate: x509.Certificate, host: str) -> bool:
     else:
         return any(address.verify(IPAddressPattern(ip)) for ip in addresses)
     host, names = host.lower(), [name.lower() for name in names]
-    if host in names:  # as in Go, also if it is not a valid name, such as *.example.com
+    if host in names:  # As in Go, an equal name matches even if it is not a valid host name, such as *.example.com.
         return True
     try:
         wanted = DNS_ID(host.removesuffix("."))
@@ -287,7 +290,8 @@ def is_good_for(certificate: x509.Certificate, host: str) -> bool:
     def matches(name: str) -> bool:
         try:
             return wanted.verify(DNSPattern(name.encode()))
-        except ValueError:  # a star alone; before service-identity 26.1 also any star if the host has no dot
+        # The name is only a star. Before service-identity 26.1, any star also fails if the host has no dot.
+        except ValueError:
             return False
 
-    return not host.startswith(".") and any(map(matches, names))  # a star does not stand for an empty label
+    return not host.startswith(".") and any(map(matches, names))  # A star does not stand for an empty label.

@@ -38,14 +38,16 @@ class TLSConfig:
     trusted_ca_file: str = ""
     client_cert_auth: bool = False
     crl_file: str = ""
-    allowed_common_names: tuple[str, ...] = ()  # of the other side; empty allows all
+    # The other side must have one of these common names. If there are none, all are allowed.
+    allowed_common_names: tuple[str, ...] = ()
     allowed_hosts: tuple[str, ...] = ()
-    ciphers: str = ""  # of TLS 1.2, as OpenSSL names them; empty: its default
+    ciphers: str = ""  # The ciphers for TLS 1.2, as OpenSSL names them. Empty means OpenSSL's default.
     min_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2
     max_version: ssl.TLSVersion = ssl.TLSVersion.MAXIMUM_SUPPORTED
-    checks_origin: bool = False  # peers must connect from an address that their certificate names
-    admits_browsers: bool = False  # clients without a certificate are accepted; what they may do is checked later
-    revoked_file: str = ""  # has the IDs of revoked keys, one on each line; need not exist
+    checks_origin: bool = False  # Whether peers must connect from an address that their certificate names.
+    # Whether clients without a certificate are accepted. What they may do is checked later.
+    admits_browsers: bool = False
+    revoked_file: str = ""  # The file with the IDs of revoked keys, one on each line. It need not exist.
 
     @property
     def requires_client_certificate(self) -> bool:
@@ -130,7 +132,7 @@ def _revoked_keys(name: str) -> frozenset[str]:
 def _load_pair(context: ssl.SSLContext, config: TLSConfig) -> None:
     try:
         for file in (config.cert_file, config.key_file):
-            Path(file).open("rb").close()  # OpenSSL does not say which of them is missing
+            Path(file).open("rb").close()  # Open each file first, because OpenSSL does not say which one is missing.
         context.load_cert_chain(config.cert_file, config.key_file, password=_no_password)
     except (OSError, ValueError) as error:
         raise CertificateError(f"certificate {config.cert_file} with key {config.key_file}: {error}") from error

@@ -13,7 +13,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
-TLS_HANDSHAKE: Final = 22  # RFC 8446 §5.1, ContentType; HTTP/1.1 and HTTP/2 start with a letter
+TLS_HANDSHAKE: Final = 22  # The ContentType of RFC 8446 §5.1. HTTP/1.1 and HTTP/2 start with a letter instead.
 
 
 class TLSDetector(TimeoutMixin, Protocol):
@@ -25,7 +25,7 @@ class TLSDetector(TimeoutMixin, Protocol):
         timeout_s: the connection is closed if nothing arrives within this time.
     """
 
-    transport: Any  # a TCP transport; its ``protocol`` can be replaced
+    transport: Any  # This is a TCP transport, whose ``protocol`` can be replaced.
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""How members and clients recognize what a CA of twistedkv has issued, and the keys that it is issued for.
+"""Recognizes the certificates that a CA of twistedkv has issued, and creates the keys that they are issued for.
 
 A renewal keeps the key, so the key's ID stands for all certificates of its holder, past and future.
 """
@@ -20,14 +20,17 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPri
 from twistedkv.protocols.tls.certificates import OUR_AUTHORITY, common_name, key_id
 
 # Common names
-CA_NAME: Final = OUR_AUTHORITY  # the name of a CA that replaces another one begins with it
+CA_NAME: Final = OUR_AUTHORITY  # The name of a CA that replaces another one begins with this.
 SERVER_NAME: Final = "twistedkv-server"
 PEER_NAME: Final = "twistedkv-peer"
 CLIENT_NAME: Final = "twistedkv-client"
 INVITATION_NAME: Final = "twistedkv-invitation"
 
 INVITED: Final = x509.NameAttribute(x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "twistedkv user")
-"""In the subject of an invited user's certificate, which names its user even without ``--client-cert-auth``."""
+"""This attribute in the subject marks the certificate of an invited user.
+
+Such a certificate identifies its user even without ``--client-cert-auth``.
+"""
 
 PEM: Final = serialization.Encoding.PEM
 DER: Final = serialization.Encoding.DER
@@ -59,7 +62,7 @@ def is_our_authority(certificate: x509.Certificate) -> bool:
 
 
 def with_authorities(trusted: bytes, ours: Iterable[x509.Certificate]) -> bytes:
-    """A CA file in which ``ours`` replace the CAs of twistedkv. All else that it has stays as it is."""
+    """Return the CA file ``trusted`` with its twistedkv CAs replaced by ``ours``. Everything else is kept."""
 
     def kept(block: re.Match[bytes]) -> bytes:
         # Others are not parsed, because cryptography objects to some public CAs, whose serial number is 0.
@@ -72,7 +75,7 @@ def with_authorities(trusted: bytes, ours: Iterable[x509.Certificate]) -> bytes:
 
 @lru_cache(maxsize=4096)
 def key_id_in(certificate: bytes) -> str:
-    """The ID of the key in a certificate, in DER; empty if there is no readable certificate."""
+    """The ID of the key in a DER-encoded certificate; empty if there is no readable certificate."""
     try:
         return key_id(x509.load_der_x509_certificate(certificate).public_key())
     except (ValueError, UnsupportedAlgorithm):

@@ -49,14 +49,15 @@ from twistedkv.protocols.tls.contexts import (
 )
 from twistedkv.protocols.tls.refusals import HTTP2_REFUSAL, RevocationEnforcer
 
-if TYPE_CHECKING:  # slow to import, and seldom needed
+if TYPE_CHECKING:  # This package is slow to import, and seldom needed.
     from cryptography import x509
 
-HANDSHAKE_TIMEOUT_S: Final = 10.0  # slower peers are disconnected (CVE-2026-73500)
+HANDSHAKE_TIMEOUT_S: Final = 10.0  # Slower peers are disconnected (CVE-2026-73500).
 PENDING_HANDSHAKES: Final = 1024
 RELOAD_INTERVAL_S: Final = 1.0
-RECORD_BYTES: Final = 16384  # RFC 8446 §5.1: maximum plaintext of a record
-CHUNK_BYTES: Final = 65536  # encrypted at a time, so that there is never a full encrypted copy of a large response
+RECORD_BYTES: Final = 16384  # The maximum plaintext of a record. RFC 8446 §5.1.
+# This much is encrypted at a time, so that there is never a full encrypted copy of a large response.
+CHUNK_BYTES: Final = 65536
 
 _log = Logger()
 
@@ -124,7 +125,7 @@ class ReloadingContext(Generic[Context]):
         names = (self.config.cert_file, self.config.trusted_ca_file)
         try:
             self._certificates = {name: Path(name).read_bytes() for name in names if name}
-        except OSError as error:  # it was there a moment ago
+        except OSError as error:  # The file was there a moment ago.
             raise CertificateError(str(error)) from error
         return context
 
@@ -134,7 +135,8 @@ class ReloadingContext(Generic[Context]):
             set_rules(context, rules.with_revoked_keys(self._revoked))
 
     def _reload(self) -> None:
-        stamps = self._stamps()  # read first, so that the next check notices a file that changes while we load it
+        # Take the stamps before loading, so that the next check notices a file that changes in the meantime.
+        stamps = self._stamps()
         if stamps == self._loaded:
             return
         try:
@@ -183,7 +185,7 @@ class ClientContext(ReloadingContext[ssl.SSLContext]):
 
     def wrap_for(self, hostname: str) -> Wrap:
         """A function that creates the client side of a connection to ``hostname``, a DNS name or IP address."""
-        name = hostname.removesuffix(".")  # certificates have no trailing dot
+        name = hostname.removesuffix(".")  # Certificates have no trailing dot.
 
         def wrap(incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO) -> ssl.SSLObject:
             return self.current().wrap_bio(incoming, outgoing, server_side=False, server_hostname=name)
@@ -199,7 +201,7 @@ class HandshakeLimiter:
 
     def __init__(self, limit: int = PENDING_HANDSHAKES) -> None:
         self._limit = limit
-        self._pending: dict[TLSTransport, None] = {}  # oldest first
+        self._pending: dict[TLSTransport, None] = {}  # The oldest handshake is first.
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -255,9 +257,11 @@ class TLSTransport(DirectTransport):
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls: ssl.SSLObject | None = None
-        self._broken: ssl.SSLError | None = None  # the peer sent an alert or invalid TLS
-        self._handshake_timer: IDelayedCall | None = None  # the handshake's timeout; None once the handshake is over
-        self._newer_rules: CertificateRules | None = None  # if the rules have changed since the handshake began
+        self._broken: ssl.SSLError | None = None  # This is set if the peer sent an alert or invalid TLS.
+        # The handshake's timeout, or None once the handshake is over.
+        self._handshake_timer: IDelayedCall | None = None
+        # This is set if the rules have changed since the handshake began.
+        self._newer_rules: CertificateRules | None = None
         self._read_record: Callable[[int], bytes]
         self._encrypt: Callable[[Any], int]
 
@@ -267,7 +271,7 @@ class TLSTransport(DirectTransport):
         self._start()
         try:
             tls = self._wrap(self._incoming, self._outgoing)
-        except (ValueError, OSError) as error:  # a CertificateError, or there is no name to verify
+        except (ValueError, OSError) as error:  # This is a CertificateError, or there is no name to verify.
             _log.error("cannot start TLS with {peer}: {error}", peer=self._peer_text, error=error)
             self._refuse(error)
             self.abortConnection()
@@ -299,7 +303,7 @@ class TLSTransport(DirectTransport):
             if isinstance(error, RevokedKeyError) and self._http1_refusal:
                 tls.write(HTTP2_REFUSAL if tls.selected_alpn_protocol() == "h2" else self._http1_refusal)
                 self._gently = True
-            self._flush()  # sends the alert with the reason
+            self._flush()  # Send the alert with the reason.
             self._finish()
         else:
             self._handshake_over()
@@ -316,8 +320,8 @@ class TLSTransport(DirectTransport):
         self.certificate = tls.getpeercert(binary_form=True) or b""
         self.lacks_certificate = tls.context.verify_mode is ssl.CERT_OPTIONAL and not self.certificate
         self._connect_inner()
-        if self._incoming.pending and self._state is OPEN:  # inner may have closed the connection
-            self.dataReceived(b"")  # reads what came with the end of the handshake
+        if self._incoming.pending and self._state is OPEN:  # ``inner`` may have closed the connection.
+            self.dataReceived(b"")  # Read the data that came with the end of the handshake.
 
     def _too_slow(self) -> None:
         _log.info("{peer} did not finish its handshake in time", peer=self._peer_text)
@@ -353,12 +357,12 @@ class TLSTransport(DirectTransport):
         end: ssl.SSLError | None = None
         try:
             data = self._read_record(RECORD_BYTES)
-            if self._incoming.pending or not data:  # usually there was only one record, which saves a call
+            if self._incoming.pending or not data:  # Usually there was only one record, and this check saves a call.
                 data, end = self._read_on(data)
         except ssl.SSLError as error:
             end = error
         if self._outgoing.pending:
-            self._flush()  # a response to a key update, or an alert
+            self._flush()  # Send the response to a key update, or an alert.
         if end is None or isinstance(end, ssl.SSLWantReadError):
             return data
         if data:
@@ -377,7 +381,7 @@ class TLSTransport(DirectTransport):
         return b"".join(pieces), None if pieces[-1] else ssl.SSLZeroReturnError()
 
     def _ended(self, end: ssl.SSLError) -> None:
-        """The peer has closed its side, or has sent invalid TLS."""
+        """Handle the end of the incoming data: the peer has closed its side, or has sent invalid TLS."""
         if not isinstance(end, ssl.SSLZeroReturnError):
             self._error_log.info("TLS error from {peer}: {error}", peer=self._peer_text, error=end)
             self._broken = end
@@ -416,7 +420,8 @@ class TLSTransport(DirectTransport):
 
     def _finish(self) -> None:
         if self._state in WRITABLE and self._tls is not None:
-            with suppress(ssl.SSLError):  # it wants the peer's close_notify; RFC 8446 §6.1: no need to wait for it
+            # unwrap() wants the peer's close_notify, but there is no need to wait for that (RFC 8446 §6.1).
+            with suppress(ssl.SSLError):
                 self._tls.unwrap()
             self._flush()
         super()._finish()
@@ -477,7 +482,7 @@ async def open_connection(
     def build() -> DirectTransport:
         if wrap is None:
             return DirectTransport(inner, reactor, on_closed)
-        limiter = HandshakeLimiter()  # not shared: there is no limit for outgoing connections
+        limiter = HandshakeLimiter()  # The limiter is not shared, because there is no limit for outgoing connections.
         return TLSTransport(inner, reactor, wrap, limiter, on_closed, ready, timeout_s, error_log=error_log)
 
     transport: Any = await endpoint.connect(ProtocolFactory(build))

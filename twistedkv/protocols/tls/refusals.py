@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-GRACE_S: Final = 1.0  # for the last response to reach a spared client
+GRACE_S: Final = 1.0  # A spared connection stays open this much longer, so that its last response arrives.
 
 # Our client knows these bytes. They are fewer than the header of a frame, so others only see a closed connection.
 # SETTINGS and GOAWAY would not do: Go's clients take SETTINGS for a success, and then connect again without a pause.
@@ -35,11 +35,13 @@ class ConnectionOrigin:
 
     host: str
     port: int
-    certificate: bytes  # DER
+    certificate: bytes  # The certificate in DER.
 
 
 class RevocationEnforcer:
-    """Lets the owner of a TLS context control the ports that use it, when they close the connections of revoked keys.
+    """Lets the owner of a TLS context close the connections of revoked keys, on all ports that use the context.
+
+    The owner can also spare a connection for a short time.
 
     Args:
         now_s: the time of the reactor.

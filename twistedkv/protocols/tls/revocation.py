@@ -44,7 +44,7 @@ class RevocationWatch(PeriodicTask):
         self._context = context
         self._connections = connections
         self._slicer = slicer
-        self._enforced: CertificateRules | None = None  # all connections comply with these rules
+        self._enforced: CertificateRules | None = None  # All connections comply with these rules.
 
     def startService(self) -> None:
         """Start watching.
@@ -68,9 +68,9 @@ class RevocationWatch(PeriodicTask):
         rules = rules_of(self._context.current())
         if rules is None or rules is self._enforced:
             return
-        with suppress(StoppedError):  # the member is stopping, which closes all connections
+        with suppress(StoppedError):  # The member is stopping, which closes all connections.
             has_spared = await self._slicer.run(self._enforce(rules))
-            if not has_spared:  # otherwise the next interval checks again
+            if not has_spared:  # Otherwise the next interval checks again.
                 self._enforced = rules
         _check_issuer(self._context.config)
 
@@ -83,7 +83,7 @@ class RevocationWatch(PeriodicTask):
                     has_spared = True
                 else:
                     connection.enforce(rules)
-            except Exception:  # its certificate may be a revoked one, and the other connections must still be checked
+            except Exception:  # Its certificate may be a revoked one, and the other connections must still be checked.
                 _log.failure("closing a connection whose certificate cannot be checked")
                 connection.abortConnection()
             yield
@@ -99,7 +99,7 @@ def _origin_of(connection: TLSTransport) -> ConnectionOrigin:
 
 def _check_issuer(config: TLSConfig) -> None:
     """Warn if no trusted authority has issued the revocation list. Like etcd, we use it nevertheless."""
-    with suppress(OSError, ValueError):  # a file has changed since it was loaded
+    with suppress(OSError, ValueError):  # A file has changed since it was loaded.
         issuer = config.crl_file and config.trusted_ca_file and foreign_issuer(config.crl_file, config.trusted_ca_file)
         if issuer:
             _log.warn(
