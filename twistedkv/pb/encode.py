@@ -11,19 +11,19 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-RANGE_PAIRS = PREVIOUS_PAIR = b"\x12"  # tags of RangeResponse.kvs and PutResponse.prev_kv
-DELETED_PAIRS = b"\x1a"  # DeleteRangeResponse.prev_kvs
-SUCCEEDED = b"\x10\x01"  # TxnResponse.succeeded, with its value
+RANGE_PAIRS = PREVIOUS_PAIR = b"\x12"  # The tag of RangeResponse.kvs and PutResponse.prev_kv.
+DELETED_PAIRS = b"\x1a"  # The tag of DeleteRangeResponse.prev_kvs.
+SUCCEEDED = b"\x10\x01"  # The field TxnResponse.succeeded, with the value true.
 
 _U64 = (1 << 64) - 1
-_SHORT_BYTES = 1024  # length prefixes below this are precomputed, for most key-value pairs
+_SHORT_BYTES = 1024  # Length prefixes below this are precomputed, which covers most key-value pairs.
 
 
 def varint(number: int) -> bytes:
     """Encode ``number`` as a varint. Negative numbers become 64-bit two's complement, ten bytes long."""
     if 0 <= number < _SHORT_BYTES:
         return _SHORT[number]
-    if 0 < number < _SHORT_BYTES << 7:  # the length of most other values
+    if 0 < number < _SHORT_BYTES << 7:  # This covers the lengths of most other values.
         return _LOW[number & 0x7F] + _SHORT[number >> 7]
     return _encode(number & _U64)
 
@@ -45,8 +45,9 @@ def varint_of_id(number: int) -> bytes:
 _high = lru_cache(maxsize=64)(_encode)
 _LOW = tuple(bytes((number | 0x80,)) for number in range(0x80))
 _SHORT = tuple(map(_encode, range(_SHORT_BYTES)))
-_REVISION_STARTS = tuple(bytes((0x0A, size + 1, 0x18)) for size in range(11))  # by the length of the revision
-_PUT_STARTS = tuple(bytes((0x1A, size + 5, 0x12, size + 3, 0x0A, size + 1, 0x18)) for size in range(11))  # likewise
+# Both tables are indexed by the length of the encoded revision.
+_REVISION_STARTS = tuple(bytes((0x0A, size + 1, 0x18)) for size in range(11))
+_PUT_STARTS = tuple(bytes((0x1A, size + 5, 0x12, size + 3, 0x0A, size + 1, 0x18)) for size in range(11))
 _PAIR_HEADS = {field: tuple(field + length for length in _SHORT) for field in (RANGE_PAIRS, DELETED_PAIRS)}
 
 
@@ -66,10 +67,11 @@ class HeaderEncoder:
     def __init__(self, cluster_id: int, member_id: int) -> None:
         ids = ((b"\x08", cluster_id), (b"\x10", member_id))
         self._ids = b"".join(tag + varint(number) for tag, number in ids if number)
-        self._last = (-1, -1)  # revision and term in the last header
-        self._encoded = b""  # that header
-        self._rest = (-1, -1)  # all but the last seven bits of a revision, and a term
-        self._before = self._after = b""  # a header with these, before and after the byte with the last seven bits
+        self._last = (-1, -1)  # The revision and the term in the last header.
+        self._encoded = b""  # That header.
+        self._rest = (-1, -1)  # A revision without its last seven bits, and a term.
+        # The header for _rest, before and after the byte with the revision's last seven bits.
+        self._before = self._after = b""
 
     def field(self, revision: int, term: int) -> bytes:
         """Encode the whole field: tag 0x0a, length, header. Zeros are omitted, as in proto3."""
@@ -135,6 +137,9 @@ def txn_put(revision: int) -> bytes:
 
 
 def txn_response_head(tag: bytes, size: int) -> bytes:
-    """What precedes any other response of ``size`` bytes; ``tag`` is that of its field in ``ResponseOp``."""
+    """Encode what precedes a response of ``size`` bytes in a transaction, for responses other than :func:`txn_put`.
+
+    ``tag`` is the tag of the response's field in ``ResponseOp``.
+    """
     inner = tag + varint(size)
     return b"\x1a" + varint(len(inner) + size) + inner

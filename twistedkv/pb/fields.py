@@ -10,8 +10,8 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-_VARINT, _LENGTH = 0, 2  # wire types
-_FIXED_BYTES: Final = {1: 8, 5: 4}  # by wire type
+_VARINT, _LENGTH = 0, 2  # These are wire types.
+_FIXED_BYTES: Final = {1: 8, 5: 4}  # The size of a value, by its wire type.
 
 
 def field_at(data: bytes, position: int) -> tuple[int, int, int]:

@@ -6,14 +6,14 @@ from typing import Final
 
 from twistedkv.pb.rpc_pb2 import Compare
 
-FROM_KEY: Final = b"\0"  # as ``range_end``: every key from ``key`` on
+FROM_KEY: Final = b"\0"  # As ``range_end``, this means every key from ``key`` on.
 
 
 def as_bytes(text: str | bytes) -> bytes:
     """A key or value that may be given as a string; strings are encoded as UTF-8.
 
     Raises:
-        TypeError: it is neither. None would otherwise be written as an empty value.
+        TypeError: ``text`` is neither str nor bytes. None would otherwise be written as an empty value.
     """
     if isinstance(text, str):
         return text.encode()

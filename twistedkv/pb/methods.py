@@ -22,8 +22,8 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb import v3election_pb2 as election
 from twistedkv.pb import v3lock_pb2 as lock
 
-Q = TypeVar("Q", bound=Message)  # request
-R = TypeVar("R", bound=Message)  # response
+Q = TypeVar("Q", bound=Message)  # The type of a request.
+R = TypeVar("R", bound=Message)  # The type of a response.
 
 
 class StreamingKind(Enum):
@@ -72,7 +72,7 @@ class Method(Generic[Q, R]):
         """Parse a response.
 
         Raises:
-            RPCError: it is not of the right type.
+            RPCError: the response is not of the right type.
         """
         try:
             return self.response.FromString(reply)
@@ -98,7 +98,7 @@ RANGE = _retried("KV/Range", pb.RangeRequest, pb.RangeResponse, KEYS, "kv/range"
 PUT = _once("KV/Put", pb.PutRequest, pb.PutResponse, KEYS, "kv/put")
 DELETE_RANGE = _once("KV/DeleteRange", pb.DeleteRangeRequest, pb.DeleteRangeResponse, KEYS, "kv/deleterange")
 TXN = _once("KV/Txn", pb.TxnRequest, pb.TxnResponse, KEYS, "kv/txn")
-RANGE_STREAM = _retried("KV/RangeStream", pb.RangeRequest, pb.RangeStreamResponse, KEYS)  # new in etcd 3.7
+RANGE_STREAM = _retried("KV/RangeStream", pb.RangeRequest, pb.RangeStreamResponse, KEYS)  # This is new in etcd 3.7.
 COMPACT = _once("KV/Compact", pb.CompactionRequest, pb.CompactionResponse, ADMIN, "kv/compaction")
 
 WATCH = _retried("Watch/Watch", pb.WatchRequest, pb.WatchResponse, KEYS, "watch")
@@ -199,7 +199,7 @@ LEADER = _once("Election/Leader", election.LeaderRequest, election.LeaderRespons
 OBSERVE = _once("Election/Observe", election.LeaderRequest, election.LeaderResponse, KEYS, "election/observe")
 RESIGN = _once("Election/Resign", election.ResignRequest, election.ResignResponse, KEYS, "election/resign")
 
-# Only ours.
+# Only twistedkv has these methods.
 TIMES = _retried("History/Times", history.TimesRequest, history.TimesResponse, IDENTITY, "history/times")
 AUTHORS = _retried("History/Authors", history.AuthorsRequest, history.AuthorsResponse, KEYS, "history/authors")
 INSPECT = _retried("Diagnosis/Inspect", diagnosis.InspectRequest, diagnosis.InspectResponse, IDENTITY)
@@ -207,7 +207,7 @@ REHEARSE = _retried("Diagnosis/Rehearse", diagnosis.RehearseRequest, diagnosis.R
 SET_QUOTA = _retried("Quotas/Set", quotas.SetQuotaRequest, quotas.SetQuotaResponse, ADMIN, "quota/set")
 LIST_QUOTAS = _retried("Quotas/List", quotas.ListQuotasRequest, quotas.ListQuotasResponse, IDENTITY, "quota/list")
 
-# Only ours. The service also checks the caller's certificate.
+# Only twistedkv has these methods, too. Their service also checks the caller's certificate.
 INVITE = _once("Certificates/Invite", pki.InviteRequest, pki.InviteResponse, ADMIN)
 REDEEM = _retried("Certificates/Redeem", pki.RedeemRequest, pki.RedeemResponse, OPEN)
 RENEW = _retried("Certificates/Renew", pki.RenewRequest, pki.RenewResponse, OPEN)
@@ -216,4 +216,5 @@ REVOKE = _once("Certificates/Revoke", pki.RevokeRequest, pki.RegisterResponse, A
 ROTATE = _once("Certificates/Rotate", pki.RotateRequest, pki.RegisterResponse, ADMIN)
 ADOPT = _retried("Certificates/Adopt", pki.AdoptRequest, pki.RegisterResponse, ADMIN)
 
-ENDLESS_PATHS = frozenset(method.path for method in (WATCH, LEASE_KEEP_ALIVE, OBSERVE))  # only their client ends them
+# Calls of these methods go on until their client ends them.
+ENDLESS_PATHS = frozenset(method.path for method in (WATCH, LEASE_KEEP_ALIVE, OBSERVE))

@@ -26,7 +26,10 @@ def is_own_lease(key: bytes, lease_id: int) -> bool:
 
 
 def _mark_of(key: bytes) -> int:
-    """31 bits, so that the ID is positive. Never 0, which all small IDs of other clients would match."""
+    """The upper half of a key's lease IDs: a hash of 31 bits, so that the ID is positive.
+
+    It is never 0, which all small IDs of other clients would match.
+    """
     return _hash(key) >> 1 or 1
 
 
