@@ -31,7 +31,7 @@ def parse_whole_seconds(text: str, parse_number: Callable[[str], int] = int) -> 
     """Parse a number of seconds, or a duration of whole seconds: ``90``, ``1m30s``, ``1d``.
 
     Raises:
-        ValueError: that of ``parse_number``, if ``text`` is neither.
+        ValueError: ``text`` is neither. The error is the one that ``parse_number`` raises.
     """
     with suppress(ValueError):
         if (seconds := round(parse_duration_s(text), 6)).is_integer() and seconds < 2**63:

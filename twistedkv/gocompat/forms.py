@@ -21,10 +21,10 @@ from typing import Final
 from twistedkv.gocompat.words import quote
 
 FORM_TYPE: Final = "application/x-www-form-urlencoded"
-BODY_METHODS: Final = frozenset(("PATCH", "POST", "PUT"))  # the methods whose bodies may be forms
-MAX_BODY_BYTES: Final = 10 << 20  # maximum size of a form
+BODY_METHODS: Final = frozenset(("PATCH", "POST", "PUT"))  # The methods whose bodies may be forms.
+MAX_BODY_BYTES: Final = 10 << 20  # The maximum size of a form.
 MAX_UINT: Final = (1 << 64) - 1
-MAX_PAIRS: Final = 10_000  # net/url/url.go, defaultMaxParams
+MAX_PAIRS: Final = 10_000  # Source: net/url/url.go, defaultMaxParams.
 
 _BAD_ESCAPE: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _DIGITS: Final = re.compile(r"0*([0-9]{1,20})", re.ASCII)
@@ -48,7 +48,7 @@ class FormError(ValueError):
 
 
 class FormReader:
-    """Reads the values of certain names."""
+    """Reads the form values with the given names from a request, and ignores all others."""
 
     def __init__(self, names: Iterable[str]) -> None:
         self._names = frozenset(names)
@@ -74,7 +74,7 @@ class FormReader:
         """
         if data.count(b"&") >= MAX_PAIRS:
             raise FormError("number of URL query parameters exceeded limit")
-        if data.find(b";") >= 0:  # faster than "in", which first tries to read the bytes as a number
+        if data.find(b";") >= 0:  # This is faster than "in", which first tries to read the bytes as a number.
             raise FormError("invalid semicolon separator in query")
         if data.find(b"%") >= 0 and (bad := _BAD_ESCAPE.search(data)):
             raise FormError(f"invalid URL escape {quote(_cut(data, bad.start()))}")
@@ -146,7 +146,7 @@ def _cut(data: bytes, start: int) -> bytes:
 def _unescape(data: bytes) -> str:
     """Decode ``data``, whose escapes must be valid."""
     data = data.replace(b"+", b" ")
-    if data.find(b"%") >= 0:  # convert them to Python's escapes, which are decoded in C
+    if data.find(b"%") >= 0:  # Convert the escapes to Python's, which are decoded in C.
         data = data.replace(b"\\", rb"\\").replace(b"%", rb"\x").decode("unicode_escape").encode("latin-1")
     return data.decode("utf-8", "surrogateescape")
 

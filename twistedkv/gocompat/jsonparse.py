@@ -14,7 +14,8 @@ from typing import Any, Final, NoReturn
 
 from twistedkv.scheduling.slices import Steps, at_once
 
-MAX_DEPTH: Final = 10_000  # nested arrays and objects in a client's request; Go 1.16 encoding/json/scanner.go
+# The nesting limit for arrays and objects in a request. Source: Go 1.16 encoding/json/scanner.go.
+MAX_DEPTH: Final = 10_000
 
 _SPACE: Final = re.compile(r"[ \t\r\n]*")
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
@@ -53,7 +54,10 @@ def next_value(text: str, start: int = 0) -> tuple[Any, int] | None:
 
 
 def first_value_in_steps(text: str) -> Steps[Any]:
-    """Like :func:`next_value`, but slower, and in one step for each value within. Returns only the value."""
+    """Parse the first value like :func:`next_value`, but in one step for each value inside it, which is slower.
+
+    Returns only the value, without its end.
+    """
     try:
         value, _ = yield from _decode_deep(text, _skip_space(text, 0), MAX_DEPTH)
     except json.JSONDecodeError as error:
@@ -101,7 +105,7 @@ def _skip_space(text: str, position: int) -> int:
 def _decode_deep(text: str, position: int, max_depth: int) -> Steps[tuple[Any, int]]:
     """Parse the value at ``position`` without recursion. Returns it with its end."""
     parents: list[dict[str, Any] | list[Any]] = []
-    names: list[str] = []  # for each object in ``parents``, the name of its next value
+    names: list[str] = []  # For each object in ``parents``, the name of its next value.
     while True:
         yield
         value: Any
@@ -119,7 +123,7 @@ def _decode_deep(text: str, position: int, max_depth: int) -> Steps[tuple[Any, i
             position += 1
         else:
             value, position = _DECODER.raw_decode(text, position)
-        while parents:  # the value is complete: store it, and close the parents that end here
+        while parents:  # The value is complete. Store it, and close the parents that end here.
             parent = parents[-1]
             if isinstance(parent, dict):
                 parent[names.pop()] = value
@@ -154,7 +158,7 @@ def _decode_name(text: str, position: int, names: list[str]) -> int:
 def _parse_int(digits: str) -> int | float:
     try:
         return int(digits)
-    except ValueError:  # Python converts at most 4,300 digits; as a float, the number is too large for any field
+    except ValueError:  # Python converts at most 4,300 digits. As a float, the number is still too large for any field.
         return float(digits)
 
 

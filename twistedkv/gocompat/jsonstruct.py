@@ -50,7 +50,7 @@ def fields(value: Parsed, names: tuple[str, ...]) -> Iterator[tuple[str, Parsed]
         raise JSONError("expected an object")
     for key, inner in value.items():
         folded = key.casefold()
-        if len(folded) == len(key) and folded in names:  # Go compares letter by letter
+        if len(folded) == len(key) and folded in names:  # Go compares letter by letter, so the length must not change.
             yield folded, inner
 
 
@@ -71,7 +71,7 @@ def texts(value: Parsed) -> Texts:
     """Convert a value to an array of strings.
 
     Raises:
-        JSONError: it is not one.
+        JSONError: the value is not an array of strings.
     """
     if value is None:
         return None

@@ -18,7 +18,7 @@ import orjson
 
 from twistedkv.gocompat.jsonparse import load_deep
 
-_NS: Final = 1_000_000_000  # nanoseconds per second
+_NS: Final = 1_000_000_000  # Nanoseconds per second.
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 _SPECIAL: Final = re.compile('[\x00-\x1f"\\\\<>&\u2028\u2029\ud800-\udfff]')
@@ -36,7 +36,7 @@ def quoted(text: str) -> str:
 def go_string(text: str) -> str:
     """Like :func:`quoted`, but invalid UTF-8 becomes U+FFFD, as in Go."""
     if text.isascii() and "<" not in text and ">" not in text and "&" not in text:
-        return orjson.dumps(text).decode()  # does the same, five times faster
+        return orjson.dumps(text).decode()  # This gives the same result, five times faster.
     return f'"{_SPECIAL.sub(_escaped_like_go, text)}"'
 
 
@@ -44,7 +44,7 @@ def go_object(members: dict[str, Any]) -> bytes:
     """Encode an object like Go, with :func:`go_string` for all texts; the members may be objects or lists."""
     try:
         encoded = orjson.dumps(members)
-    except TypeError:  # invalid UTF-8
+    except TypeError:  # A text has invalid UTF-8.
         encoded = orjson.dumps(_with_encoded_texts(members))
     if encoded.isascii() and encoded.find(b"<") < 0 and encoded.find(b">") < 0 and encoded.find(b"&") < 0:
         return encoded

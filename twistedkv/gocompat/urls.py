@@ -31,11 +31,12 @@ def check_urls(texts: Sequence[str]) -> None:
     for text in map(str.strip, texts):
         try:
             scheme, address, path, _, _ = urlsplit(text)
-        except ValueError as error:  # an unclosed bracket
+        except ValueError as error:  # The URL has an unclosed bracket.
             raise URLsError(f"{error}: {text}") from None
         if scheme not in _SCHEMES:
             raise URLsError(f"URL scheme must be http, https, unix, or unixs: {text}")
-        if not (_HOST_AND_PORT.fullmatch(address) and text.isprintable()):  # urlsplit() removes tabs and line breaks
+        # The text is checked, too, because urlsplit() removes tabs and line breaks.
+        if not (_HOST_AND_PORT.fullmatch(address) and text.isprintable()):
             raise URLsError(f'URL address does not have the form "host:port": {text}')
         if path:
             raise URLsError(f"URL must not contain a path: {text}")

@@ -79,7 +79,7 @@ def _unescaped(match: re.Match[bytes]) -> bytes:
 
 def _quote_one(character: str) -> str:
     code = ord(character)
-    if 0xDC80 <= code <= 0xDCFF:  # an invalid UTF-8 byte
+    if 0xDC80 <= code <= 0xDCFF:  # This stands for a byte of invalid UTF-8.
         return f"\\x{code - 0xDC00:02x}"
     if character in _ESCAPED:
         return _ESCAPED[character]
