@@ -108,19 +108,19 @@ class V2AccessControl:
             user = await self._named_by_password(request)
             if user is None:
                 return None
-            permit = AccessGrant(key, recursive, user.name, user.password, write=write)
+            grant = AccessGrant(key, recursive, user.name, user.password, write=write)
         else:
             user = self._named_by_certificate(request)
-            permit = (
+            grant = (
                 AccessGrant(key, write=write) if user is None else AccessGrant(key, recursive, user.name, write=write)
             )
         user = user or _GUEST
-        if self._allows(user, permit):
-            return permit
+        if self._allows(user, grant):
+            return grant
         _log.warn("permission denied: {user} has no access to {key}", user=user.name, key=key)
         return None
 
-    def is_still_valid(self, permit: AccessGrant) -> bool:
+    def is_still_valid(self, grant: AccessGrant) -> bool:
         """Whether the holder of a grant may use its key in the current state."""
         if self._checked_index != self._store.index:
             self._checked_index = self._store.index
@@ -129,11 +129,11 @@ class V2AccessControl:
             self._is_enabled = enabled is not None and enabled.value == "true"
         if not self._is_enabled:
             return True
-        if permit not in self._verdicts:
+        if grant not in self._verdicts:
             if len(self._verdicts) >= _MAX_VERDICTS:
                 self._verdicts.clear()
-            self._verdicts[permit] = self._is_valid(permit)
-        return self._verdicts[permit]
+            self._verdicts[grant] = self._is_valid(grant)
+        return self._verdicts[grant]
 
     async def may_administer(self, request: V2Request) -> bool:
         """Whether the client may change members and other settings. Reads (GET, HEAD) are always allowed."""
@@ -152,15 +152,15 @@ class V2AccessControl:
         _log.warn("permission denied: {user} does not have the role root", user=user.name)
         return False
 
-    def _is_valid(self, permit: AccessGrant) -> bool:
-        user = _GUEST if permit.user is None else self._find(stored_user, permit.user)
-        if user is None or permit.password_hash not in (None, user.password):
+    def _is_valid(self, grant: AccessGrant) -> bool:
+        user = _GUEST if grant.user is None else self._find(stored_user, grant.user)
+        if user is None or grant.password_hash not in (None, user.password):
             return False
-        return self._allows(user, permit)
+        return self._allows(user, grant)
 
-    def _allows(self, user: V2User, permit: AccessGrant) -> bool:
+    def _allows(self, user: V2User, grant: AccessGrant) -> bool:
         roles = (self._find(stored_role, name) for name in user.roles or ())
-        return any(role.allows(permit.key, permit.write, permit.recursive) for role in roles if role is not None)
+        return any(role.allows(grant.key, grant.write, grant.recursive) for role in roles if role is not None)
 
     async def _named_by_password(self, request: V2Request) -> V2User | None:
         """The user whose name and password the request has; None if they are wrong."""

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from twistedkv.api.v2.access import AccessGrant
-from twistedkv.api.v2.keys import READS, KeysEndpoint, guest_permit, parse, start_of_request, stored_path, value_field
+from twistedkv.api.v2.keys import READS, KeysEndpoint, guest_grant, parse, start_of_request, stored_path, value_field
 from twistedkv.api.v2.parameters import KeyRequest
 from twistedkv.gocompat.forms import FORM_TYPE, FormError, plain_value
 from twistedkv.protocols.http import RequestHandler, ResponseWriter, field_of
@@ -26,12 +26,12 @@ def responder_for(
     """Return the handler of the requests for a key with this head, whose parts are those of a ``V2Request``."""
     if method in READS:
         try:
-            return _Reads(keys, parse(method, path, query, fields, b""), guest_permit(method, path), others)
+            return _Reads(keys, parse(method, path, query, fields, b""), guest_grant(method, path), others)
         except (FormError, V2Error):
             return others
     if method == "PUT" and not query and field_of(fields, "content-type") == FORM_TYPE:
         stored = stored_path(path)
-        return _Sets(keys, stored, start_of_request(method, stored), guest_permit(method, path), others)
+        return _Sets(keys, stored, start_of_request(method, stored), guest_grant(method, path), others)
     return others
 
 
@@ -40,14 +40,14 @@ class _Reads(NamedTuple):
 
     keys: KeysEndpoint
     params: KeyRequest
-    permit: AccessGrant
+    grant: AccessGrant
     others: RequestHandler
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         if not self.keys.access.open_to_all():
             return self.others.serve(body, peer, writer)
-        return self.keys.carry_out(self.params, self.permit, writer.respond, peer, writer)
+        return self.keys.carry_out(self.params, self.grant, writer.respond, peer, writer)
 
 
 class _Sets(NamedTuple):
@@ -56,15 +56,15 @@ class _Sets(NamedTuple):
     keys: KeysEndpoint
     path: str
     start: bytes  # The beginning of the encoded request, up to the value.
-    permit: AccessGrant
+    grant: AccessGrant
     others: RequestHandler
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
-        keys, path, start, permit, others = self
+        keys, path, start, grant, others = self
         value = plain_value(b"value=", body)
         if value is None or not keys.access.open_to_all():
             return others.serve(body, peer, writer)
         change = ValueSet(path, value.decode("utf-8", "surrogateescape"))
-        keys.set_value(change, start + value_field(value), permit, writer.respond, peer)
+        keys.set_value(change, start + value_field(value), grant, writer.respond, peer)
         return None

@@ -102,31 +102,31 @@ class KeysEndpoint:
         try:
             params = parse(*request[:5])
             if self.access.open_to_all():
-                return self.carry_out(params, guest_permit(request.method, request.path), respond, request.peer, writer)
+                return self.carry_out(params, guest_grant(request.method, request.path), respond, request.peer, writer)
             return self._check(params, request, respond, writer)
         except Exception as error:
             self.fail(respond, error)
             return None
 
     def carry_out(
-        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
+        self, params: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
         if params.method not in READS:
-            write = _Write(self, respond, params.no_value, permit, self.store.index, peer)
+            write = _Write(self, respond, params.no_value, grant, self.store.index, peer)
             self.proposer.propose_v2(self._proposal(params), write)
         elif params.quorum and params.method == "GET":
-            read = partial(self._read_later, params, permit, respond, peer, writer)
+            read = partial(self._read_later, params, grant, respond, peer, writer)
             self.reads.when_readable(read, partial(self.fail, respond))
         elif params.wait:
-            return self._watch(params, permit, respond, writer)
+            return self._watch(params, grant, respond, writer)
         else:
-            return self._read(params, permit, respond, peer, writer)
+            return self._read(params, grant, respond, peer, writer)
         return None
 
-    def set_value(self, change: ValueSet, fields: bytes, permit: AccessGrant, respond: Respond, peer: CallPeer) -> None:
+    def set_value(self, change: ValueSet, fields: bytes, grant: AccessGrant, respond: Respond, peer: CallPeer) -> None:
         """Set the value of a key; ``fields`` is the same change as an encoded ``Request`` without id."""
-        write = _Write(self, respond, False, permit, self.store.index, peer)
+        write = _Write(self, respond, False, grant, self.store.index, peer)
         self.proposer.propose_v2(fields, write, decoded=change)
 
     def written(self, respond: Respond, event: V2Event, *, no_value: bool, is_revoked: bool) -> None:
@@ -165,11 +165,11 @@ class KeysEndpoint:
         """Carry out a request if the client has the permission."""
         cancel: Callable[[], None] | None = None
 
-        def proceed(permit: AccessGrant | None) -> None:
+        def proceed(grant: AccessGrant | None) -> None:
             nonlocal cancel
-            if permit is None:
+            if grant is None:
                 raise _unauthorized()
-            cancel = self.carry_out(params, permit, respond, request.peer, writer)
+            cancel = self.carry_out(params, grant, respond, request.peer, writer)
 
         def failed(failure: Failure) -> None:
             if failure.value is not None and not failure.check(CancelledError):
@@ -184,7 +184,7 @@ class KeysEndpoint:
         return cancel if checking.called else disconnected
 
     def _read(
-        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
+        self, params: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         store = self.store
         try:
@@ -194,7 +194,7 @@ class KeysEndpoint:
             elif few := node.list_if_tiny(params.sort, params.hidden, self.slicer.size):
                 body = b"".join(listing_json([few], self._now_ns()))
             else:
-                return self._list(node.path, params, permit, respond, _ListingCall(peer, _encoded(params.path), writer))
+                return self._list(node.path, params, grant, respond, _ListingCall(peer, _encoded(params.path), writer))
             answer = sized(200, self._fields(store.index), body)
         except Exception as error:
             self.fail(respond, error)
@@ -203,15 +203,15 @@ class KeysEndpoint:
         return None
 
     def _read_later(
-        self, params: KeyRequest, permit: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
+        self, params: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> None:
-        if self.access.is_still_valid(permit):
-            self._read(params, permit, respond, peer, writer)  # A listing runs to its end, even if the client leaves.
+        if self.access.is_still_valid(grant):
+            self._read(params, grant, respond, peer, writer)  # A listing runs to its end, even if the client leaves.
         else:
             self.fail(respond, _unauthorized())
 
     def _list(
-        self, path: str, params: KeyRequest, permit: AccessGrant, respond: Respond, call: _ListingCall
+        self, path: str, params: KeyRequest, grant: AccessGrant, respond: Respond, call: _ListingCall
     ) -> Callable[[], None] | None:
         """Answer with a directory when there is memory for it."""
 
@@ -223,15 +223,15 @@ class KeysEndpoint:
             if failure.value is not None and not failure.check(CancelledError):
                 self.fail(respond, failure.value)
 
-        send = partial(self._send_listing, path, params, permit, respond)
+        send = partial(self._send_listing, path, params, grant, respond)
         sending = self.slicer.run(self.memory.run(call, estimate, send), call.peer.client).addErrback(failed)
         return None if sending.called else sending.cancel
 
     def _send_listing(
-        self, path: str, params: KeyRequest, permit: AccessGrant, respond: Respond, reservation: ReadReservation
+        self, path: str, params: KeyRequest, grant: AccessGrant, respond: Respond, reservation: ReadReservation
     ) -> Steps[None]:
         """Send a directory as it is at the first step, although writes go on while it is encoded."""
-        if not self.access.is_still_valid(permit):
+        if not self.access.is_still_valid(grant):
             raise _unauthorized()
         store, fields = self.store, self._fields(self.store.index)
         # Unlike find(), node() does not count a second success in the statistics.
@@ -249,11 +249,11 @@ class KeysEndpoint:
         respond(sized_parts(200, fields, parts))
 
     def _watch(
-        self, params: KeyRequest, permit: AccessGrant, respond: Respond, writer: ResponseWriter
+        self, params: KeyRequest, grant: AccessGrant, respond: Respond, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         index = self.store.index
         watch = KeyWatch(
-            self.encode_change, self.store.hub, self.access, permit, writer, self._fields(index), params.stream
+            self.encode_change, self.store.hub, self.access, grant, writer, self._fields(index), params.stream
         )
         try:
             watcher = self.store.hub.watch(params.path, params.recursive, params.stream, params.since, index, watch)
@@ -315,7 +315,7 @@ def parse(method: str, path: str, query: str, fields: tuple[tuple[str, str], ...
     return parse_key_request(method, stored_path(path), form)
 
 
-def guest_permit(method: str, path: str) -> AccessGrant:
+def guest_grant(method: str, path: str) -> AccessGrant:
     """The grant for a request while auth is off. Its client counts as a guest if auth is turned on."""
     return AccessGrant(path[len(_PREFIX) :], write=method not in READS)
 
@@ -371,7 +371,7 @@ class _Write(NamedTuple):
     keys: KeysEndpoint
     respond: Respond
     no_value: bool
-    permit: AccessGrant
+    grant: AccessGrant
     checked_index: int  # The index of the store when the grant was given.
     peer: CallPeer
 
@@ -393,4 +393,4 @@ class _Write(NamedTuple):
 
     def _is_revoked_at(self, index: int) -> bool:
         """Whether the client has lost its permission, given the store's index just before the write was applied."""
-        return index != self.checked_index and not self.keys.access.is_still_valid(self.permit)
+        return index != self.checked_index and not self.keys.access.is_still_valid(self.grant)

@@ -23,20 +23,20 @@ class KeyWatch:
     Args:
         encode: encodes an event for the client.
         hub: where this is registered.
-        access, permit: before each event, ``access`` checks that ``permit`` is still valid.
+        access, grant: before each event, ``access`` checks that ``grant`` is still valid.
         writer: for the response.
         fields: the response's header fields, which are sent before the first event.
         stream: whether to continue after the first event.
     """
 
-    __slots__ = ("_access", "_encode", "_fields", "_hub", "_permit", "_since", "_stream", "_watcher", "_writer")
+    __slots__ = ("_access", "_encode", "_fields", "_grant", "_hub", "_since", "_stream", "_watcher", "_writer")
 
     def __init__(
         self,
         encode: Callable[[V2Event], bytes],
         hub: V2Hub,
         access: V2AccessControl,
-        permit: AccessGrant,
+        grant: AccessGrant,
         writer: ResponseWriter,
         fields: HeaderFields,
         stream: bool,
@@ -44,7 +44,7 @@ class KeyWatch:
         self._encode = encode
         self._hub = hub
         self._access = access
-        self._permit = permit
+        self._grant = grant
         self._writer: ResponseWriter | None = writer  # This is None after the watch has ended.
         self._fields: HeaderFields | None = fields  # This is None after the fields were sent.
         self._stream = stream
@@ -70,7 +70,7 @@ class KeyWatch:
         writer = self._writer
         if writer is None:
             return
-        if not self._access.is_still_valid(self._permit):
+        if not self._access.is_still_valid(self._grant):
             self.lost()
             return
         if self._stream and not writer.writable:
