@@ -171,7 +171,7 @@ class FixedHandler(NamedTuple):
 class Route(NamedTuple):
     """How to handle requests with the same head."""
 
-    responder: RequestHandler
+    handler: RequestHandler
     fields: HeaderFields  # These are added to every response, before its own fields.
     limit_bytes: int  # The maximum size of the request body.
     # Returns the response to a longer body. If this is None, the body is ignored.
@@ -185,9 +185,9 @@ class Route(NamedTuple):
     dropped: CompleteResponse | None = None
 
 
-def bodiless(responder: RequestHandler, fields: HeaderFields) -> Route:
+def bodiless(handler: RequestHandler, fields: HeaderFields) -> Route:
     """The route of requests whose body is not used."""
-    return Route(responder, fields, MAX_DISCARDED_BYTES, None)
+    return Route(handler, fields, MAX_DISCARDED_BYTES, None)
 
 
 class Site(Protocol):

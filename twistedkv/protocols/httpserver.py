@@ -145,16 +145,16 @@ class HTTP1Server:
         alike = self._alike.get((secure, method, rest))
         if alike is not None:
             head, route = alike
-            responder = route.for_target and route.for_target(target)
-            if responder is not None:
-                return head, route, responder
+            handler = route.for_target and route.for_target(target)
+            if handler is not None:
+                return head, route, handler
         head = parse_head(block)
         route = self.site.find(head, secure)
         if head.expects and not route.at_head and (route.too_long is None or head.length > route.limit_bytes):
             # The body is not needed, so the client gets no "100 Continue". It may send the body anyway, so the
             # connection is closed after the response.
             if route.too_long is not None:
-                route = route._replace(responder=FixedHandler(route.too_long(head.length)), for_target=None)
+                route = route._replace(handler=FixedHandler(route.too_long(head.length)), for_target=None)
             head = head._replace(length=0, is_chunked=False, expects=False, close=True)
         if len(block) <= _MAX_CACHED_HEAD_BYTES:
             size = _HEAD_BYTES + len(block) + _FIELD_BYTES * len(head.fields)
@@ -169,7 +169,7 @@ class HTTP1Server:
                 self._alike[secure, method, rest] = (head, route)
             else:
                 self.known[secure][block] = (head, route)
-        return head, route, route.responder
+        return head, route, route.handler
 
 
 @implementer(IPushProducer)
@@ -458,18 +458,18 @@ class HTTP1Connection(Protocol):
         block = data[position:head_end]
         known = self._known.get(block)
         if known is None:
-            head, route, responder = self._server.find(block, self._peer.secure)
+            head, route, handler = self._server.find(block, self._peer.secure)
         else:
             head, route = known
-            responder = route.responder
+            handler = route.handler
         begin = head_end + len(HEAD_END)
         end = begin + head.length
         if head.expects:
             self.send(_CONTINUE)
         if head.is_chunked or end > len(data) or head.length > route.limit_bytes or route.at_head:
-            self._begin_body(head, route._replace(responder=responder))
+            self._begin_body(head, route._replace(handler=handler))
             return begin - position
-        self.answer(head, route.fields, responder, data[begin:end], head.length)
+        self.answer(head, route.fields, handler, data[begin:end], head.length)
         return end - position
 
     def _begin_body(self, head: RequestHead, route: Route) -> None:
@@ -481,7 +481,7 @@ class HTTP1Connection(Protocol):
             self._state = TRANSITIONS[self._state][RECEIVING]
             self._upload = _WholeBody(self, head, route)
         else:
-            self.answer(head, route.fields, route.responder, b"", 0, ANSWERING if body.done else UPLOADING)
+            self.answer(head, route.fields, route.handler, b"", 0, ANSWERING if body.done else UPLOADING)
 
     def _take_body(self, body: BodyDecoder, data: bytes, position: int) -> int:
         """Read more of a request body. Returns the number of bytes that belong to it."""
@@ -506,7 +506,7 @@ class HTTP1Connection(Protocol):
         self,
         head: RequestHead,
         fields: HeaderFields,
-        responder: RequestHandler,
+        handler: RequestHandler,
         body: bytes,
         size: int,
         state: HTTP1State = ANSWERING,
@@ -514,7 +514,7 @@ class HTTP1Connection(Protocol):
         """Pass a request to its handler. ``size`` is the body's size as received, even if it was too long to keep."""
         self._state = TRANSITIONS[self._state][state]
         self._head, self._fields, self._body_bytes = head, fields, size
-        cancel = responder.serve(body, self._peer, self)
+        cancel = handler.serve(body, self._peer, self)
         if cancel is not None and self._state in _CANCELLABLE:
             self._cancel = cancel
 
@@ -579,5 +579,5 @@ class _WholeBody:
         if self._size > route.limit_bytes:
             head = head._replace(close=True)
             if route.too_long is not None:
-                route = route._replace(responder=FixedHandler(route.too_long(self._size)))
-        self._connection.answer(head, route.fields, route.responder, b"".join(self._parts), self._size)
+                route = route._replace(handler=FixedHandler(route.too_long(self._size)))
+        self._connection.answer(head, route.fields, route.handler, b"".join(self._parts), self._size)

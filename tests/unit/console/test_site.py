@@ -47,7 +47,7 @@ class SiteCase(SynchronousTestCase):
         fields = fields or {}
         head = RequestHead(method, path, fields.get("host", HOST), tuple(fields.items()))
         writer = RecordingWriter()
-        self.site.find(head, False).responder.serve(body.encode(), BROWSER, writer)
+        self.site.find(head, False).handler.serve(body.encode(), BROWSER, writer)
         if writer.begun:
             self.body = b"".join(writer.pieces)
             return 200

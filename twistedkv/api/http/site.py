@@ -151,21 +151,21 @@ class HTTPSite:
             if clean != path and method != "CONNECT":
                 return bodiless(FixedHandler(_redirection(head, clean)), cors)
         if self.gateway is not None and path.startswith(PREFIXES):
-            responder = self.gateway.find("POST" if head.wants_websocket else method, path, head.fields)
+            handler = self.gateway.find("POST" if head.wants_websocket else method, path, head.fields)
             if head.wants_websocket:
                 # WebSockets are rarely used, so their module is only loaded when it is needed.
                 from twistedkv.api.http.websocket import WebSocketHandshake
 
-                return bodiless(WebSocketHandshake(responder, head), cors)
-            if isinstance(responder, FixedHandler):
-                return bodiless(responder, cors)
-            return Route(responder, cors, self.gateway.max_body_bytes, self.gateway.too_long)
+                return bodiless(WebSocketHandshake(handler, head), cors)
+            if isinstance(handler, FixedHandler):
+                return bodiless(handler, cors)
+            return Route(handler, cors, self.gateway.max_body_bytes, self.gateway.too_long)
         if self.v2 is not None and path.startswith("/v2/"):
-            responder = self.v2.find(method, path, query, head.fields)
+            handler = self.v2.find(method, path, query, head.fields)
             if self.v2.reads_body(method, path, head.fields):
                 too_long = self.v2.too_long
-                return Route(responder, cors, MAX_BODY_BYTES, lambda _: too_long)
-            return bodiless(responder, cors)
+                return Route(handler, cors, MAX_BODY_BYTES, lambda _: too_long)
+            return bodiless(handler, cors)
         if self.endpoints is None:
             return bodiless(FixedHandler(PAGE_NOT_FOUND), cors)
         parameters = parse_qs(query, keep_blank_values=True)

@@ -66,11 +66,11 @@ class WebSocketHandshake(NamedTuple):
     """Turns the connection of a request into a WebSocket, or refuses an invalid handshake.
 
     Args:
-        responder: the handler that was found for the path of the request.
+        handler: the handler that was found for the path of the request.
         head: the head of the request.
     """
 
-    responder: RequestHandler
+    handler: RequestHandler
     head: RequestHead
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
@@ -80,7 +80,7 @@ class WebSocketHandshake(NamedTuple):
         if isinstance(accepted, CompleteResponse):
             writer.respond(accepted)
             return None
-        socket = WebSocket(writer, self.responder, self.head, peer)
+        socket = WebSocket(writer, self.handler, self.head, peer)
         writer.upgrade(accepted, socket.receive)
         return socket.lost
 
@@ -90,16 +90,16 @@ class WebSocket:
 
     Args:
         link: the connection to the client.
-        responder: the handler that was found for the path of the handshake.
+        handler: the handler that was found for the path of the handshake.
         head: the head of the handshake request.
         peer: the client.
     """
 
-    def __init__(self, link: HTTP1Connection, responder: RequestHandler, head: RequestHead, peer: CallPeer) -> None:
+    def __init__(self, link: HTTP1Connection, handler: RequestHandler, head: RequestHead, peer: CallPeer) -> None:
         self.on_writable: Callable[[], None] | None = None
         self._link = link
         link.on_writable = self._has_room
-        self._responder = responder
+        self._handler = handler
         self._peer = peer
         self._token = _token(head)
         self._frames = FrameProtocol(client=False, extensions=[])
@@ -184,31 +184,31 @@ class WebSocket:
 
     def _take(self, text: str, finished: bool) -> None:
         """Process a fragment of a message."""
-        responder = self._responder
-        if isinstance(responder, FixedHandler):
-            self.respond(responder.answer)
-        elif isinstance(responder, GatewayMethod) and responder.method.kind is StreamingKind.BIDI:
+        handler = self._handler
+        if isinstance(handler, FixedHandler):
+            self.respond(handler.answer)
+        elif isinstance(handler, GatewayMethod) and handler.method.kind is StreamingKind.BIDI:
             if self._requests is None:
-                self._requests = _Requests(responder.method.request)
+                self._requests = _Requests(handler.method.request)
             requests = self._requests
             requests.text, requests.position = requests.text[requests.position :] + text, 0
-            if len(requests.text) > responder.gateway.max_body_bytes:
+            if len(requests.text) > handler.gateway.max_body_bytes:
                 self._close(CloseReason.MESSAGE_TOO_BIG, "")
             elif finished:
                 requests.text += "\n"
                 if self._call is None:
-                    self._begin_call(responder, requests)
+                    self._begin_call(handler, requests)
                 else:
                     self._call.feed()
 
-    def _begin_call(self, responder: GatewayMethod, requests: _Requests) -> None:
+    def _begin_call(self, handler: GatewayMethod, requests: _Requests) -> None:
         try:
             first = next(requests)
         except JSONError as error:
             self.respond(error_answer(Code.UNKNOWN, str(error)))
             return
         if first is not None:
-            gateway, method, head = responder
+            gateway, method, head = handler
             credentials = self._token or head.metadata.get("token") or head.metadata.get("authorization")
             head = CallHeaders.of(head.path, {"authorization": credentials} if credentials else {})
             self._call = gateway.call(method, head, self._peer, b"", self, chain([first], requests))

@@ -145,10 +145,8 @@ class RestHandlers:
             _check_body(headers)
             if headers.conditions.match is not None or headers.conditions.none_match is not None:
                 raise invalid('A transaction takes no If-Match or If-None-Match. Put its conditions into "if".')
-            responder = _Responder(self.services, headers, self._txn, _ALL_KEYS, is_change=True)
-            return Route(
-                responder, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large, dropped=_RESULT_DROPPED
-            )
+            handler = _RequestHandler(self.services, headers, self._txn, _ALL_KEYS, is_change=True)
+            return Route(handler, fields, _JSON_PER_BYTE * self.max_request_bytes, _too_large, dropped=_RESULT_DROPPED)
         is_directory = path.endswith("/")
         is_stream = headers.wants_stream and method in _READS
         allowed = (_DIRECTORY if is_directory else _KEY)[method]
@@ -163,11 +161,11 @@ class RestHandlers:
             work = self.keys.put
         elif method == "DELETE":
             work = self._delete
-        responder = _Responder(self.services, headers, work, request, is_change=method not in _READS)
-        for_target = None if query or is_directory else responder.for_target
+        handler = _RequestHandler(self.services, headers, work, request, is_change=method not in _READS)
+        for_target = None if query or is_directory else handler.for_target
         if method == "PUT":
-            return Route(responder, fields, self.max_request_bytes, _too_large, for_target=for_target)
-        return Route(responder, fields, MAX_DISCARDED_BYTES, None, for_target=for_target, dropped=_PAGE_DROPPED)
+            return Route(handler, fields, self.max_request_bytes, _too_large, for_target=for_target)
+        return Route(handler, fields, MAX_DISCARDED_BYTES, None, for_target=for_target, dropped=_PAGE_DROPPED)
 
     async def _get(self, exchange: RestExchange, request: RestRequest, body: bytes) -> CompleteResponse | None:
         resource: PollableResource = self.directories if request.is_directory else self.keys
@@ -186,7 +184,7 @@ class RestHandlers:
 
 
 @dataclass(eq=False, slots=True)
-class _Responder:
+class _RequestHandler:
     """Answers the requests that have the same head."""
 
     services: RestServices
@@ -195,7 +193,7 @@ class _Responder:
     request: RestRequest
     is_change: bool
 
-    def for_target(self, target: bytes) -> _Responder | None:
+    def for_target(self, target: bytes) -> _RequestHandler | None:
         """Return a copy of this handler for another key, or None if ``target`` is not a plain key.
 
         Parsing and caching a head for each key would cost more than the read itself.
@@ -204,7 +202,7 @@ class _Responder:
         if key is None:
             return None
         request = RestRequest(key, False, self.request.conditions)
-        return _Responder(self.services, self.headers, self.work, request, self.is_change)
+        return _RequestHandler(self.services, self.headers, self.work, request, self.is_change)
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""

@@ -2,7 +2,7 @@
 
 Many requests have the same head: polls for a key, and updates of it by values of the same length. Connections cache
 each parsed head with its handler, so a handler can keep what it has derived from the head. It passes all requests that
-are not as simple as these, or need a permission, on to the handler ``others``.
+are not as simple as these, or need a permission, on to the handler ``fallback``.
 """
 
 from __future__ import annotations
@@ -20,19 +20,24 @@ from twistedkv.state.v2.errors import V2Error
 from twistedkv.state.v2.requests import ValueSet
 
 
-def responder_for(
-    method: str, path: str, query: str, fields: tuple[tuple[str, str], ...], keys: KeysEndpoint, others: RequestHandler
+def handler_for(
+    method: str,
+    path: str,
+    query: str,
+    fields: tuple[tuple[str, str], ...],
+    keys: KeysEndpoint,
+    fallback: RequestHandler,
 ) -> RequestHandler:
     """Return the handler of the requests for a key with this head, whose parts are those of a ``V2Request``."""
     if method in READS:
         try:
-            return _Reads(keys, parse(method, path, query, fields, b""), guest_grant(method, path), others)
+            return _Reads(keys, parse(method, path, query, fields, b""), guest_grant(method, path), fallback)
         except (FormError, V2Error):
-            return others
+            return fallback
     if method == "PUT" and not query and field_of(fields, "content-type") == FORM_TYPE:
         stored = stored_path(path)
-        return _Sets(keys, stored, start_of_request(method, stored), guest_grant(method, path), others)
-    return others
+        return _Sets(keys, stored, start_of_request(method, stored), guest_grant(method, path), fallback)
+    return fallback
 
 
 class _Reads(NamedTuple):
@@ -41,12 +46,12 @@ class _Reads(NamedTuple):
     keys: KeysEndpoint
     params: KeyRequest
     grant: AccessGrant
-    others: RequestHandler
+    fallback: RequestHandler
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         if not self.keys.access.open_to_all():
-            return self.others.serve(body, peer, writer)
+            return self.fallback.serve(body, peer, writer)
         return self.keys.carry_out(self.params, self.grant, writer.respond, peer, writer)
 
 
@@ -57,14 +62,14 @@ class _Sets(NamedTuple):
     path: str
     start: bytes  # The beginning of the encoded request, up to the value.
     grant: AccessGrant
-    others: RequestHandler
+    fallback: RequestHandler
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> Callable[[], None] | None:
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
-        keys, path, start, grant, others = self
+        keys, path, start, grant, fallback = self
         value = plain_value(b"value=", body)
         if value is None or not keys.access.open_to_all():
-            return others.serve(body, peer, writer)
+            return fallback.serve(body, peer, writer)
         change = ValueSet(path, value.decode("utf-8", "surrogateescape"))
         keys.set_value(change, start + value_field(value), grant, writer.respond, peer)
         return None

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from twistedkv.api.v2.access import V2AccessControl
 from twistedkv.api.v2.auth import V2Auth
 from twistedkv.api.v2.authstore import V2AuthStore
-from twistedkv.api.v2.fastpath import responder_for
+from twistedkv.api.v2.fastpath import handler_for
 from twistedkv.api.v2.interfaces import V2Endpoint, V2Request, json_fields, refusal
 from twistedkv.api.v2.keys import KeysEndpoint, is_key
 from twistedkv.api.v2.members import V2Members, machines
@@ -76,10 +76,10 @@ class V2Site:
 
     def find(self, method: str, path: str, query: str, fields: tuple[tuple[str, str], ...]) -> RequestHandler:
         """Return the handler of the requests with this head; see :class:`V2Request` for the parameters."""
-        others = _Requests(self, method, path, query, fields)
+        fallback = _Requests(self, method, path, query, fields)
         if self.on_answered is not None or not is_key(path):
-            return others
-        return responder_for(method, path, query, fields, self.keys, others)
+            return fallback
+        return handler_for(method, path, query, fields, self.keys, fallback)
 
     def reads_body(self, method: str, path: str, fields: tuple[tuple[str, str], ...]) -> bool:
         """Whether the response to a request with this head may depend on its body."""

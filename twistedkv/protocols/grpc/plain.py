@@ -176,7 +176,7 @@ class PlainStream(HTTP2Stream):
         body = b"".join(self._body)
         self._release()
         try:
-            cancel = self._route.responder.serve(body, self._peer, self)
+            cancel = self._route.handler.serve(body, self._peer, self)
         except Exception as error:
             self._log_failure(error, self._head.target)
             self._connection.reset(self, ErrorCode.INTERNAL_ERROR)

@@ -340,7 +340,7 @@ class TransportTests(ReaderCase):
         writers = [RecordingWriter() for _ in range(2)]
         for writer in writers:
             writer.unsent_bytes = 1_400_000
-            responder = gateway.find("POST", "/v3/kv/range", ())
-            responder.serve(b'{"key":"aw==","range_end":"bA=="}', CallPeer("192.0.2.7", 4711, None, True), writer)
+            handler = gateway.find("POST", "/v3/kv/range", ())
+            handler.serve(b'{"key":"aw==","range_end":"bA=="}', CallPeer("192.0.2.7", 4711, None, True), writer)
         self.check_room_is_made()
         self.assertEqual({writer.aborted for writer in writers}, {False, True})

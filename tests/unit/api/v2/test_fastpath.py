@@ -56,10 +56,10 @@ class HeadTests(SynchronousTestCase):
             body = dice.choice(BODIES)
             cancels = []
             for side in sides:
-                responder = side.find(*head)
-                kinds.add(type(responder).__name__)
+                handler = side.find(*head)
+                kinds.add(type(handler).__name__)
                 side.writers.append(RecordingWriter())
-                cancels.append(responder.serve(body, PEER, side.writers[-1]))
+                cancels.append(handler.serve(body, PEER, side.writers[-1]))
                 side.member.clock.advance(0.125)
             self.assertEqual(*(cancel is None for cancel in cancels), (head, body))
             if cancels[0] is not None and dice.random() < 0.5:
@@ -79,13 +79,13 @@ class HeadTests(SynchronousTestCase):
         read, write = side.find("GET", "/a", "", ""), side.find("PUT", "/a", "", FORM_TYPE)
         self.assertIsInstance(read, _Reads)
         self.assertIsInstance(write, _Sets)
-        for responder, status in ((write, 201), (read, 200)):
-            responder.serve(b"value=1", PEER, writer := RecordingWriter())
+        for handler, status in ((write, 201), (read, 200)):
+            handler.serve(b"value=1", PEER, writer := RecordingWriter())
             side.member.turn()
             self.assertEqual([answer.status for answer in writer.answers], [status])
         side.member.applier.v2.set("/2/enabled", False, "true")
-        for responder in (write, read):
-            responder.serve(b"value=2", PEER, writer := RecordingWriter())
+        for handler in (write, read):
+            handler.serve(b"value=2", PEER, writer := RecordingWriter())
             side.member.turn()
             self.assertEqual([answer.status for answer in writer.answers], [401])
         self.assertEqual(side.member.applier.v2.get("/1/a").node.value, "1")

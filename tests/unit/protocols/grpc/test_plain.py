@@ -185,7 +185,7 @@ class PlainTests(SynchronousTestCase):
         self.assertEqual(client.answer(client.ask("POST", "/v3/kv/put", PUT))[0], 200)
 
     def test_a_client_that_reads_slowly_is_waited_for(self) -> None:
-        """The responder is notified when the client can receive more."""
+        """The handler is notified when the client can receive more."""
         client = Client()
         stream_id = client.ask("POST", "/v3/watch", b"{}")
         (call,) = client.wire.member.calls
@@ -223,7 +223,7 @@ class PlainTests(SynchronousTestCase):
         self.assertEqual(client.answer(client.ask("GET", "/version"))[0], 200)
 
     def test_a_broken_responder_ends_its_stream(self) -> None:
-        """An error in a responder is logged, and other streams continue."""
+        """An error in a handler is logged, and other streams continue."""
         client = Client()
         self.patch(V2Site, "serve", None)
         broken = client.ask("PUT", "/v2/keys/foo", b"value=1", ("content-type", FORM_TYPE))
