@@ -187,7 +187,7 @@ class _Http2Client(ClientConnection[bytes]):
     def _parse_head(self, stream_id: int, fields: Fields) -> bytes:
         return dict(fields)[b":status"]
 
-    def _on_answer(self, stream: HTTP2Stream, head: bytes) -> None:
+    def _on_response(self, stream: HTTP2Stream, head: bytes) -> None:
         assert isinstance(stream, _Http2Request)
         stream.status = head
 

@@ -95,15 +95,15 @@ class AuditRecorder:
             call.caller.user, call.peer, _name(call), Code.PERMISSION_DENIED.name, self._revision, {"keys": keys}
         )
 
-    def answered_v2(self, request: V2Request, answer: CompleteResponse) -> None:
+    def answered_v2(self, request: V2Request, response: CompleteResponse) -> None:
         """Record that a request to the v2 API was answered."""
-        if request.method in _V2_READING and answer.status not in _V2_REFUSALS:
+        if request.method in _V2_READING and response.status not in _V2_REFUSALS:
             return
         credentials = basic_credentials(request.field("authorization"))
         user = credentials.user if credentials else ""
-        index = dict(answer.fields.pairs).get(b"X-Etcd-Index", b"0")
+        index = dict(response.fields.pairs).get(b"X-Etcd-Index", b"0")
         keys = [_text(request.path.encode("utf-8", "surrogateescape"))]
-        self._record(user, request.peer, f"v2/{request.method}", str(answer.status), int(index), {"keys": keys})
+        self._record(user, request.peer, f"v2/{request.method}", str(response.status), int(index), {"keys": keys})
 
     @property
     def _revision(self) -> int:

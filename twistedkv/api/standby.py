@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from twistedkv.api.http.endpoints import METRICS_TEXT, Query, version_answer
+from twistedkv.api.http.endpoints import METRICS_TEXT, Query, version_response
 from twistedkv.api.services.health import health_methods
 from twistedkv.errors import KVError, NoLeaderError, NotServingError
 from twistedkv.gocompat.jsontext import go_string
@@ -88,7 +88,7 @@ class StandbyEndpoints:
                 state = f"twistedkv_standby{{state={go_string(self._reason())}}} 1\n"
                 return CompleteResponse(200, METRICS_TEXT, self._exposition() + _STANDBY_METRIC + state.encode())
             case "/version":
-                return version_answer(SERVER_VERSION, "")
+                return version_response(SERVER_VERSION, "")
         return _alive_but_not_serving(path, f"standby: {self._reason()}")
 
 

@@ -128,7 +128,7 @@ class ResponseWriter(Protocol):
     def unsent_bytes(self) -> int:
         """How much output waits for the client to read it."""
 
-    def respond(self, answer: CompleteResponse) -> None:
+    def respond(self, response: CompleteResponse) -> None:
         """Send a complete response."""
 
     def begin(self, fields: HeaderFields) -> None:
@@ -161,11 +161,11 @@ class RequestHandler(Protocol):
 class FixedHandler(NamedTuple):
     """A :class:`RequestHandler` that always sends the same response."""
 
-    answer: CompleteResponse
+    response: CompleteResponse
 
     def serve(self, body: bytes, peer: CallPeer, writer: ResponseWriter) -> None:
         """Send the response."""
-        writer.respond(self.answer)
+        writer.respond(self.response)
 
 
 class Route(NamedTuple):

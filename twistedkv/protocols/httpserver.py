@@ -313,18 +313,18 @@ class HTTP1Connection(Protocol):
 
     # --- the writer of the current request ---------------------------------------------------------------------------
 
-    def respond(self, answer: CompleteResponse) -> None:
+    def respond(self, response: CompleteResponse) -> None:
         """Send a complete response to the current request. If its body is incomplete, the connection is closed."""
         if self._state not in RESPONDING:
             return  # The client has disconnected.
-        is_late = self._body_bytes > LARGE_BODY_BYTES and is_refusal(answer.status)
+        is_late = self._body_bytes > LARGE_BODY_BYTES and is_refusal(response.status)
         if is_late or self._state is UPLOADING:
             self._head = self._head._replace(close=True)
         if is_late:
             self._body_bytes = 0
-            self._server.clock.callLater(REFUSAL_DELAY_S, self.respond, answer)
+            self._server.clock.callLater(REFUSAL_DELAY_S, self.respond, response)
         else:
-            self._complete(encode_response(answer, self._head, self._fields, self._server.site.date()))
+            self._complete(encode_response(response, self._head, self._fields, self._server.site.date()))
 
     def begin(self, fields: HeaderFields) -> None:
         if self._state is ANSWERING:

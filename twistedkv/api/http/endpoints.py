@@ -54,7 +54,7 @@ def _reason(error: Exception) -> str:
     return for_client(error).text
 
 
-def version_answer(server_version: str, cluster_version: str) -> CompleteResponse:
+def version_response(server_version: str, cluster_version: str) -> CompleteResponse:
     """The response to ``/version``; the cluster version is empty until it is decided.
 
     The storage version, which etcd changes when it upgrades its data, is always the cluster version.
@@ -107,7 +107,7 @@ class ClientEndpoints:
             case "/version":
                 if method != "GET":
                     return NO_METHOD_HERE
-                return version_answer(self._member.server_version, self._member.cluster_version)
+                return version_response(self._member.server_version, self._member.cluster_version)
             case "/health":
                 return await self._health(query) if method == "GET" else NO_METHOD_HERE
         kind, _, name = path.removeprefix("/").partition("/")

@@ -187,8 +187,8 @@ class _Endpoint(NamedTuple):
             _log.failure("cannot answer {path}", failure, path=self.path)
             writer.respond(error_text(500, "Internal Server Error", ERROR_TEXT))
 
-        answer = Deferred.fromCoroutine(self.endpoints.answer(self.method, self.path, self.query))
-        answer.addCallback(writer.respond).addErrback(failed)
+        response = Deferred.fromCoroutine(self.endpoints.answer(self.method, self.path, self.query))
+        response.addCallback(writer.respond).addErrback(failed)
 
 
 def _redirection(head: RequestHead, clean: str) -> CompleteResponse:

@@ -149,9 +149,9 @@ class WebSocket:
 
     # The following methods implement ResponseWriter for the call.
 
-    def respond(self, answer: CompleteResponse) -> None:
-        """Send the body of ``answer``, which is always an error, as the last message."""
-        self.write(answer.body)
+    def respond(self, response: CompleteResponse) -> None:
+        """Send the body of ``response``, which is always an error, as the last message."""
+        self.write(response.body)
         self.end()
 
     def begin(self, fields: HeaderFields) -> None:
@@ -186,7 +186,7 @@ class WebSocket:
         """Process a fragment of a message."""
         handler = self._handler
         if isinstance(handler, FixedHandler):
-            self.respond(handler.answer)
+            self.respond(handler.response)
         elif isinstance(handler, GatewayMethod) and handler.method.kind is StreamingKind.BIDI:
             if self._requests is None:
                 self._requests = _Requests(handler.method.request)

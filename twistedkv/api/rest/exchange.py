@@ -61,7 +61,7 @@ class Representation(NamedTuple):
     """The state of a key or a directory: its entity tag, and the response that shows it."""
 
     tag: str
-    answer: CompleteResponse
+    response: CompleteResponse
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -161,7 +161,7 @@ class RestExchange:
                 self.respond(end.value)
         except Exception as error:
             self.held_bytes = 0
-            self.respond(self.explain(error).answer())
+            self.respond(self.explain(error).response())
         else:
             self._work = work
 
@@ -172,12 +172,12 @@ class RestExchange:
             self.on_cancel = None
             self.run(work)
 
-    def respond(self, answer: CompleteResponse) -> None:
+    def respond(self, response: CompleteResponse) -> None:
         """Send the response, unless the exchange is over. The writer may belong to the next request by then."""
         if not self.is_over:
             self.is_over = True
             self.on_cancel = None
-            self.writer.respond(answer)
+            self.writer.respond(response)
 
     def cancel(self) -> None:
         """End the exchange, because the client has disconnected. A read is cancelled, but a change goes on."""

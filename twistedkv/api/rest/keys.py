@@ -73,8 +73,8 @@ class KeyHandler:
                 return Representation(ABSENT, CompleteResponse(304, HeaderFields(fields), b""))
             if request.is_past:
                 detail = f"The key {quoted(key)} did not exist at revision {revision}.{_slash_advice(key)}"
-                return Representation(ABSENT, ProblemError(ProblemKind.NOT_FOUND, detail, fields).answer())
-            return Representation(ABSENT, _not_found(key, fields).answer())
+                return Representation(ABSENT, ProblemError(ProblemKind.NOT_FOUND, detail, fields).response())
+            return Representation(ABSENT, _not_found(key, fields).response())
         pair = pairs[0]
         modified = pair.mod_revision
         tag = str(modified)

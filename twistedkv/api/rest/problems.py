@@ -74,7 +74,7 @@ class ProblemError(Exception):
         details = {"type": "about:blank", "title": title, "status": status, "code": self.kind.code}
         return json.dumps({**details, "detail": self.detail}, separators=(",", ":")).encode()
 
-    def answer(self) -> CompleteResponse:
+    def response(self) -> CompleteResponse:
         """The HTTP response for this problem."""
         pairs = [(b"Content-Type", b"application/problem+json"), *self.fields]
         if self.kind.passes:

@@ -55,9 +55,9 @@ _ALL_KEYS: Final = RestRequest(b"", is_directory=True)  # A transaction may be a
 _JSON_PER_BYTE: Final = 2  # Base64 and escapes make JSON longer than the request that it encodes.
 _PAGE_DROPPED: Final = ProblemError(
     ProblemKind.TOO_MANY_REQUESTS, "Read the earlier responses of this connection first."
-).answer()
-_RESULT_DROPPED: Final = results_lost("this connection has too many unread responses").answer()
-_TOO_LARGE: Final = problem_of(RequestTooLargeError(), is_change=True).answer()
+).response()
+_RESULT_DROPPED: Final = results_lost("this connection has too many unread responses").response()
+_TOO_LARGE: Final = problem_of(RequestTooLargeError(), is_change=True).response()
 
 # The methods of each kind of resource, with their parameters.
 _KEY: Final[Mapping[str, tuple[str, ...]]] = {
@@ -105,13 +105,13 @@ class RestSite:
             fields = self.origins.admit(head.host, head.fields)
             methods = _OTHERS.get(path) or (_DIRECTORY if path.endswith("/") else _KEY)
             if head.method not in methods:
-                return bodiless(FixedHandler(_answer_to_other_method(head.method, methods)), fields)
+                return bodiless(FixedHandler(_response_to_other_method(head.method, methods)), fields)
             if path == OPENAPI_PATH:
                 parse_parameters(query, ())
                 return bodiless(FixedHandler(_description()), fields)
             return self.resources.route(head.method, path, query, parse_headers(head.fields), fields)
         except ProblemError as problem:
-            return bodiless(FixedHandler(problem.answer()), fields)
+            return bodiless(FixedHandler(problem.response()), fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +171,7 @@ class RestHandlers:
         resource: PollableResource = self.directories if request.is_directory else self.keys
         if request.wait_s:
             return await self.polls.answer(exchange, resource, request)
-        return (await resource.read(exchange, request)).answer
+        return (await resource.read(exchange, request)).response
 
     def _stream(self, only_head: bool, exchange: RestExchange, request: RestRequest, body: bytes) -> Work:
         return self.streams.open(exchange, request, only_head=only_head)
@@ -224,7 +224,7 @@ def _too_large(length: int) -> CompleteResponse:
     return _TOO_LARGE
 
 
-def _answer_to_other_method(method: str, methods: Mapping[str, object]) -> CompleteResponse:
+def _response_to_other_method(method: str, methods: Mapping[str, object]) -> CompleteResponse:
     names = ", ".join([*methods, "OPTIONS"])
     allow = (b"Allow", names.encode())
     if method == "OPTIONS":
@@ -234,7 +234,7 @@ def _answer_to_other_method(method: str, methods: Mapping[str, object]) -> Compl
         advice = " To write a key with curl, add -X PUT."
     elif methods is _DIRECTORY:
         advice = " A directory exists by its keys. For a key that ends with a slash, write that slash as %2F."
-    return ProblemError(ProblemKind.METHOD_NOT_ALLOWED, f"This path takes only {names}.{advice}", [allow]).answer()
+    return ProblemError(ProblemKind.METHOD_NOT_ALLOWED, f"This path takes only {names}.{advice}", [allow]).response()
 
 
 @cache

@@ -55,8 +55,8 @@ class TransactionHandler:
         message, call.parts = list[Part](call.parts), ()
         size_bytes = sum(map(len, message))
         if size_bytes <= slice_bytes(self.slicer.size):
-            answer = at_once(self._encode(exchange, message, warnings, None))
-            return answer._replace(body=b"".join(answer.parts), parts=())
+            response = at_once(self._encode(exchange, message, warnings, None))
+            return response._replace(body=b"".join(response.parts), parts=())
         encode = partial(self._encode, exchange, message, warnings)
         steps = self.memory.run(exchange.take_over(call), lambda: size_bytes, encode)
         try:

@@ -154,9 +154,9 @@ class V2Auth:
     async def _listed(self, request: V2Request, listing: Steps[CompleteResponse]) -> CompleteResponse:
         """Run ``listing`` and return its response, unless the client has lost the role root in the meantime."""
         index = self._store.nodes.index
-        answer = await self._slicer.run(listing, request.peer.client)
+        response = await self._slicer.run(listing, request.peer.client)
         if self._store.nodes.index == index or await self._access.is_root(request):
-            return answer
+            return response
         return UNAUTHORIZED
 
     def _list(self, kind: str, names: list[str], show: Callable[[str], str]) -> Steps[CompleteResponse]:

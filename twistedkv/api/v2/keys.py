@@ -143,11 +143,11 @@ class KeysEndpoint:
                 body = event_json(_without_earlier_value(event), self._now_ns())
             else:
                 body = self.encode_change(event)
-            answer = sized(201 if event.is_created else 200, self._fields(event.etcd_index), body)
+            response = sized(201 if event.is_created else 200, self._fields(event.etcd_index), body)
         except Exception as error:
             self.fail(respond, error)
         else:
-            respond(answer)
+            respond(response)
 
     def fail(self, respond: Respond, error: BaseException) -> None:
         """Send the response to a request that failed."""
@@ -195,11 +195,11 @@ class KeysEndpoint:
                 body = b"".join(listing_json([few], self._now_ns()))
             else:
                 return self._list(node.path, params, grant, respond, _ListingCall(peer, _encoded(params.path), writer))
-            answer = sized(200, self._fields(store.index), body)
+            response = sized(200, self._fields(store.index), body)
         except Exception as error:
             self.fail(respond, error)
         else:
-            respond(answer)
+            respond(response)
         return None
 
     def _read_later(

@@ -107,10 +107,10 @@ class V2Site:
         answering.addErrback(lambda failure: _log.failure("cannot answer {path}", failure, path=request.path))
         return None
 
-    def _respond(self, request: V2Request, writer: ResponseWriter, answer: CompleteResponse) -> None:
+    def _respond(self, request: V2Request, writer: ResponseWriter, response: CompleteResponse) -> None:
         if self.on_answered is not None:
-            self.on_answered(request, answer)
-        writer.respond(answer)
+            self.on_answered(request, response)
+        writer.respond(response)
 
     async def _answer(self, request: V2Request) -> CompleteResponse:
         match = _PATH.fullmatch(request.path)

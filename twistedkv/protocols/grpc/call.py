@@ -122,9 +122,9 @@ class GrpcCall(Call, HTTP2Stream):
             stream_id = self.stream_id
             word = _WORD_PACK(stream_id)
             flow.out += (
-                request.answer_start,
+                request.response_start,
                 word,
-                request.answer_block,
+                request.response_block,
                 _WHOLE_PACK(size << 8, 0, stream_id, 0, size - PREFIX_BYTES),
                 message,
                 _OK_START,
@@ -284,7 +284,7 @@ class GrpcCall(Call, HTTP2Stream):
     def _send_head(self) -> None:
         if not self._headed:
             self._headed = True
-            self.connection.flow.send_headers(self.stream_id, self.request.answer_block, 0)
+            self.connection.flow.send_headers(self.stream_id, self.request.response_block, 0)
 
     def _send_message(self, parts: Sequence[bytes]) -> None:
         self._send_head()

@@ -64,25 +64,25 @@ class _ClientStream(HTTP2Stream):
     _headed = False
     _reader: MessageReader | None = None
 
-    def answered(self, answer: HeaderBlock) -> None:
+    def answered(self, block: HeaderBlock) -> None:
         """Handle a header block of the response."""
-        if answer.interim:
+        if block.interim:
             return
         if self.remote_closed:
-            if answer.code is None:
+            if block.code is None:
                 self._drop(int(Code.INTERNAL), _NO_TRAILERS)
             else:
-                self.ended(answer.code, answer.text)
+                self.ended(block.code, block.text)
                 if self.stream_id in self.connection.streams and (self.queue or not self.local_closed):
                     # RFC 9113 §8.1: the response is complete, so the rest of our request is not needed.
                     self.connection.reset(self, ErrorCode.CANCEL)
-        elif answer.code is not None:  # The response is not gRPC. A body may follow, which is ignored.
-            self._drop(answer.code, answer.text)
+        elif block.code is not None:  # The response is not gRPC. A body may follow, which is ignored.
+            self._drop(block.code, block.text)
         elif self._headed:
             self._drop(int(Code.INTERNAL), "server sent a second head")
         else:
             self._headed = True
-            self._reader = MessageReader(_MAX_MESSAGE_BYTES, answer.gzip)
+            self._reader = MessageReader(_MAX_MESSAGE_BYTES, block.gzip)
 
     def data_received(self, data: bytes) -> None:
         reader = self._reader
@@ -411,7 +411,7 @@ class GrpcClientConnection(ClientConnection[HeaderBlock]):
     def _parse_head(self, stream_id: int, fields: Fields) -> HeaderBlock:
         return parse_header_block(fields)
 
-    def _on_answer(self, stream: HTTP2Stream, head: HeaderBlock) -> None:
+    def _on_response(self, stream: HTTP2Stream, head: HeaderBlock) -> None:
         if isinstance(stream, _ClientStream):
             stream.answered(head)
 

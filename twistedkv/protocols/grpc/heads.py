@@ -46,15 +46,17 @@ class GrpcRequest:
     plain: PlainRequest | None = None  # This is set if the request is not gRPC.
     whole: bool = field(init=False)  # Whether the handler gets the request as a single message.
     quick: bool = field(init=False)  # Whether the fast path can handle the request.
-    answer_block: bytes = field(init=False)  # The payload of the response's first HEADERS frame.
-    answer_start: bytes = field(init=False)  # The length, type and flags of that frame.
+    response_block: bytes = field(init=False)  # The payload of the response's first HEADERS frame.
+    response_start: bytes = field(init=False)  # The length, type and flags of that frame.
 
     def __post_init__(self) -> None:
         self.whole = self.method is not None and self.method.kind in _WHOLE_KINDS
         # Endless calls are refused while a server stops, which the fast path does not check.
         self.quick = self.whole and self.head.path not in ENDLESS_PATHS
-        self.answer_block = _answer_block(self.content_type)
-        self.answer_start = frames.HEAD.pack(len(self.answer_block) << 8 | frames.HEADERS, frames.END_HEADERS, 0)[:5]
+        self.response_block = _response_block(self.content_type)
+        self.response_start = frames.HEAD.pack(len(self.response_block) << 8 | frames.HEADERS, frames.END_HEADERS, 0)[
+            :5
+        ]
 
     def refuse(self, http_status: int, code: Code, text: str) -> None:
         """Refuse the request; the response is a single header block with status and text."""
@@ -90,7 +92,7 @@ class PlainRequest(NamedTuple):
 
 def is_grpc(fields: Fields) -> bool:
     """Whether the content type is gRPC."""
-    return any(name == b"content-type" and _answer_content_type(value) for name, value in fields)
+    return any(name == b"content-type" and _response_content_type(value) for name, value in fields)
 
 
 def parse_plain(stream_id: int, fields: Fields, site: Site, secure: bool) -> GrpcRequest:
@@ -126,7 +128,7 @@ def parse_request(stream_id: int, fields: Fields, methods: MethodTable) -> GrpcR
     """
     values = _checked(stream_id, fields)
     path = values[b":path"].decode("utf-8", "surrogateescape")
-    content_type = _answer_content_type(values.get(b"content-type", b""))
+    content_type = _response_content_type(values.get(b"content-type", b""))
     head = CallHeaders.of(path, _metadata(fields))
     method = methods.find(head)
     if values[b":method"] != b"POST":
@@ -193,7 +195,7 @@ def _checked(stream_id: int, fields: Fields) -> dict[bytes, bytes]:
     return values
 
 
-def _answer_content_type(given: bytes) -> bytes | None:
+def _response_content_type(given: bytes) -> bytes | None:
     """The response's content-type, with the same subtype as the request's; None if that is not gRPC."""
     given = given.lower()
     rest = given[len(_CONTENT_TYPE) :]
@@ -222,7 +224,7 @@ def _no_such_method(path: str, methods: MethodTable) -> tuple[Code, str]:
 
 
 @lru_cache(64)
-def _answer_block(content_type: bytes) -> bytes:
+def _response_block(content_type: bytes) -> bytes:
     return encode_block(((b":status", b"200"), (b"content-type", content_type)))
 
 

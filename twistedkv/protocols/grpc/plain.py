@@ -113,13 +113,13 @@ class PlainStream(HTTP2Stream):
     def unsent_bytes(self) -> int:
         return self.queued_bytes
 
-    def respond(self, answer: CompleteResponse) -> None:
+    def respond(self, response: CompleteResponse) -> None:
         if self._over:
             return
         # Admission did not prevent this, because the response was built after the request was admitted.
-        if answer.parts and self._connection.has_too_much_unread:
-            answer = self._route.dropped or error_text(503, "too many unread answers")
-        status, fields, body, measured, parts = answer
+        if response.parts and self._connection.has_too_much_unread:
+            response = self._route.dropped or error_text(503, "too many unread answers")
+        status, fields, body, measured, parts = response
         size = sum(map(len, parts)) if parts else len(body)
         if self._size and is_refusal(status):
             self._connection.count_refused(self._size)

@@ -11,7 +11,7 @@ from twistedkv.protocols.parts import COPIED_BYTES
 _CHUNKED: Final = b"Transfer-Encoding: chunked\r\n"
 
 
-def encode_response(answer: CompleteResponse, head: RequestHead, fields: HeaderFields, date: bytes) -> list[bytes]:
+def encode_response(response: CompleteResponse, head: RequestHead, fields: HeaderFields, date: bytes) -> list[bytes]:
     """Encode a complete response, without copying a large body.
 
     Args:
@@ -19,7 +19,7 @@ def encode_response(answer: CompleteResponse, head: RequestHead, fields: HeaderF
         fields: header fields to send before the response's own.
         date: the value of the ``Date`` field.
     """
-    status, own, body, measured, parts = answer
+    status, own, body, measured, parts = response
     block = fields.block + own.block
     is_small = len(body) <= COPIED_BYTES and not parts and status not in BODILESS
     if measured and is_small and not head.close and head.method != "HEAD":  # This is the usual case.

@@ -78,10 +78,10 @@ class ClientConnection(HTTP2Connection[H]):
             raise StreamError(stream_id, ErrorCode.STREAM_CLOSED, "HEADERS after END_STREAM")
         if flags & frames.END_STREAM:
             stream.remote_closed = True
-        self._on_answer(stream, head)
+        self._on_response(stream, head)
         self._remote_end(stream)
 
-    def _on_answer(self, stream: HTTP2Stream, head: H) -> None:
+    def _on_response(self, stream: HTTP2Stream, head: H) -> None:
         """Handle headers from the server, or trailers if ``remote_closed`` is true."""
         raise NotImplementedError
 

@@ -82,9 +82,9 @@ class PeerIdentity:
         they_need, ours = major_minor(fields.get("x-min-cluster-version", _NO_VERSION)), major_minor(self.version)
         if not they_need or not ours or they_need > ours:
             return INCOMPATIBLE
-        return self.refusal_of_answer({"x-etcd-cluster-id": "", **fields})  # Only a response may lack the cluster ID.
+        return self.refusal_of_response({"x-etcd-cluster-id": "", **fields})  # Only a response may lack the cluster ID.
 
-    def refusal_of_answer(self, fields: Mapping[str, str]) -> str | None:
+    def refusal_of_response(self, fields: Mapping[str, str]) -> str | None:
         """Why a response with these header fields does not come from a compatible peer; ``None`` if it does."""
         theirs, we_need = major_minor(fields.get("x-server-version", _NO_VERSION)), major_minor(MIN_PEER_VERSION)
         if not theirs or not we_need or theirs < we_need:

@@ -82,13 +82,13 @@ class Pipeline:
             self.queued_bytes -= entry_bytes(message)
             encoded = encode_message(message, self._context.entries)
             self._observer.sent_bytes(self._remote, len(encoded))
-            answer = self._pool.ask(partial(self._context.identity.post_request, encoded))
+            reply = self._pool.ask(partial(self._context.identity.post_request, encoded))
             if message.type is MessageType.APPEND:
                 self._observer.appends_sent(self._remote, len(encoded), 1)
-                answer.addBoth(self._append_over, self._observer.clock_s())
-            answer.addCallbacks(self._answered, self._failed)
-            answer.addCallback(lambda _: self._post())
-            answer.addErrback(lambda failure: _log.failure("error while posting to a peer", failure))
+                reply.addBoth(self._append_over, self._observer.clock_s())
+            reply.addCallbacks(self._answered, self._failed)
+            reply.addCallback(lambda _: self._post())
+            reply.addErrback(lambda failure: _log.failure("error while posting to a peer", failure))
 
     def _append_over(self, result: PeerReply | Failure, began_s: float) -> PeerReply | Failure:
         if isinstance(result, PeerReply) and result.status == 204:

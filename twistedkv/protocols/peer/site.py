@@ -199,9 +199,9 @@ class PeerPortSite:
         reader = BodyReader(writer.transport)
         writer.receive_body(reader)
         crc32c = parse_crc(request.fields.get(CRC_FIELD.lower()))
-        answer = Deferred.fromCoroutine(self._receive_snapshot(reader, peer, crc32c))
-        _respond_later(writer, answer)
-        return answer.cancel
+        response = Deferred.fromCoroutine(self._receive_snapshot(reader, peer, crc32c))
+        _respond_later(writer, response)
+        return response.cancel
 
     async def _receive_snapshot(self, reader: BodyReader, peer: CallPeer, crc32c: int | None) -> CompleteResponse:
         self._snapshots += 1
@@ -274,13 +274,13 @@ class _Requests(NamedTuple):
         return self.handler(self, body, peer, writer)
 
 
-def _respond_later(writer: ResponseWriter, answer: Deferred[CompleteResponse]) -> None:
+def _respond_later(writer: ResponseWriter, response: Deferred[CompleteResponse]) -> None:
     def failed(failure: Failure) -> None:
         if not failure.check(CancelledError):  # A cancellation only means that the connection was lost.
             _log.failure("cannot respond to a peer", failure)
             writer.respond(error_text(500, "Internal Server Error"))
 
-    answer.addCallback(writer.respond).addErrback(failed)
+    response.addCallback(writer.respond).addErrback(failed)
 
 
 def _too_long(size: int) -> CompleteResponse:

@@ -258,7 +258,7 @@ class StreamReader:
             raise InvalidDataError(CLUSTER_ID_MISMATCH)
         if head.status != 200:
             return
-        refusal = self._identity.refusal_of_answer(head.fields)
+        refusal = self._identity.refusal_of_response(head.fields)
         if refusal is not None:
             raise InvalidDataError(incompatible(head.fields) if refusal == INCOMPATIBLE else refusal)
         self.version = sender_version(head.fields)

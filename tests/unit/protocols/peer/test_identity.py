@@ -57,10 +57,10 @@ class IdentityTests(SynchronousTestCase):
 
     def test_response_fields(self) -> None:
         """A response must come from the same cluster, if it names one."""
-        self.assertIsNone(self.identity.refusal_of_answer({"x-server-version": "3.5.0"}))
-        self.assertEqual(self.identity.refusal_of_answer({}), INCOMPATIBLE)
+        self.assertIsNone(self.identity.refusal_of_response({"x-server-version": "3.5.0"}))
+        self.assertEqual(self.identity.refusal_of_response({}), INCOMPATIBLE)
         answer = {"x-server-version": "3.5.1", "x-etcd-cluster-id": "c2"}
-        self.assertEqual(self.identity.refusal_of_answer(answer), CLUSTER_ID_MISMATCH)
+        self.assertEqual(self.identity.refusal_of_response(answer), CLUSTER_ID_MISMATCH)
 
     def test_ids(self) -> None:
         """An id has up to 64 bits, in hex, and is not 0."""

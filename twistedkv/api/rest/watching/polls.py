@@ -167,7 +167,7 @@ class LongPolls:
         self.leader_changed()
         for poll in self._all():
             self._remove(poll)
-            poll.exchange.respond(poll.exchange.explain(StoppedError()).answer())
+            poll.exchange.respond(poll.exchange.explain(StoppedError()).response())
 
     # --- reading -----------------------------------------------------------------------------------
 
@@ -176,7 +176,7 @@ class LongPolls:
         while True:
             reading = await self._read_once(poll)
             if self._is_answered(poll, reading):
-                return reading.answer
+                return reading.response
             if self._wait(poll, reading):
                 return None
 
@@ -201,7 +201,7 @@ class LongPolls:
             if others:
                 self._run(self._share(reading, others), poll.queue)
         if self._is_answered(poll, reading):
-            return reading.answer
+            return reading.response
         return None if self._wait(poll, reading) else await self._read(poll)
 
     def _share(self, reading: Representation | None, polls: Sequence[_Poll]) -> Steps[None]:
@@ -220,12 +220,12 @@ class LongPolls:
         if poll.auth_changes != self._auth_changes:
             return False
         if self._is_answered(poll, reading):
-            poll.exchange.respond(reading.answer)
+            poll.exchange.respond(reading.response)
             return True
         try:
             return self._wait(poll, reading)
         except (ProblemError, QuotaExceededError, StoppedError) as error:
-            poll.exchange.respond(poll.exchange.explain(error).answer())
+            poll.exchange.respond(poll.exchange.explain(error).response())
             return True
 
     def _is_answered(self, poll: _Poll, reading: Representation) -> bool:

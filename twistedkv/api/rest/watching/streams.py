@@ -120,7 +120,7 @@ def refusal(problem: ProblemError, headers: RestHeaders) -> CompleteResponse:
     may_pass = problem.kind.passes or problem.kind is ProblemKind.QUOTA_EXCEEDED
     if headers.wants_stream and headers.last_event_id and may_pass:
         return CompleteResponse(200, _FIELDS, StreamPosition.parse(headers.last_event_id).line + events.failed(problem))
-    return problem.answer()
+    return problem.response()
 
 
 class _Stream(Call):

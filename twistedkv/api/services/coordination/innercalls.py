@@ -40,17 +40,17 @@ class _UnaryCall(Call):
 
     def __init__(self, method: ServerMethod, outer: Call, message: bytes) -> None:
         super().__init__(method, outer.head, outer.peer, message)
-        self.answer: Deferred[bytes] = Deferred()
+        self.response: Deferred[bytes] = Deferred()
 
     def reply(self, message: bytes) -> None:
         if not self.done:
             self.done = True
-            self.answer.callback(message)
+            self.response.callback(message)
 
     def fail(self, error: BaseException) -> None:
         if not self.done:
             self.done = True
-            self.answer.errback(error)
+            self.response.errback(error)
 
 
 class KeyServices:
@@ -81,7 +81,7 @@ class KeyServices:
             inner.method.handler(inner)
         except KVError as error:
             inner.fail(error)
-        return inner.answer
+        return inner.response
 
 
 @dataclass(eq=False)
