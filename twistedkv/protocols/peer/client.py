@@ -156,8 +156,8 @@ class UrlPicker:
 class PersistentConnection:
     """Sends requests to one peer, one at a time, on a persistent connection."""
 
-    def __init__(self, dialler: PeerDialer, urls: UrlPicker) -> None:
-        self._dialler = dialler
+    def __init__(self, dialer: PeerDialer, urls: UrlPicker) -> None:
+        self._dialer = dialer
         self._urls = urls
         self._url = urls.picked
         self._client: PeerClient | None = None
@@ -187,14 +187,14 @@ class PersistentConnection:
         if self._waiting is not None:
             raise ValueError("another request is in progress")
         waiting = self._waiting = Deferred(lambda _: self.close(Failure(CancelledError())))
-        self._deadline = self._dialler.reactor.callLater(timeout_s, self.close)
+        self._deadline = self._dialer.reactor.callLater(timeout_s, self.close)
         self._request = request
         if self._connected and self._client is not None:
             self._client.transport.write(request(self._url))
         else:
             self._url = self._urls.picked
             self._client = PeerClient(self)
-            self._dialler.dial(self._url, self._client)
+            self._dialer.dial(self._url, self._client)
         return waiting
 
     def close(self, reason: Failure | None = None) -> None:
@@ -252,15 +252,15 @@ class PersistentConnection:
 class ConnectionPool:
     """The connections to one peer for requests, as many as there are concurrent requests."""
 
-    def __init__(self, dialler: PeerDialer, urls: UrlPicker) -> None:
-        self._dialler = dialler
+    def __init__(self, dialer: PeerDialer, urls: UrlPicker) -> None:
+        self._dialer = dialer
         self._urls = urls
         self._idle: list[PersistentConnection] = []
         self.busy: set[PersistentConnection] = set()
 
     def ask(self, request: Callable[[MemberURL], bytes], timeout_s: float = ANSWER_TIMEOUT_S) -> Deferred[PeerReply]:
         """See :meth:`PersistentConnection.ask`."""
-        connection = self._idle.pop() if self._idle else PersistentConnection(self._dialler, self._urls)
+        connection = self._idle.pop() if self._idle else PersistentConnection(self._dialer, self._urls)
         self.busy.add(connection)
 
         def over(result: Any) -> Any:
@@ -275,7 +275,7 @@ class ConnectionPool:
 
     def ask_anew(self, url: MemberURL, request: Callable[[MemberURL], bytes]) -> Deferred[PeerReply]:
         """Like :meth:`ask`, on a connection to ``url`` that is opened for this request, and closed after it."""
-        connection = PersistentConnection(self._dialler, UrlPicker([url]))
+        connection = PersistentConnection(self._dialer, UrlPicker([url]))
         self.busy.add(connection)
 
         def over(result: Any) -> Any:

@@ -23,7 +23,7 @@ class PeerContext:
     identity: PeerIdentity
     receiver: PeerReceiver
     observer: PeerObserver
-    dialler: PeerDialer
+    dialer: PeerDialer
     wall_s: Callable[[], float]  # Returns the wall-clock time in seconds since 1970.
     entries: EntryEncoder = field(default_factory=EntryEncoder)  # Encodes log entries for all peers.
     _labelled: set[int] = field(default_factory=set, init=False)

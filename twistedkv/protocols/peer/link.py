@@ -49,9 +49,9 @@ class PeerLink:
         )
         self._pipeline = Pipeline(context, member_id, picker, self._mark_active)
         self.snapshots: set[SnapshotConnection] = set()  # The snapshots that are being sent.
-        self._prober = PersistentConnection(context.dialler, UrlPicker(urls))
+        self._prober = PersistentConnection(context.dialer, UrlPicker(urls))
         # Sharing the picker makes requests prefer the URL at which the peer has answered.
-        self._pool = ConnectionPool(context.dialler, picker)
+        self._pool = ConnectionPool(context.dialer, picker)
         self._probe_s = context.reactor.seconds() + PROBE_INTERVAL_S  # The time of the next probe.
 
     @property

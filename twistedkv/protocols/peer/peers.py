@@ -90,7 +90,7 @@ class Peers:
         self._server_tls = server_tls
         # The peer key of a member is revoked when the member is removed. This is etcd's response to such a member.
         removed = http1_refusal("410 Gone", b"removed member\n", f"X-Etcd-Cluster-Id: {cluster_id:x}\r\n")
-        self._port = HTTPPort(reactor, None, self.accept, write_batch, self._context.dialler.secured, removed)
+        self._port = HTTPPort(reactor, None, self.accept, write_batch, self._context.dialer.secured, removed)
         self._remotes: dict[int, Pipeline] = {}
         self._ticking: IDelayedCall | None = None
         self._stopped = False

@@ -56,7 +56,7 @@ class Pipeline:
         self._alive = alive
         self.queued_bytes = 0  # The size of the entries in the queued messages.
         self._queue: deque[Message] = deque()
-        self._pool = ConnectionPool(context.dialler, urls)
+        self._pool = ConnectionPool(context.dialer, urls)
         self._stopped = False
 
     def send(self, message: Message) -> bool:
@@ -128,7 +128,7 @@ class SnapshotConnection(PersistentConnection):
     def __init__(
         self, context: PeerContext, url: MemberURL, message: Message, chunks: Callable[[], Iterator[bytes]]
     ) -> None:
-        super().__init__(context.dialler, UrlPicker([url]))
+        super().__init__(context.dialer, UrlPicker([url]))
         self._context = context
         self._message = message
         self._chunks = chunks
@@ -173,7 +173,7 @@ class SnapshotConnection(PersistentConnection):
         sent = 0
         while self._unread is not None and self._client is not None and not self._blocked:
             if sent >= SNAPSHOT_TURN_BYTES:
-                self._next_turn = self._dialler.reactor.callLater(0, self._send_chunks)
+                self._next_turn = self._dialer.reactor.callLater(0, self._send_chunks)
                 break
             try:
                 piece = next(self._unread, None)

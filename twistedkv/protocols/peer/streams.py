@@ -186,7 +186,7 @@ class StreamReader:
     def __init__(
         self, context: PeerContext, remote: int, kind: StreamKind, urls: UrlPicker, changed: Callable[[], None]
     ) -> None:
-        self._dialler = context.dialler
+        self._dialer = context.dialer
         self._identity = context.identity
         self._receiver = context.receiver
         self._observer = context.observer
@@ -245,11 +245,11 @@ class StreamReader:
 
     def connected(self) -> None:
         if self._client is not None:
-            self._heard_s = self._dialler.reactor.seconds()
+            self._heard_s = self._dialer.reactor.seconds()
             self._client.transport.write(self._identity.stream_request(self._kind, self._remote, self._url))
 
     def head(self, head: ResponseHead) -> None:
-        self._heard_s = self._dialler.reactor.seconds()
+        self._heard_s = self._dialer.reactor.seconds()
         self._status, self._error = head.status, b""
         self._incompatibility = incompatible(head.fields)
         # This 410 is from another cluster, which can pass the TLS checks: a restored cluster has the same CA.
@@ -279,7 +279,7 @@ class StreamReader:
         if self._decoder is None:
             self._error = (self._error + data)[:_MAX_ERROR_BYTES]
             return
-        self._heard_s = self._dialler.reactor.seconds()
+        self._heard_s = self._dialer.reactor.seconds()
         self._observer.received_bytes(self._remote, len(data))
         messages: list[Message] = []
         try:
@@ -334,7 +334,7 @@ class StreamReader:
         self._urls.failed(self._url)
         # Schedule the next attempt first. Otherwise an error below would leave the peer without this stream for good.
         if self._running:
-            self._redial = self._dialler.reactor.callLater(self._pause_s, self._dial)
+            self._redial = self._dialer.reactor.callLater(self._pause_s, self._dial)
             self._pause_s = min(self._pause_s * 1.5, MAX_REDIAL_S)
         try:
             self._report_loss(reason)
@@ -353,10 +353,10 @@ class StreamReader:
     def _dial(self) -> None:
         self._redial = None
         self._status = 0
-        self._heard_s = self._dialler.reactor.seconds()
+        self._heard_s = self._dialer.reactor.seconds()
         self._url = self._urls.picked
         self._client = PeerClient(self)
-        self._dialler.dial(self._url, self._client)
+        self._dialer.dial(self._url, self._client)
 
     def _ended(self) -> None:
         self._client = None

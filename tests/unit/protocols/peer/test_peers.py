@@ -520,7 +520,7 @@ class SecureTests(SynchronousTestCase):
         for peers in network.peers.values():
             peers.stop()
             network.settle()
-        self.assertEqual(network.peers[1]._context.dialler.secured, set())
+        self.assertEqual(network.peers[1]._context.dialer.secured, set())
 
     def test_mutual_tls(self) -> None:
         """With certificates from the same CA, members communicate over TLS; others are refused."""
