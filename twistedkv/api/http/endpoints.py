@@ -72,7 +72,7 @@ class ClientEndpoints:
     Args:
         member: the member to report on.
         exposition: returns the text of ``/metrics``.
-        observer: counts health checks.
+        metrics: counts health checks.
         more_metrics: returns the metrics that take several reactor turns to collect. They are passed to ``exposition``.
     """
 
@@ -80,13 +80,13 @@ class ClientEndpoints:
         self,
         member: MemberHealth,
         exposition: Callable[..., bytes],
-        observer: Metrics,
+        metrics: Metrics,
         more_metrics: Callable[[], Awaitable[Iterable[Metric]]] | None = None,
     ) -> None:
         self._more_metrics = more_metrics
         self._member = member
         self._exposition = exposition
-        self._observer = observer
+        self._metrics = metrics
         self._checks: dict[str, Checks] = {
             "livez": {"serializable_read": member.serializable_check},
             "readyz": {
@@ -138,7 +138,7 @@ class ClientEndpoints:
     async def _health(self, query: Query) -> CompleteResponse:
         reason = await self._find_problem(query)
         healthy = not reason
-        self._observer.health_checked(healthy)
+        self._metrics.health_checked(healthy)
         body = f'{{"health":"{str(healthy).lower()}","reason":{go_string(reason)}}}'
         return CompleteResponse(200, TEXT, body.encode()) if healthy else error_text(503, body)
 
@@ -181,10 +181,10 @@ class ClientEndpoints:
             except Exception as error:
                 failed = True
                 lines.append(f"[-]{name} failed: {_reason(error)}\n")
-                self._observer.check_done(kind, name, False)
+                self._metrics.check_done(kind, name, False)
             else:
                 lines.append(f"[+]{name} ok\n")
-                self._observer.check_done(kind, name, True)
+                self._metrics.check_done(kind, name, True)
         report = "".join(lines)
         if failed:
             return error_text(503, report)

@@ -89,16 +89,16 @@ class WebSocket:
     """One accepted WebSocket, and the :class:`~twistedkv.protocols.http.ResponseWriter` of its call.
 
     Args:
-        link: the connection to the client.
+        connection: the connection to the client.
         handler: the handler that was found for the path of the handshake.
         head: the head of the handshake request.
         peer: the client.
     """
 
-    def __init__(self, link: HTTP1Connection, handler: RequestHandler, head: RequestHead, peer: CallPeer) -> None:
+    def __init__(self, connection: HTTP1Connection, handler: RequestHandler, head: RequestHead, peer: CallPeer) -> None:
         self.on_writable: Callable[[], None] | None = None
-        self._link = link
-        link.on_writable = self._has_room
+        self._connection = connection
+        connection.on_writable = self._has_room
         self._handler = handler
         self._peer = peer
         self._token = _token(head)
@@ -111,12 +111,12 @@ class WebSocket:
     @property
     def writable(self) -> bool:
         """Whether a stream may send more; false while the client reads too slowly."""
-        return self._link.writable
+        return self._connection.writable
 
     @property
     def unsent_bytes(self) -> int:
         """How much output waits for the client to read it."""
-        return self._link.unsent_bytes
+        return self._connection.unsent_bytes
 
     def receive(self, data: bytes) -> None:
         """Process data from the client."""
@@ -137,7 +137,7 @@ class WebSocket:
         except ParseFailed as error:
             self._close(error.code, str(error))
         if self._requests is not None:
-            self._link.request_bytes = len(self._requests.text)
+            self._connection.request_bytes = len(self._requests.text)
 
     def lost(self) -> None:
         """Cancel the call; the client has disconnected."""
@@ -160,7 +160,7 @@ class WebSocket:
     def write(self, data: bytes) -> None:
         """Send one message."""
         if not self._over:
-            self._link.send(bytes(self._frames.send_data(data.decode("utf-8").rstrip("\n"))))
+            self._connection.send(bytes(self._frames.send_data(data.decode("utf-8").rstrip("\n"))))
 
     def write_parts(self, parts: Sequence[bytes]) -> None:
         """Send one message from several parts. A large one bypasses wsproto, which would need it in one piece."""
@@ -169,18 +169,18 @@ class WebSocket:
         if size < 1 << 16:
             self.write(b"".join(parts))
         elif not self._over:
-            self._link.send(_LONG_TEXT.pack(0x80 | Opcode.TEXT, 127, size), *parts)
+            self._connection.send(_LONG_TEXT.pack(0x80 | Opcode.TEXT, 127, size), *parts)
 
     def end(self) -> None:
         """Close the connection without a close frame, like etcd."""
         if not self._over:
             self._over = True
-            self._link.close()
+            self._connection.close()
 
     def abort(self) -> None:
         """Close the connection without sending the rest."""
         self._over = True
-        self._link.abort()
+        self._connection.abort()
 
     def _take(self, text: str, finished: bool) -> None:
         """Process a fragment of a message."""
@@ -216,7 +216,7 @@ class WebSocket:
     def _answer_ping(self) -> None:
         """Answer the last ping, if the client is reading. Earlier pings need no answer (RFC 6455 §5.5.3)."""
         if self._ping is not None and self.writable and not self._over:
-            self._link.send(bytes(self._frames.pong(self._ping)))
+            self._connection.send(bytes(self._frames.pong(self._ping)))
             self._ping = None
 
     def _has_room(self) -> None:
@@ -226,7 +226,7 @@ class WebSocket:
 
     def _close(self, code: int, reason: str) -> None:
         """Send a close frame, close the connection and cancel the call."""
-        self._link.send(bytes(self._frames.close(code, reason)))
+        self._connection.send(bytes(self._frames.close(code, reason)))
         self.end()
         self.lost()
 

@@ -45,7 +45,7 @@ class RestAPI:
         log_failure: LogFailure,
     ) -> None:
         applier, config, clock = member.state.applier, member.config, member.reactor
-        store, past = applier.store, RevisionResolver(member.host.wall_s)
+        store, resolver = applier.store, RevisionResolver(member.host.wall_s)
         self._member = member
         self._access = access
         # The API has its own slicer, because the member's work must not wait for thousands of clients.
@@ -61,20 +61,20 @@ class RestAPI:
             count_watches=users.count_watches,
         )
         leases = KeyLeases(lessor=applier.lessor, new_id=member.requests.ids.next_lease)
-        resources = RestHandlers(
+        handlers = RestHandlers(
             services=RestServices(
                 table=table, observer=observer, auth=applier.auth, passwords=passwords, log_failure=log_failure
             ),
-            keys=KeyHandler(store=store, leases=leases, past=past),
-            directories=DirectoryHandler(store=store, reader=reader_of(member, access.identify), past=past),
+            keys=KeyHandler(store=store, leases=leases, resolver=resolver),
+            directories=DirectoryHandler(store=store, reader=reader_of(member, access.identify), resolver=resolver),
             polls=self.polls,
-            streams=EventStreams(store=store, past=past, clock=clock, slicer=self._slicer),
+            streams=EventStreams(store=store, resolver=resolver, clock=clock, slicer=self._slicer),
             transactions=TransactionHandler(
                 store=store, max_ops=config.max_txn_ops, memory=member.requests.read_memory, slicer=self._slicer
             ),
             max_request_bytes=config.max_request_bytes,
         )
-        self.site = RestSite(AllowedOrigins(config.cors), resources)
+        self.site = RestSite(AllowedOrigins(config.cors), handlers)
 
     def start(self) -> None:
         """Begin to observe changes of the leader, and of users and roles."""

@@ -42,7 +42,7 @@ class DirectoryHandler:
 
     store: Store
     reader: ReadRunner
-    past: RevisionResolver
+    resolver: RevisionResolver
 
     def current_tag(self, request: RestRequest) -> str:
         """The directory's entity tag on this member now."""
@@ -52,7 +52,7 @@ class DirectoryHandler:
     async def read(self, exchange: RestExchange, request: RestRequest) -> Representation:
         """Read one page of a directory. The response is 304 if the client already has this state."""
         call = await exchange.catch_up(request)
-        revision = await self.past.revision(exchange, request)
+        revision = await self.resolver.revision(exchange, request)
         begin = partial(self._read, exchange, request, revision)
         return await exchange.wait_for(self.reader.read(call, self._ranges(request), begin))
 

@@ -237,10 +237,10 @@ class RestExchange:
             self._is_counted = True
             cost = CallCost.WRITE if self._is_change else CallCost.OF_METHOD
         while True:
-            given, was_enabled = self.headers.login, self.services.auth.enabled
+            basic, was_enabled = self.headers.credentials, self.services.auth.enabled
             credentials: str | VerifiedLogin = self._login or self.headers.token
-            if given is not None and was_enabled and method is not AUTHENTICATE:
-                credentials = await self._log_in(given)
+            if basic is not None and was_enabled and method is not AUTHENTICATE:
+                credentials = await self._log_in(basic)
             call = ServiceCall(self, CallHeaders(method.path, NEEDS_LEADER, None, credentials), message, cost)
             call.start()
             while not call.done:
@@ -277,21 +277,23 @@ class RestExchange:
             result.raiseException()
         return result
 
-    async def _log_in(self, given: BasicCredentials) -> VerifiedLogin:
+    async def _log_in(self, credentials: BasicCredentials) -> VerifiedLogin:
         """Check a password. Only its first use is a login like that of a gRPC client, with bcrypt and a log entry."""
-        login = self._remembered_login(given)
+        login = self._remembered_login(credentials)
         if login is None:
-            await self.ask(AUTHENTICATE, AuthenticateRequest(name=given.user, password=given.password.decode()))
-            login = self._remembered_login(given)
+            await self.ask(
+                AUTHENTICATE, AuthenticateRequest(name=credentials.user, password=credentials.password.decode())
+            )
+            login = self._remembered_login(credentials)
         if login is None:  # The password was changed meanwhile.
             raise AuthFailedError
         return login
 
-    def _remembered_login(self, given: BasicCredentials) -> VerifiedLogin | None:
-        user = self.services.auth.find(given.user)
-        if user is None or not self.services.passwords.remembers(*given, user.password.decode("latin-1")):
+    def _remembered_login(self, credentials: BasicCredentials) -> VerifiedLogin | None:
+        user = self.services.auth.find(credentials.user)
+        if user is None or not self.services.passwords.remembers(*credentials, user.password.decode("latin-1")):
             return None
-        return VerifiedLogin(given.user, user.password)
+        return VerifiedLogin(credentials.user, user.password)
 
 
 class ServiceCall(Call):

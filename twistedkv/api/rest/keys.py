@@ -50,7 +50,7 @@ class KeyHandler:
 
     store: Store
     leases: KeyLeases
-    past: RevisionResolver
+    resolver: RevisionResolver
 
     # --- GET ---------------------------------------------------------------------------------------
 
@@ -63,7 +63,7 @@ class KeyHandler:
         key, conditions, revision = request.name, request.conditions, request.revision
         if request.moment:
             await exchange.catch_up(request)
-            revision = await self.past.revision(exchange, request)
+            revision = await self.resolver.revision(exchange, request)
         response = await exchange.ask(RANGE, pb.RangeRequest(key=key, revision=revision))
         revision = revision or response.header.revision
         pairs = response.kvs

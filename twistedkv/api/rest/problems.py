@@ -48,7 +48,7 @@ class ProblemKind(Enum):
         self.status = status
 
     @property
-    def passes(self) -> bool:
+    def is_temporary(self) -> bool:
         """Whether the same request may succeed a little later."""
         return self.status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 
@@ -77,7 +77,7 @@ class ProblemError(Exception):
     def response(self) -> CompleteResponse:
         """The HTTP response for this problem."""
         pairs = [(b"Content-Type", b"application/problem+json"), *self.fields]
-        if self.kind.passes:
+        if self.kind.is_temporary:
             pairs.append((b"Retry-After", b"%d" % RETRY_AFTER_S))
         if self.kind is ProblemKind.LOGIN_REQUIRED:
             pairs.append((b"WWW-Authenticate", _CHALLENGE))

@@ -47,7 +47,7 @@ class RestHeaders(NamedTuple):
     """The header fields of a request that the HTTP API uses."""
 
     conditions: Preconditions
-    login: BasicCredentials | None  # The credentials from ``Authorization: Basic``.
+    credentials: BasicCredentials | None  # The credentials from ``Authorization: Basic``.
     token: str  # The token from any other ``Authorization`` field.
     wants_stream: bool
     last_event_id: str
@@ -89,12 +89,12 @@ def parse_headers(fields: tuple[tuple[str, str], ...]) -> RestHeaders:
         values[name] = f"{values[name]}, {value}" if name in values else value  # RFC 9110 §5.3
     authorization = values.get("authorization", "")
     scheme, _, token = authorization.partition(" ")
-    login = basic_credentials(authorization)
+    credentials = basic_credentials(authorization)
     encoding = values.get("content-encoding", "")
     return RestHeaders(
         conditions=parse_conditions(values.get("if-match"), values.get("if-none-match")),
-        login=login,
-        token="" if login else token.strip() if scheme.lower() == "bearer" else authorization,
+        credentials=credentials,
+        token="" if credentials else token.strip() if scheme.lower() == "bearer" else authorization,
         wants_stream=_prefers_stream(values.get("accept", "")),
         last_event_id=values.get("last-event-id", ""),
         content_encoding="" if encoding.lower() == "identity" else encoding,

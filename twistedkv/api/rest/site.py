@@ -84,7 +84,7 @@ def is_api_path(path: str) -> bool:
     return path.startswith(f"{KEYS_PATH}/") or path == KEYS_PATH or path in _OTHERS
 
 
-class _Resources(Protocol):
+class _Handlers(Protocol):
     """Finds the route of a request whose origin and method are allowed."""
 
     def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
@@ -96,7 +96,7 @@ class RestSite:
     """Routes the requests to the HTTP API, which are those for which :func:`is_api_path` holds."""
 
     origins: AllowedOrigins
-    resources: _Resources
+    handlers: _Handlers
 
     def find(self, head: RequestHead, path: str, query: str) -> Route:
         """The route of a request."""
@@ -109,7 +109,7 @@ class RestSite:
             if path == OPENAPI_PATH:
                 parse_parameters(query, ())
                 return bodiless(FixedHandler(_description()), fields)
-            return self.resources.route(head.method, path, query, parse_headers(head.fields), fields)
+            return self.handlers.route(head.method, path, query, parse_headers(head.fields), fields)
         except ProblemError as problem:
             return bodiless(FixedHandler(problem.response()), fields)
 
@@ -121,7 +121,7 @@ class NoHandlers:
     error: KVError
 
     def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
-        """See :class:`_Resources`."""
+        """See :class:`_Handlers`."""
         problem = problem_of(self.error, is_change=False)
         return bodiless(FixedHandler(refusal(problem, headers)), fields)
 
@@ -139,7 +139,7 @@ class RestHandlers:
     max_request_bytes: int
 
     def route(self, method: str, path: str, query: str, headers: RestHeaders, fields: HeaderFields) -> Route:
-        """See :class:`_Resources`."""
+        """See :class:`_Handlers`."""
         if path == TXN_PATH:
             parse_parameters(query, ())
             _check_body(headers)

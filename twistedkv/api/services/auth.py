@@ -34,7 +34,7 @@ _CHANGES: Final = (
     *(api.USER_ADD, api.USER_CHANGE_PASSWORD, api.USER_GRANT_ROLE, api.USER_REVOKE_ROLE),
     *(api.ROLE_ADD, api.ROLE_DELETE, api.ROLE_GRANT_PERMISSION, api.ROLE_REVOKE_PERMISSION),
 )
-_QUESTIONS: Final = (api.AUTH_STATUS, api.USER_LIST, api.ROLE_LIST, api.USER_GET, api.ROLE_GET)
+_QUERIES: Final = (api.AUTH_STATUS, api.USER_LIST, api.ROLE_LIST, api.USER_GET, api.ROLE_GET)
 # The names of the fields in InternalRaftRequest, by the type of the request that they hold.
 _FIELDS: Final = {field.message_type: field.name for field in InternalRaftRequest.DESCRIPTOR.fields}
 
@@ -69,7 +69,7 @@ class AuthService:
             ServerMethod(api.AUTHENTICATE, replying(self._authenticate)),
             *(ServerMethod(method, replying(self._change)) for method in _CHANGES),
             ServerMethod(api.USER_DELETE, replying(self._delete_user, to_the_end=True)),
-            *(ServerMethod(method, replying(self._ask)) for method in _QUESTIONS),
+            *(ServerMethod(method, replying(self._ask)) for method in _QUERIES),
         ]
 
     async def _change(self, call: Call) -> bytes:

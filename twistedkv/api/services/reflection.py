@@ -77,10 +77,10 @@ class ReflectionService:
     def _describe(self, file: FileDescriptor, response: Any) -> None:
         found: dict[str, bytes] = {}
 
-        def add(each: FileDescriptor) -> None:
-            if each.name not in found:
-                found[each.name] = each.serialized_pb
-                for dependency in each.dependencies:
+        def add(descriptor: FileDescriptor) -> None:
+            if descriptor.name not in found:
+                found[descriptor.name] = descriptor.serialized_pb
+                for dependency in descriptor.dependencies:
                     add(dependency)
 
         add(file)

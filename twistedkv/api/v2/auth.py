@@ -82,8 +82,8 @@ class V2Auth:
         return self._done
 
     async def _users(self, request: V2Request, name: str) -> CompleteResponse:
-        def show(each: str) -> str:
-            user = v2auth.stored_user(self._store.nodes, each)
+        def show(user_name: str) -> str:
+            user = v2auth.stored_user(self._store.nodes, user_name)
             return user.shown_with(self._existing_roles(user))
 
         return await self._listed(request, self._list("users", v2auth.user_names(self._store.nodes), show))
@@ -120,8 +120,8 @@ class V2Auth:
         return self._respond(user.with_password("").encoded(), status)
 
     async def _roles(self, request: V2Request, name: str) -> CompleteResponse:
-        def show(each: str) -> str:
-            return v2auth.stored_role(self._store.nodes, each).encoded()
+        def show(role_name: str) -> str:
+            return v2auth.stored_role(self._store.nodes, role_name).encoded()
 
         return await self._listed(request, self._list("roles", v2auth.role_names(self._store.nodes), show))
 

@@ -44,7 +44,7 @@ class _Reads(NamedTuple):
     """Handles reads and watches of one key."""
 
     keys: KeysEndpoint
-    params: KeyRequest
+    key_request: KeyRequest
     grant: AccessGrant
     fallback: RequestHandler
 
@@ -52,7 +52,7 @@ class _Reads(NamedTuple):
         """See :class:`~twistedkv.protocols.http.RequestHandler`."""
         if not self.keys.access.open_to_all():
             return self.fallback.serve(body, peer, writer)
-        return self.keys.carry_out(self.params, self.grant, writer.respond, peer, writer)
+        return self.keys.carry_out(self.key_request, self.grant, writer.respond, peer, writer)
 
 
 class _Sets(NamedTuple):

@@ -100,28 +100,30 @@ class KeysEndpoint:
             respond(_NO_METHOD)
             return None
         try:
-            params = parse(*request[:5])
+            key_request = parse(*request[:5])
             if self.access.open_to_all():
-                return self.carry_out(params, guest_grant(request.method, request.path), respond, request.peer, writer)
-            return self._check(params, request, respond, writer)
+                return self.carry_out(
+                    key_request, guest_grant(request.method, request.path), respond, request.peer, writer
+                )
+            return self._check(key_request, request, respond, writer)
         except Exception as error:
             self.fail(respond, error)
             return None
 
     def carry_out(
-        self, params: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
+        self, key_request: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         """Answer a request that is allowed; see :meth:`serve`."""
-        if params.method not in READS:
-            write = _Write(self, respond, params.no_value, grant, self.store.index, peer)
-            self.proposer.propose_v2(self._proposal(params), write)
-        elif params.quorum and params.method == "GET":
-            read = partial(self._read_later, params, grant, respond, peer, writer)
+        if key_request.method not in READS:
+            write = _Write(self, respond, key_request.no_value, grant, self.store.index, peer)
+            self.proposer.propose_v2(self._proposal(key_request), write)
+        elif key_request.quorum and key_request.method == "GET":
+            read = partial(self._read_later, key_request, grant, respond, peer, writer)
             self.reads.when_readable(read, partial(self.fail, respond))
-        elif params.wait:
-            return self._watch(params, grant, respond, writer)
+        elif key_request.wait:
+            return self._watch(key_request, grant, respond, writer)
         else:
-            return self._read(params, grant, respond, peer, writer)
+            return self._read(key_request, grant, respond, peer, writer)
         return None
 
     def set_value(self, change: ValueSet, fields: bytes, grant: AccessGrant, respond: Respond, peer: CallPeer) -> None:
@@ -160,7 +162,7 @@ class KeysEndpoint:
         respond(refusal(self._json, error))
 
     def _check(
-        self, params: KeyRequest, request: V2Request, respond: Respond, writer: ResponseWriter
+        self, key_request: KeyRequest, request: V2Request, respond: Respond, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         """Carry out a request if the client has the permission."""
         cancel: Callable[[], None] | None = None
@@ -169,7 +171,7 @@ class KeysEndpoint:
             nonlocal cancel
             if grant is None:
                 raise _unauthorized()
-            cancel = self.carry_out(params, grant, respond, request.peer, writer)
+            cancel = self.carry_out(key_request, grant, respond, request.peer, writer)
 
         def failed(failure: Failure) -> None:
             if failure.value is not None and not failure.check(CancelledError):
@@ -179,22 +181,24 @@ class KeysEndpoint:
             (cancel or checking.cancel)()
 
         key = request.path[len(_PREFIX) :]
-        checking = Deferred.fromCoroutine(self.access.may_use_key(request, key, params.recursive))
+        checking = Deferred.fromCoroutine(self.access.may_use_key(request, key, key_request.recursive))
         checking.addCallback(proceed).addErrback(failed)
         return cancel if checking.called else disconnected
 
     def _read(
-        self, params: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
+        self, key_request: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         store = self.store
         try:
-            node = store.find(params.path, params.recursive)
+            node = store.find(key_request.path, key_request.recursive)
             if not node.children:
                 body = event_json(V2Event(V2Action.GET, node.view(), None, store.index), self._now_ns())
-            elif few := node.list_if_tiny(params.sort, params.hidden, self.slicer.size):
+            elif few := node.list_if_tiny(key_request.sort, key_request.hidden, self.slicer.size):
                 body = b"".join(listing_json([few], self._now_ns()))
             else:
-                return self._list(node.path, params, grant, respond, _ListingCall(peer, _encoded(params.path), writer))
+                return self._list(
+                    node.path, key_request, grant, respond, _ListingCall(peer, _encoded(key_request.path), writer)
+                )
             response = sized(200, self._fields(store.index), body)
         except Exception as error:
             self.fail(respond, error)
@@ -203,40 +207,41 @@ class KeysEndpoint:
         return None
 
     def _read_later(
-        self, params: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
+        self, key_request: KeyRequest, grant: AccessGrant, respond: Respond, peer: CallPeer, writer: ResponseWriter
     ) -> None:
         if self.access.is_still_valid(grant):
-            self._read(params, grant, respond, peer, writer)  # A listing runs to its end, even if the client leaves.
+            # A listing runs to its end, even if the client leaves.
+            self._read(key_request, grant, respond, peer, writer)
         else:
             self.fail(respond, _unauthorized())
 
     def _list(
-        self, path: str, params: KeyRequest, grant: AccessGrant, respond: Respond, call: _ListingCall
+        self, path: str, key_request: KeyRequest, grant: AccessGrant, respond: Respond, call: _ListingCall
     ) -> Callable[[], None] | None:
         """Answer with a directory when there is memory for it."""
 
         def estimate() -> int:
             directory = self.store.node(path)
-            return 0 if directory is None else directory.listing_bytes(params.recursive, self.slicer.size)
+            return 0 if directory is None else directory.listing_bytes(key_request.recursive, self.slicer.size)
 
         def failed(failure: Failure) -> None:
             if failure.value is not None and not failure.check(CancelledError):
                 self.fail(respond, failure.value)
 
-        send = partial(self._send_listing, path, params, grant, respond)
+        send = partial(self._send_listing, path, key_request, grant, respond)
         sending = self.slicer.run(self.memory.run(call, estimate, send), call.peer.client).addErrback(failed)
         return None if sending.called else sending.cancel
 
     def _send_listing(
-        self, path: str, params: KeyRequest, grant: AccessGrant, respond: Respond, reservation: ReadReservation
+        self, path: str, key_request: KeyRequest, grant: AccessGrant, respond: Respond, reservation: ReadReservation
     ) -> Steps[None]:
         """Send a directory as it is at the first step, although writes go on while it is encoded."""
         if not self.access.is_still_valid(grant):
             raise _unauthorized()
         store, fields = self.store, self._fields(self.store.index)
         # Unlike find(), node() does not count a second success in the statistics.
-        listing = store.open_listing(store.node(path) or store.find(path, params.recursive))
-        slices = listing.slices(params.recursive, params.sort, params.hidden, self.slicer.size)
+        listing = store.open_listing(store.node(path) or store.find(path, key_request.recursive))
+        slices = listing.slices(key_request.recursive, key_request.sort, key_request.hidden, self.slicer.size)
         parts, size_bytes = list[bytes](), 0
         try:
             for part in listing_json(slices, self._now_ns()):
@@ -249,14 +254,16 @@ class KeysEndpoint:
         respond(sized_parts(200, fields, parts))
 
     def _watch(
-        self, params: KeyRequest, grant: AccessGrant, respond: Respond, writer: ResponseWriter
+        self, key_request: KeyRequest, grant: AccessGrant, respond: Respond, writer: ResponseWriter
     ) -> Callable[[], None] | None:
         index = self.store.index
         watch = KeyWatch(
-            self.encode_change, self.store.hub, self.access, grant, writer, self._fields(index), params.stream
+            self.encode_change, self.store.hub, self.access, grant, writer, self._fields(index), key_request.stream
         )
         try:
-            watcher = self.store.hub.watch(params.path, params.recursive, params.stream, params.since, index, watch)
+            watcher = self.store.hub.watch(
+                key_request.path, key_request.recursive, key_request.stream, key_request.since, index, watch
+            )
         except Exception as error:
             self.fail(respond, error)
             return None
@@ -282,17 +289,17 @@ class KeysEndpoint:
             self._indexes, self._latest_fields = indexes, HeaderFields.of(text % (self._json.block, *indexes))
         return self._latest_fields
 
-    def _proposal(self, params: KeyRequest) -> bytes:
+    def _proposal(self, key_request: KeyRequest) -> bytes:
         """Encode a write as an ``etcdserverpb.Request`` without an id; fields with default values are omitted."""
-        usual = start_of_request(params.method, params.path) + value_field(_encoded(params.value))
+        usual = start_of_request(key_request.method, key_request.path) + value_field(_encoded(key_request.value))
         others = Request(
-            Dir=params.is_dir or None,
-            PrevValue=_encoded(params.previous_value) or None,
-            PrevIndex=params.previous_index or None,
-            PrevExist=params.previous_exists,
-            Expiration=None if params.ttl_s is None else expiration_ns(params.ttl_s, self._now_ns()),
-            Refresh=params.refresh,
-            Recursive=params.recursive or None,
+            Dir=key_request.is_dir or None,
+            PrevValue=_encoded(key_request.previous_value) or None,
+            PrevIndex=key_request.previous_index or None,
+            PrevExist=key_request.previous_exists,
+            Expiration=None if key_request.ttl_s is None else expiration_ns(key_request.ttl_s, self._now_ns()),
+            Refresh=key_request.refresh,
+            Recursive=key_request.recursive or None,
         )
         return usual + others.SerializeToString()
 

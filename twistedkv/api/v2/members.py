@@ -55,7 +55,7 @@ class V2Members:
     """Serves ``/v2/members`` and the paths below it."""
 
     access: V2AccessControl
-    changes: Reconfiguration
+    reconfiguration: Reconfiguration
     cluster_id: int
     membership: Membership
     node: RaftNode
@@ -92,7 +92,7 @@ class V2Members:
         return self._respond(200, _member_json(leader))
 
     async def _add(self, request: V2Request, below: str) -> CompleteResponse:
-        return self._respond(201, _member_json((await self.changes.add(_urls_in(request), False)).member))
+        return self._respond(201, _member_json((await self.reconfiguration.add(_urls_in(request), False)).member))
 
     async def _change(self, request: V2Request, below: str) -> CompleteResponse:
         """Remove a member, or change its URLs."""
@@ -102,9 +102,9 @@ class V2Members:
             raise RequestRefusedError(404, f"No such member: {below}")
         try:
             if request.method == "DELETE":
-                await self.changes.remove(member_id)
+                await self.reconfiguration.remove(member_id)
             else:
-                await self.changes.update(member_id, _urls_in(request))
+                await self.reconfiguration.update(member_id, _urls_in(request))
         except MemberNotFoundError as error:
             if member_id not in self.membership.removed:
                 raise RequestRefusedError(404, f"No such member: {member_id:x}") from error

@@ -90,13 +90,13 @@ def parse_key_request(method: str, path: str, form: Form) -> KeyRequest:
     if form.get("prevValue") == "":
         raise V2Error(V2Code.PREV_VALUE_REQUIRED, '"prevValue" cannot be empty')
     fields |= _parsed(form, _LAST)
-    asked = KeyRequest(method, path, form.get("value", ""), form.get("prevValue", ""), **fields)
-    if asked.refresh:
-        if asked.value:
+    request = KeyRequest(method, path, form.get("value", ""), form.get("prevValue", ""), **fields)
+    if request.refresh:
+        if request.value:
             raise V2Error(V2Code.REFRESH_VALUE, "A value was provided on a refresh")
-        if asked.ttl_s is None:
+        if request.ttl_s is None:
             raise V2Error(V2Code.REFRESH_TTL_REQUIRED, "No TTL value set")
-    return asked
+    return request
 
 
 def expiration_ns(ttl_s: int, now_ns: int) -> int:

@@ -24,7 +24,7 @@ from twistedkv.api.v2.keys import KeysEndpoint, is_key
 from twistedkv.api.v2.members import V2Members, machines
 from twistedkv.api.v2.stats import V2Stats
 from twistedkv.errors import KVError
-from twistedkv.gocompat import forms as goform
+from twistedkv.gocompat import forms
 from twistedkv.gocompat.jsontext import go_string
 from twistedkv.protocols.http import (
     PAGE_NOT_FOUND,
@@ -42,7 +42,7 @@ from twistedkv.server.membership.reconfiguration import Reconfiguration
 from twistedkv.state.v2.auth import V2AuthError
 from twistedkv.state.v2.errors import V2Code, V2Error
 
-MAX_BODY_BYTES: Final = goform.MAX_BODY_BYTES + (256 << 10)  # Longer requests are refused.
+MAX_BODY_BYTES: Final = forms.MAX_BODY_BYTES + (256 << 10)  # Longer requests are refused.
 
 _PATH: Final = re.compile(
     r"/v2/(?:(?P<members>members)(?:/.*)?|(?P<machines>machines)"
@@ -83,13 +83,13 @@ class V2Site:
 
     def reads_body(self, method: str, path: str, fields: tuple[tuple[str, str], ...]) -> bool:
         """Whether the response to a request with this head may depend on its body."""
-        if method not in goform.BODY_METHODS:
+        if method not in forms.BODY_METHODS:
             return False
         if not is_key(path):
             return True
         try:
-            return goform.is_form(field_of(fields, "content-type"))
-        except goform.FormError:
+            return forms.is_form(field_of(fields, "content-type"))
+        except forms.FormError:
             return False
 
     def serve(self, request: V2Request, writer: ResponseWriter) -> Callable[[], None] | None:
@@ -150,7 +150,7 @@ class _Requests(NamedTuple):
 def v2_site(
     member: Member,
     reconfiguration: Reconfiguration,
-    statistics: V2Stats,
+    stats: V2Stats,
     passwords: PasswordHasher,
     on_answered: OnAnswered | None,
 ) -> V2Site:
@@ -158,7 +158,7 @@ def v2_site(
 
     Args:
         reconfiguration: changes the cluster's members.
-        statistics: already started, together with the member.
+        stats: already started, together with the member.
         on_answered: see :class:`V2Site`.
     """
     applier, cluster, requests, node = member.state.applier, member.cluster, member.requests, member.wal.node
@@ -175,20 +175,20 @@ def v2_site(
         store=store,
         wall_s=member.state.wall_s,
     )
-    users = V2AuthStore(
+    auth_store = V2AuthStore(
         nodes=store, passwords=passwords, proposer=requests.proposer, until_readable=requests.reads.until_readable
     )
     members = V2Members(
         cluster_id=cluster.cluster_id,
         membership=cluster.membership,
         node=node,
-        changes=reconfiguration,
+        reconfiguration=reconfiguration,
         access=access,
     )
     others: dict[str, V2Endpoint] = {
         "members": members.answer,
         "machines": partial(machines, cluster.membership),
-        "stats": statistics.answer,
-        "auth": V2Auth(cluster.cluster_id, access, users, member.host.slicer).answer,
+        "stats": stats.answer,
+        "auth": V2Auth(cluster.cluster_id, access, auth_store, member.host.slicer).answer,
     }
     return V2Site(keys, others, on_answered)

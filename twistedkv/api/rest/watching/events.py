@@ -66,7 +66,7 @@ class EncodedEvents(NamedTuple):
     """A response of a watch, encoded as server-sent events."""
 
     parts: list[bytes]
-    cursor: EncodingState  # The state for the next response.
+    state: EncodingState  # The state for the next response.
     end: WatchResponse | None = None  # The response, if it ends the watch.
 
 
@@ -86,16 +86,16 @@ def failed(problem: ProblemError) -> bytes:
 
 
 @lru_cache(16)  # Streams of the same keys get the same response one after the other, so a small cache is enough.
-def encode_small(message: bytes, cursor: EncodingState) -> EncodedEvents:
+def encode_small(message: bytes, state: EncodingState) -> EncodedEvents:
     """Encode a small ``WatchResponse`` like :func:`encode`, but in one step."""
-    return at_once(encode((message,), cursor, SLICE))
+    return at_once(encode((message,), state, SLICE))
 
 
-def encode(message: Sequence[bytes], cursor: EncodingState, size: SliceSize) -> Steps[EncodedEvents]:
+def encode(message: Sequence[bytes], state: EncodingState, size: SliceSize) -> Steps[EncodedEvents]:
     """Encode the ``WatchResponse`` that is the concatenation of ``message``. It is never parsed as a whole."""
     unparsed = list[Part](message)
     response = WatchResponse()  # This collects all fields except the events.
-    writer = _Writer(cursor.fragment_end or StreamPosition(0), cursor.resumed_at or StreamPosition(0))
+    writer = _Writer(state.fragment_end or StreamPosition(0), state.resumed_at or StreamPosition(0))
     parts: list[bytes] = []
     while data := take_fields(unparsed, slice_bytes(size)):
         some = WatchResponse.FromString(data)
@@ -104,14 +104,14 @@ def encode(message: Sequence[bytes], cursor: EncodingState, size: SliceSize) -> 
         if unparsed:
             yield
     if response.canceled:
-        return EncodedEvents([], cursor, response)
+        return EncodedEvents([], state, response)
     if response.created:
-        return EncodedEvents([], cursor)
+        return EncodedEvents([], state)
     # This is a progress notification. Without data it is not an event, but clients keep its ID.
     if writer.last is None:
         return EncodedEvents([StreamPosition(response.header.revision).line + b"\n"], EncodingState())
     parts.append(writer.text_of_last(goes_on=response.fragment))
-    following = EncodingState(writer.position, cursor.resumed_at) if response.fragment else EncodingState()
+    following = EncodingState(writer.position, state.resumed_at) if response.fragment else EncodingState()
     return EncodedEvents([part for part in parts if part], following)
 
 

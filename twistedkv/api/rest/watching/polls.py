@@ -74,7 +74,7 @@ class _Poll:
 class _Group:
     """The waiting polls with equal requests in one queue."""
 
-    observation: InternalWatch
+    watch: InternalWatch
     polls: dict[_Poll, None] = field(default_factory=dict)
 
 
@@ -174,10 +174,10 @@ class LongPolls:
     async def _read(self, poll: _Poll) -> CompleteResponse | None:
         """Read for a poll until it has its response or can wait."""
         while True:
-            reading = await self._read_once(poll)
-            if self._is_answered(poll, reading):
-                return reading.response
-            if self._wait(poll, reading):
+            representation = await self._read_once(poll)
+            if self._is_answered(poll, representation):
+                return representation.response
+            if self._wait(poll, representation):
                 return None
 
     async def _read_once(self, poll: _Poll) -> Representation:
@@ -193,47 +193,47 @@ class LongPolls:
         poll.exchange.run(self._read_for_all(poll, others))
 
     async def _read_for_all(self, poll: _Poll, others: Sequence[_Poll]) -> CompleteResponse | None:
-        reading = None
+        representation = None
         try:
-            reading = await self._read_once(poll)
+            representation = await self._read_once(poll)
         finally:
             self._turns.release()
             if others:
-                self._run(self._share(reading, others), poll.queue)
-        if self._is_answered(poll, reading):
-            return reading.response
-        return None if self._wait(poll, reading) else await self._read(poll)
+                self._run(self._share(representation, others), poll.queue)
+        if self._is_answered(poll, representation):
+            return representation.response
+        return None if self._wait(poll, representation) else await self._read(poll)
 
-    def _share(self, reading: Representation | None, polls: Sequence[_Poll]) -> Steps[None]:
+    def _share(self, representation: Representation | None, polls: Sequence[_Poll]) -> Steps[None]:
         """Give ``polls`` the result of an equal poll.
 
         Each one reads for itself if there is no result that it can use.
         """
         for some in in_slices(polls, max(self.slicer.size.items // _ITEMS_PER_POLL, 1)):
             for poll in some:
-                if not (poll.exchange.is_over or (reading is not None and self._use(poll, reading))):
+                if not (poll.exchange.is_over or (representation is not None and self._use(poll, representation))):
                     yield from self._read_in_turn(poll, others=())
             yield
 
-    def _use(self, poll: _Poll, reading: Representation) -> bool:
+    def _use(self, poll: _Poll, representation: Representation) -> bool:
         """Answer a poll with another one's result, or let it wait again. Returns False if it has to read."""
         if poll.auth_changes != self._auth_changes:
             return False
-        if self._is_answered(poll, reading):
-            poll.exchange.respond(reading.response)
+        if self._is_answered(poll, representation):
+            poll.exchange.respond(representation.response)
             return True
         try:
-            return self._wait(poll, reading)
+            return self._wait(poll, representation)
         except (ProblemError, QuotaExceededError, StoppedError) as error:
             poll.exchange.respond(poll.exchange.explain(error).response())
             return True
 
-    def _is_answered(self, poll: _Poll, reading: Representation) -> bool:
-        return poll.last_tick <= self._ended_tick or not poll.request.conditions.is_unchanged(reading.tag)
+    def _is_answered(self, poll: _Poll, representation: Representation) -> bool:
+        return poll.last_tick <= self._ended_tick or not poll.request.conditions.is_unchanged(representation.tag)
 
     # --- waiting -----------------------------------------------------------------------------------
 
-    def _wait(self, poll: _Poll, reading: Representation) -> bool:
+    def _wait(self, poll: _Poll, representation: Representation) -> bool:
         """Let a poll wait for the next change. Returns False if it has to read again first.
 
         Raises:
@@ -244,7 +244,7 @@ class LongPolls:
             return True
         if self._stopped:
             raise StoppedError
-        if poll.auth_changes != self._auth_changes or poll.resource.current_tag(request) != reading.tag:
+        if poll.auth_changes != self._auth_changes or poll.resource.current_tag(request) != representation.tag:
             return False
         if self.waiting_bytes + _size_of(poll) > MAX_POLL_BYTES:
             raise ProblemError(
@@ -259,8 +259,8 @@ class LongPolls:
         poll.queue = queue = client if self._counts[client] > MAX_SHARED_POLLS else _SHARED_CLIENT
         group = self._groups.get((request, queue))
         if group is None:
-            observation = self.hub.observe(*request.keys, 0, partial(self._changed, request, queue), queue)
-            group = self._groups[request, queue] = _Group(observation)
+            watch = self.hub.observe(*request.keys, 0, partial(self._changed, request, queue), queue)
+            group = self._groups[request, queue] = _Group(watch)
         deadline = self._deadlines.get(poll.last_tick)
         if deadline is None:
             deadline = self._deadlines[poll.last_tick] = _Deadline(self._timer_for(poll.last_tick))
@@ -280,8 +280,8 @@ class LongPolls:
         if not self._counts[poll.client]:
             del self._counts[poll.client]
         del group.polls[poll]
-        if not group.polls and not group.observation.closed:
-            self._groups.pop((poll.request, poll.queue)).observation.cancel()
+        if not group.polls and not group.watch.closed:
+            self._groups.pop((poll.request, poll.queue)).watch.cancel()
         deadline = self._deadlines[poll.last_tick]
         del deadline.polls[poll]
         if not deadline.polls:
@@ -299,7 +299,7 @@ class LongPolls:
 
     def _changed(self, request: RestRequest, queue: Client, revision: int, changes: object) -> None:
         group = self._groups.pop((request, queue))
-        group.observation.cancel()
+        group.watch.cancel()
         self._run(self._read_again(list(group.polls)), queue)
 
     def _time_is_up(self, tick: int) -> None:

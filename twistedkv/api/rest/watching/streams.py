@@ -46,7 +46,7 @@ class EventStreams:
     """Opens streams of server-sent events, and encodes each large response only once for all of them."""
 
     store: Store
-    past: RevisionResolver
+    resolver: RevisionResolver
     clock: IReactorTime
     slicer: Slicer
 
@@ -61,7 +61,7 @@ class EventStreams:
             call = await exchange.catch_up(request)
             login = exchange.stay_logged_in()
             if position is None:
-                position = StreamPosition(await self.past.revision(exchange, request) or self.store.revision)
+                position = StreamPosition(await self.resolver.revision(exchange, request) or self.store.revision)
         except KVError as error:
             return refusal(exchange.explain(error), exchange.headers)
         if only_head:
@@ -78,12 +78,12 @@ class EventStreams:
             _Stream(self, exchange, head, position).start(request)
         return None
 
-    def encode(self, message: Sequence[bytes], cursor: EncodingState, client: Client) -> Steps[EncodedEvents]:
+    def encode(self, message: Sequence[bytes], state: EncodingState, client: Client) -> Steps[EncodedEvents]:
         """Encode a large watch response in slices, which are scheduled as work of ``client``.
 
         If another stream has encoded the same response, or is encoding it, that result is used instead.
         """
-        name = (cursor, *message)
+        name = (state, *message)
         known = self._encodings.get(name)
         if isinstance(known, EncodedEvents):
             return known
@@ -94,7 +94,7 @@ class EventStreams:
             self._encodings[name] = waiting
             if len(self._encodings) > KEPT_ENCODINGS:
                 self._encodings.popitem(last=False)
-            encoding = self.slicer.run(events.encode(message, cursor, self.slicer.size), client)
+            encoding = self.slicer.run(events.encode(message, state, self.slicer.size), client)
             encoding.addBoth(self._encoded, name, waiting)
         result: EncodedEvents = yield encoded
         return result
@@ -117,8 +117,8 @@ def refusal(problem: ProblemError, headers: RestHeaders) -> CompleteResponse:
     standard, a client forgets it at the first event of a new connection.
     """
     # An exceeded quota may be temporary, too, because the client's lost stream may still count as a watch.
-    may_pass = problem.kind.passes or problem.kind is ProblemKind.QUOTA_EXCEEDED
-    if headers.wants_stream and headers.last_event_id and may_pass:
+    is_temporary = problem.kind.is_temporary or problem.kind is ProblemKind.QUOTA_EXCEEDED
+    if headers.wants_stream and headers.last_event_id and is_temporary:
         return CompleteResponse(200, _FIELDS, StreamPosition.parse(headers.last_event_id).line + events.failed(problem))
     return problem.response()
 
@@ -129,7 +129,7 @@ class _Stream(Call):
     It is not writable while it encodes a large response, so that the service holds back later responses.
     """
 
-    __slots__ = ("_cursor", "_encoding", "_exchange", "_has_begun", "_heartbeat", "_queue", "_start", "_streams")
+    __slots__ = ("_encoding", "_exchange", "_has_begun", "_heartbeat", "_queue", "_start", "_state", "_streams")
 
     def __init__(self, streams: EventStreams, exchange: RestExchange, head: CallHeaders, start: StreamPosition) -> None:
         table = exchange.services.table
@@ -137,7 +137,7 @@ class _Stream(Call):
         self._streams = streams
         self._exchange = exchange
         self._start = start
-        self._cursor = EncodingState(resumed_at=start if start.sent else None)
+        self._state = EncodingState(resumed_at=start if start.sent else None)
         # The responses that are not written yet. The first one is being encoded.
         self._queue: deque[Sequence[bytes]] = deque()
         self._encoding: Deferred[None] | None = None  # The work that encodes and writes the queue.
@@ -171,7 +171,7 @@ class _Stream(Call):
         if self._queue or len(message) > _SMALL_BYTES:
             self.send_parts((message,))
         elif not self.done:
-            self._write(events.encode_small(message, self._cursor))
+            self._write(events.encode_small(message, self._state))
 
     def send_parts(self, parts: Sequence[bytes]) -> None:
         if self.done:
@@ -207,7 +207,7 @@ class _Stream(Call):
 
     def _write_queue(self) -> Steps[None]:
         while self._queue:
-            encoded = yield from self._streams.encode(self._queue[0], self._cursor, self.client)
+            encoded = yield from self._streams.encode(self._queue[0], self._state, self.client)
             self._write(encoded)
             if self._queue:  # The queue is empty if the write has ended the stream.
                 self._queue.popleft()
@@ -215,7 +215,7 @@ class _Stream(Call):
     def _write(self, encoded: EncodedEvents) -> None:
         writer = self._exchange.writer
         self._exchange.services.observer.message_sent(self)
-        self._cursor = encoded.cursor
+        self._state = encoded.state
         if encoded.end is not None:
             self._watch_ended(encoded.end)
         elif not self._has_begun:  # The first response says that the watch exists.

@@ -137,11 +137,11 @@ class InnerCalls:
 
         If the list of changes is empty, that revision was compacted: read the current state again.
         """
-        observing: InternalWatch | None = None
+        watch: InternalWatch | None = None
 
         def stop(_: object) -> None:
-            if observing is not None:
-                observing.cancel()
+            if watch is not None:
+                watch.cancel()
 
         def tell(revision: int, changes: list[KeyChange]) -> None:
             stop(None)
@@ -149,7 +149,7 @@ class InnerCalls:
 
         told: Deferred[tuple[int, list[KeyChange]]] = Deferred(stop)
         try:
-            observing = self.services.hub.observe(key, range_end, start_revision, tell, self.outer.client)
+            watch = self.services.hub.observe(key, range_end, start_revision, tell, self.outer.client)
         except CompactedError:
             told.callback((start_revision, []))
         return told
