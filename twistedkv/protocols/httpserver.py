@@ -190,7 +190,7 @@ class HTTP1Connection(Protocol):
     # Whether output was blocked since the last flush, in which case a stream may be waiting for ``on_writable``.
     _was_blocked = False
     _body: BodyDecoder | None = None  # Decodes the body that is being received.
-    _upload: BodySink | None = None  # Receives that body.
+    _sink: BodySink | None = None  # Receives that body.
     _receive_upgraded: Callable[[bytes], None] | None = None  # Receives all data after an upgrade.
 
     def __init__(self, server: HTTP1Server, peer: CallPeer) -> None:
@@ -248,7 +248,7 @@ class HTTP1Connection(Protocol):
         self._server.closed(self)
         self._cancel_request()
         self._out.clear()
-        self.on_writable = self._upload = self._receive_upgraded = None  # They refer to this connection.
+        self.on_writable = self._sink = self._receive_upgraded = None  # They refer to this connection.
 
     def pauseProducing(self) -> None:
         self._blocked = True
@@ -361,12 +361,12 @@ class HTTP1Connection(Protocol):
 
     # --- for handlers that need more than a writer -------------------------------------------------------------------
 
-    def receive_body(self, upload: BodySink) -> None:
-        """Pass the body of the current request to ``upload``. Its route must have ``at_head``."""
+    def receive_body(self, sink: BodySink) -> None:
+        """Pass the body of the current request to ``sink``. Its route must have ``at_head``."""
         if self._state is UPLOADING:
-            self._upload = upload
+            self._sink = sink
         else:
-            upload.complete()  # There is no body.
+            sink.complete()  # There is no body.
 
     def upgrade(self, opening: bytes, receive: Callable[[bytes], None]) -> None:
         """Use another protocol from now on.
@@ -479,7 +479,7 @@ class HTTP1Connection(Protocol):
             self._body = body
         if not route.at_head:
             self._state = TRANSITIONS[self._state][RECEIVING]
-            self._upload = _WholeBody(self, head, route)
+            self._sink = _WholeBody(self, head, route)
         else:
             self.answer(head, route.fields, route.handler, b"", 0, ANSWERING if body.done else UPLOADING)
 
@@ -489,17 +489,17 @@ class HTTP1Connection(Protocol):
             piece = body.feed(data[position:])
         except InvalidDataError:
             raise RequestRefusedError(400, "400 Bad Request") from None
-        upload = self._upload
-        if piece and upload is not None:
-            upload.take(piece)
+        sink = self._sink
+        if piece and sink is not None:
+            sink.take(piece)
         if self._state is UPLOADING:
             self._since_s = self._server.clock.seconds()
         if body.done:
-            self._body = self._upload = None
+            self._body = self._sink = None
             if self._state is UPLOADING:
                 self._state = TRANSITIONS[self._state][ANSWERING]
-            if upload is not None:
-                upload.complete()
+            if sink is not None:
+                sink.complete()
         return len(data) - position - len(body.rest)
 
     def answer(

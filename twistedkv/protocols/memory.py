@@ -52,22 +52,22 @@ class RequestMemory:
         self.size_bytes = 0
         self._counted: dict[BufferedConnection, int] = {}
 
-    def count(self, client: BufferedConnection) -> None:
+    def count(self, connection: BufferedConnection) -> None:
         """Count a connection that has received data, and needs more than :data:`UNCOUNTED_BYTES`."""
-        request_bytes = client.request_bytes
-        self.size_bytes += request_bytes - self._counted.get(client, 0)
-        self._counted[client] = request_bytes
+        request_bytes = connection.request_bytes
+        self.size_bytes += request_bytes - self._counted.get(connection, 0)
+        self._counted[connection] = request_bytes
         if self.size_bytes > MAX_REQUEST_MEMORY_BYTES:
             self._make_room()
 
-    def forget(self, client: BufferedConnection) -> None:
+    def forget(self, connection: BufferedConnection) -> None:
         """Stop counting a connection that is closed."""
-        self.size_bytes -= self._counted.pop(client, 0)
+        self.size_bytes -= self._counted.pop(connection, 0)
 
     def _make_room(self) -> None:
         # Requests end without being counted again, so the sum may be out of date.
-        current = {client: client.request_bytes for client in self._counted}
-        self._counted = {client: size for client, size in current.items() if size > UNCOUNTED_BYTES}
+        current = {connection: connection.request_bytes for connection in self._counted}
+        self._counted = {connection: size for connection, size in current.items() if size > UNCOUNTED_BYTES}
         self.size_bytes = sum(self._counted.values())
         while self.size_bytes > MAX_REQUEST_MEMORY_BYTES:
             largest = max(self._counted, key=self._counted.__getitem__)
@@ -93,16 +93,16 @@ class StalledOutput:
     times. The last stalled client is never closed, because a single response may have any size.
 
     Args:
-        clients: returns the open connections.
+        connections: returns the open connections.
 
     Attributes:
         size_bytes: the unread output of the stalled clients, after the last check.
     """
 
-    def __init__(self, clock: IReactorTime, clients: Callable[[], Collection[BufferedConnection]]) -> None:
+    def __init__(self, clock: IReactorTime, connections: Callable[[], Collection[BufferedConnection]]) -> None:
         self.size_bytes = 0
         self._clock = clock
-        self._clients = clients
+        self._connections = connections
         self._backlogs: dict[BufferedConnection, _Backlog] = {}
         self._timer: IDelayedCall | None = None
 
@@ -122,29 +122,31 @@ class StalledOutput:
     def _check(self) -> None:
         self._timer = self._clock.callLater(CHECK_INTERVAL_S, self._check)
         self._backlogs = {
-            client: self._backlog_of(client) for client in self._clients() if client.blocked_bytes > UNCOUNTED_BYTES
+            connection: self._backlog_of(connection)
+            for connection in self._connections()
+            if connection.blocked_bytes > UNCOUNTED_BYTES
         }
         stalled = {
-            client: backlog.size_bytes
-            for client, backlog in self._backlogs.items()
+            connection: backlog.size_bytes
+            for connection, backlog in self._backlogs.items()
             if backlog.stalled_checks >= STALLED_CHECKS
         }
         self.size_bytes = sum(stalled.values())
         largest_first = sorted(stalled, key=stalled.__getitem__, reverse=True)
-        for client in largest_first[:-1]:
+        for connection in largest_first[:-1]:
             if self.size_bytes <= MAX_STALLED_BYTES:
                 break
             _log.warn(
                 "closing a connection with {size} unread bytes: those of all stalled clients exceed {limit} bytes",
-                size=stalled[client],
+                size=stalled[connection],
                 limit=MAX_STALLED_BYTES,
             )
-            self.size_bytes -= stalled[client]
-            client.abort()
+            self.size_bytes -= stalled[connection]
+            connection.abort()
 
-    def _backlog_of(self, client: BufferedConnection) -> _Backlog:
-        before = self._backlogs.get(client)
+    def _backlog_of(self, connection: BufferedConnection) -> _Backlog:
+        before = self._backlogs.get(connection)
         # The size of the backlog does not show whether a client reads, because new responses may replace the old ones.
-        if before is None or client.sent_bytes > before.sent_bytes:
-            return _Backlog(client.blocked_bytes, client.sent_bytes, stalled_checks=0)
-        return _Backlog(client.blocked_bytes, client.sent_bytes, before.stalled_checks + 1)
+        if before is None or connection.sent_bytes > before.sent_bytes:
+            return _Backlog(connection.blocked_bytes, connection.sent_bytes, stalled_checks=0)
+        return _Backlog(connection.blocked_bytes, connection.sent_bytes, before.stalled_checks + 1)

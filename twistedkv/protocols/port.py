@@ -442,13 +442,13 @@ class HTTPPort:
     def _build_either(self, context: ServerContext) -> TLSDetector:
         """Create the protocol of a connection that may use TLS or plaintext."""
 
-        def choose(asked: TLSDetector, secure: bool) -> DirectTransport:
-            del self._open[asked]
+        def choose(detector: TLSDetector, secure: bool) -> DirectTransport:
+            del self._open[detector]
             return self.build(context if secure else None)
 
-        first = TLSDetector(self.reactor, choose, self._closed, SILENCE_TIMEOUT_S)
-        self._open[first] = AcceptedConnection(self)
-        return first
+        detector = TLSDetector(self.reactor, choose, self._closed, SILENCE_TIMEOUT_S)
+        self._open[detector] = AcceptedConnection(self)
+        return detector
 
     def certificates(self) -> set[bytes]:
         """The certificates of the clients that are connected now, in DER."""

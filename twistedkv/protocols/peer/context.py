@@ -25,7 +25,7 @@ class PeerContext:
     observer: PeerObserver
     dialer: PeerDialer
     wall_s: Callable[[], float]  # Returns the wall-clock time in seconds since 1970.
-    entries: EntryEncoder = field(default_factory=EntryEncoder)  # Encodes log entries for all peers.
+    entry_encoder: EntryEncoder = field(default_factory=EntryEncoder)  # Encodes log entries for all peers.
     _labelled: set[int] = field(default_factory=set, init=False)
 
     def label_of(self, sender: int) -> int:

@@ -133,10 +133,10 @@ class PeerLink:
         former = self._writers.pop(kind, None)
         if former is not None:
             former.close()
-        observer, entries = self._context.observer, self._context.entries
+        observer, entry_encoder = self._context.observer, self._context.entry_encoder
         is_appends = kind is StreamKind.APPENDS
         sent = partial(observer.appends_written, self._member_id) if is_appends else self._others_written
-        encoder = AppendEncoder(entries) if is_appends else MessageEncoder(entries)
+        encoder = AppendEncoder(entry_encoder) if is_appends else MessageEncoder(entry_encoder)
         writer = StreamWriter(
             transport, encoder, self._context.reactor.seconds(), sent, observer.clock_s, partial(self._lost, kind)
         )

@@ -84,18 +84,18 @@ class MessageEncoder:
     """Encodes the message stream.
 
     Args:
-        entries: encodes log entries; shared by all peers.
+        entry_encoder: encodes log entries; shared by all peers.
     """
 
     alive = _pack(len(encode_message(Message(MessageType.HEARTBEAT, 0)))) + encode_message(
         Message(MessageType.HEARTBEAT, 0)
     )
 
-    def __init__(self, entries: EntryEncoder | None = None) -> None:
-        self._entries = entries
+    def __init__(self, entry_encoder: EntryEncoder | None = None) -> None:
+        self._entry_encoder = entry_encoder
 
     def encode(self, message: Message) -> bytes:
-        encoded = encode_message(message, self._entries)
+        encoded = encode_message(message, self._entry_encoder)
         return _pack(len(encoded)) + encoded
 
 
@@ -136,8 +136,8 @@ class AppendEncoder:
 
     alive = b"\x00"
 
-    def __init__(self, entries: EntryEncoder | None = None) -> None:
-        self._entries = EntryEncoder() if entries is None else entries
+    def __init__(self, entry_encoder: EntryEncoder | None = None) -> None:
+        self._entry_encoder = EntryEncoder() if entry_encoder is None else entry_encoder
         self._term = self._index = 0
 
     def encode(self, message: Message) -> bytes:
@@ -152,13 +152,13 @@ class AppendEncoder:
         if message.index == self._index and message.log_term == self._term == message.term:
             self._index += len(entries)
             parts = [b"\x01", _pack(len(entries))]
-            for entry in self._entries.encode(entries) if entries else ():
+            for entry in self._entry_encoder.encode(entries) if entries else ():
                 parts += (_pack(len(entry)), entry)
             parts.append(_pack(message.commit))
             return b"".join(parts)
         self._term = message.term
         self._index = entries[-1].index if entries else message.index
-        encoded = encode_message(message, self._entries)
+        encoded = encode_message(message, self._entry_encoder)
         return b"\x02" + _pack(len(encoded)) + encoded
 
 

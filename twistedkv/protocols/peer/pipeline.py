@@ -80,7 +80,7 @@ class Pipeline:
         while self._queue and len(self._pool.busy) < IN_FLIGHT and not self._stopped:
             message = self._queue.popleft()
             self.queued_bytes -= entry_bytes(message)
-            encoded = encode_message(message, self._context.entries)
+            encoded = encode_message(message, self._context.entry_encoder)
             self._observer.sent_bytes(self._remote, len(encoded))
             reply = self._pool.ask(partial(self._context.identity.post_request, encoded))
             if message.type is MessageType.APPEND:

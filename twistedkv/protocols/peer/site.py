@@ -122,28 +122,28 @@ class PeerPortSite:
     def find(self, head: RequestHead, secure: bool) -> Route:
         """The route for a request. Requests from other clusters are refused before their body has arrived."""
         path = head.target.partition("?")[0]
-        place = STREAM_PATH if path.startswith(STREAM_PATH) else path
-        allowed = _METHODS.get(place, head.method)
+        route_path = STREAM_PATH if path.startswith(STREAM_PATH) else path
+        allowed = _METHODS.get(route_path, head.method)
         if head.method != allowed:
             return Route(FixedHandler(not_allowed(allowed)), NO_FIELDS, 0, None, at_head=True)
         identity, fields = self.context.identity, dict(head.fields)
         is_stranger = identity.is_stranger(fields)
         own = []
-        if is_stranger or place in _NAMES_CLUSTER:
+        if is_stranger or route_path in _NAMES_CLUSTER:
             own.append((b"X-Etcd-Cluster-Id", b"%x" % identity.cluster_id))
-        if place == STREAM_PATH:
+        if route_path == STREAM_PATH:
             own += [
                 (b"X-Server-Version", identity.version.encode("latin-1")),
                 (LEVEL_FIELD.encode(), b"%d" % OWN_LEVEL),
                 (HASHES_FIELD.encode(), b"%d" % identity.ignores_hashes),
             ]
-        if place in _RAFT_PATHS:
+        if route_path in _RAFT_PATHS:
             refusal = identity.refusal(fields)
         else:
-            refusal = CLUSTER_ID_MISMATCH if is_stranger and place != PROBING_PATH else None
-        handler = self._handlers.get(place, self._ask_member) if refusal is None else self._refuse
+            refusal = CLUSTER_ID_MISMATCH if is_stranger and route_path != PROBING_PATH else None
+        handler = self._handlers.get(route_path, self._ask_member) if refusal is None else self._refuse
         request = _Requests(handler, head.method, path, fields, refusal or "")
-        at_head = refusal is not None or place == SNAPSHOT_PATH
+        at_head = refusal is not None or route_path == SNAPSHOT_PATH
         if head.length > MAX_BODY_BYTES and not at_head:  # Do not receive the body.
             return Route(FixedHandler(_too_long(head.length)), HeaderFields(own), 0, None, at_head=True)
         return Route(request, HeaderFields(own), MAX_BODY_BYTES, _too_long, at_head)

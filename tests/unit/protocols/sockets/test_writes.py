@@ -252,7 +252,7 @@ class SplitTests(WriteCase):
             self.renew()
             self.feed([GET + head + b"\r\n\r\n", *pieces[:-1]], bracketed=bracketed)
             self.assertEqual(parse(self.wire.taken())[0], 404)
-            kept = self.protocol._upload._parts
+            kept = self.protocol._sink._parts
             self.assertEqual(len(kept), len(pieces) - 1)
             self.assertTrue(all(map(is_, kept, pieces)))
             self.feed([pieces[-1] + GET], bracketed=bracketed)
