@@ -1,4 +1,4 @@
-"""Chooses real ports for a member whose URLs have port 0, and checks that others are free."""
+"""Chooses real ports for a member whose URLs have port 0, and checks that its other ports are free."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def check_ports(config: Config) -> None:
                 probe.bind((host, port))
         except OSError as error:
             if error.errno == EAFNOSUPPORT and is_wildcard(host):
-                continue  # without IPv6, the member listens on all IPv4 addresses
+                continue  # Without IPv6, the member listens on all IPv4 addresses.
             raise CannotListenError(host, port, error) from error
 
 

@@ -16,8 +16,8 @@ from twistedkv.config.options import Config
 from twistedkv.config.sources import one_line
 from twistedkv.config.urls import MemberURL
 
-_DEFAULT_PORT: Final = 2379  # where tkv looks for a member
-_LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")  # where it finds the certificates itself
+_DEFAULT_PORT: Final = 2379  # The port on which tkv looks for a member by default.
+_LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")  # For a member on these hosts, tkv finds the certificates itself.
 _URLS: Final = "--listen-client-urls, --listen-peer-urls"
 
 
@@ -42,7 +42,7 @@ def connection_lines(config: Config) -> str:
 def _url_to_try(config: Config) -> MemberURL:
     url = min((url for url in config.listen_client_urls if url.secure), key=lambda url: url.is_socket)
     if is_wildcard(url.host):
-        return url._replace(host=loopback(url.host))  # the commands use local files, so they run on this machine
+        return url._replace(host=loopback(url.host))  # The commands use local files, so they run on this machine.
     return next((url for url in config.advertise_client_urls if url.secure), url)
 
 

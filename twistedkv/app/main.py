@@ -20,8 +20,8 @@ def run(arguments: Sequence[str] | None = None) -> None:
     """
     options = MemberOptions()
     options.parseOptions(sys.argv[1:] if arguments is None else arguments)
-    gc.disable()  # nothing loaded at startup becomes garbage; process/service.py enables it again
-    # imported late, so that --help is fast
+    gc.disable()  # Nothing that is loaded at startup becomes garbage. process/service.py enables the collector again.
+    # These imports are deferred, so that --help is fast.
     from twisted.application.app import startApplication
     from twisted.application.service import Application
     from twisted.internet import reactor  # noqa: TID251 - the process is ours

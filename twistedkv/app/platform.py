@@ -51,15 +51,16 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_MAX_UNCOMMITTED_BYTES: Final = 64 << 20  # of proposals in a leader's log; further proposals wait for a commit
-_MAX_INFLIGHT_BYTES: Final = 32 << 20  # of unacknowledged appends to one follower
+# The limit for uncommitted proposals in a leader's log. Further proposals wait for a commit.
+_MAX_UNCOMMITTED_BYTES: Final = 64 << 20
+_MAX_INFLIGHT_BYTES: Final = 32 << 20  # The limit for unacknowledged appends to one follower.
 
 
 class Platform:
     """A member's access to the real machine. Simulations replace it.
 
     Attributes:
-        random: for IDs and for the timing of elections. Keys, nonces and tokens do not come from here.
+        random: used for IDs and for the timing of elections. Keys, nonces and tokens do not come from here.
         contention: knows whether several clients use the member.
     """
 
@@ -145,7 +146,7 @@ class Platform:
         check_ports(config)
 
     async def bootstrap_or_join(self, config: Config, client_tls: ClientContext | None) -> BootstrapPlan:
-        """Ask the other members who this one is; see ``server/bootstrap/firststart.py``."""
+        """Ask the other members for this member's identity; see ``server/bootstrap/firststart.py``."""
         from twistedkv.server.bootstrap.firststart import bootstrap_or_join
 
         return await bootstrap_or_join(config, self.reactor, client_tls)
@@ -199,10 +200,10 @@ class Platform:
             random=Random(self.random.getrandbits(64)),
             election_ticks=config.election_timeout_ms // config.heartbeat_interval_ms,
             pre_vote=config.pre_vote,
-            answers_commits=False,  # saves about a fifth of the cost of a single put
+            answers_commits=False,  # This saves about a fifth of the cost of a single put.
             commits_alone=True,
             forgets_leader=config.replica,
-            busy_rounds=config.heartbeat_interval_ms // DEFER_MS,  # at a lower rate, deferring would save nothing
+            busy_rounds=config.heartbeat_interval_ms // DEFER_MS,  # At a lower rate, deferring would save nothing.
             max_deferred_entries=config.snapshot_catchup_entries,
             max_uncommitted_bytes=_MAX_UNCOMMITTED_BYTES,
             max_inflight_bytes=_MAX_INFLIGHT_BYTES,

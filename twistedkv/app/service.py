@@ -68,8 +68,8 @@ _EXPECTED = (
     WALError,
 )
 
-_RETRY_S: Final = 1.0  # between attempts to start, while the database or the disk is not available
-_READY_TIMEOUT_S: Final = 5.0  # how long a call from this process waits for the start
+_RETRY_S: Final = 1.0  # The time between attempts to start while the database or the disk is not available.
+_READY_TIMEOUT_S: Final = 5.0  # How long a call from this process waits for the start.
 
 _log = Logger()
 
@@ -86,8 +86,8 @@ class _Phase(Enum):
     STARTING = "it is still starting"
     WAITING = "it waits as a standby, because another process serves it"
     SERVING = ""
-    REPAIRING = "its database cannot be read"  # while its children stop
-    FAILED = "it has failed"  # until the next start
+    REPAIRING = "its database cannot be read"  # The member's children are being stopped.
+    FAILED = "it has failed"  # This phase lasts until the next start.
 
 
 OnFailure = Callable[[BaseException], None]
@@ -124,20 +124,20 @@ class MemberService(OrderedMultiService):
     ) -> None:
         super().__init__()
         self.config = config
-        self._reactor = cast(Reactor, reactor)  # type checkers see twisted.internet.reactor as a module
+        self._reactor = cast(Reactor, reactor)  # Type checkers see twisted.internet.reactor as a module.
         self._assemble = assemble
         self._platform = platform or Platform(self._reactor)
         self._starting: Deferred[None] = succeed(None)
         self._phase = _Phase.STOPPED
-        self._failure: BaseException | None = None  # why the phase is FAILED
+        self._failure: BaseException | None = None  # Why the phase is FAILED.
         self._ready = DeferredGroup[None]()
         self._waiting = DeferredGroup[None]()
         self._failed = DeferredGroup[BaseException]()
         self._repair = RepairTracker(self._platform.monotonic_s)
         self._start_error = RepeatedError()
         self._closing = DeferredLock()
-        self._scheduled_close: IDelayedCall | None = None  # after a failure
-        self._announcement: IDelayedCall | None = None  # that this process waits as a standby
+        self._scheduled_close: IDelayedCall | None = None  # The timer that closes the children after a failure.
+        self._announcement: IDelayedCall | None = None  # The timer that announces that this process waits as a standby.
 
     def when_ready(self) -> Deferred[None]:
         """Fires when clients can connect. Fails if the member cannot start, or is stopped first."""
@@ -174,7 +174,8 @@ class MemberService(OrderedMultiService):
         Args:
             user: the identity of the calls when authentication is enabled; no password is needed.
         """
-        from twistedkv.app.member.client import own_endpoint  # only needed in applications
+        # These imports are deferred, because only applications need them.
+        from twistedkv.app.member.client import own_endpoint
         from twistedkv.client.client import Client
         from twistedkv.client.transport.channel import Channel
 
@@ -201,7 +202,7 @@ class MemberService(OrderedMultiService):
     async def _accept(self, user: str) -> IProtocol:
         """Accept a connection from this process. Raises ConnectionRefusedError with the reason if it cannot."""
         if self._phase in (_Phase.STARTING, _Phase.WAITING, _Phase.REPAIRING):
-            with suppress(Exception):  # the phase has the reason
+            with suppress(Exception):  # The phase tells the reason.
                 await self.when_ready().addTimeout(_READY_TIMEOUT_S, self._reactor)
         if self._phase is _Phase.SERVING:
             ports: ClientPorts = self.getServiceNamed("client-ports").ports
@@ -214,12 +215,13 @@ class MemberService(OrderedMultiService):
             await self._start()
         except Exception as error:
             if self._phase is _Phase.REPAIRING:
-                return  # it has stopped itself, and is about to start again
+                return  # The member has stopped itself, and is about to start again.
             if self.running and self._phase is not _Phase.FAILED and self._repair.may_pass(error):
                 if self._start_error.is_new(error):
                     _log.error("cannot start yet, will retry: {reason}", reason=explain(error))
                 self._start_again_after(_RETRY_S)
-            elif self.running or not isinstance(error, CancelledError):  # otherwise, it was stopped while starting
+            # Otherwise the member was stopped while it was starting.
+            elif self.running or not isinstance(error, CancelledError):
                 self._fail("the member could not start: {reason}", error)
 
     async def _start(self) -> None:
@@ -230,7 +232,7 @@ class MemberService(OrderedMultiService):
             await self.start_children()
             await self._start_with_retries(certificates)
         if self._phase in (_Phase.FAILED, _Phase.REPAIRING):
-            return  # the member has stopped itself, and is about to be closed
+            return  # The member has stopped itself, and is about to be closed.
         if self.config.makes_client_certificates and any(url.secure for url in self.config.listen_client_urls):
             explain_certificates(certificates.config)
         _warn_of_plaintext(self.config)
@@ -256,7 +258,8 @@ class MemberService(OrderedMultiService):
 
     def _begin_waiting(self) -> None:
         self._phase = _Phase.WAITING
-        # Not immediately, because a callback may stop this service, and the start cannot be cancelled while it runs.
+        # The announcement is deferred, because a callback may stop this service, and the start cannot be cancelled
+        # while it runs.
         self._announcement = self._reactor.callLater(0, self._waiting.fire, None)
 
     def _halt(self, error: BaseException) -> None:
@@ -274,7 +277,7 @@ class MemberService(OrderedMultiService):
         """Stop all children and start new ones."""
         self._starting.cancel()
         await self._starting
-        with suppress(Exception):  # it was logged
+        with suppress(Exception):  # The error has been logged.
             await self.stop_children()
         if self.running and self._phase is _Phase.REPAIRING:
             self._phase = _Phase.STARTING
@@ -282,13 +285,13 @@ class MemberService(OrderedMultiService):
 
     def _fail(self, message: str, error: BaseException) -> None:
         if self._phase is _Phase.FAILED:
-            return  # only the first error is the reason
+            return  # Only the first error is the reason.
         if isinstance(error, _EXPECTED):
             _log.critical(message, reason=explain(error))
         else:
             _log.failure(message, failure=Failure(error), reason=explain(error))
         self._phase, self._failure = _Phase.FAILED, error
-        # Not immediately, because the start may have called this, and cannot be cancelled while it runs.
+        # Closing is deferred, because the start may have called this, and cannot be cancelled while it runs.
         self._scheduled_close = self._reactor.callLater(0, self._close_after_failure)
         self._ready.fire(Failure(error))
         self._failed.fire(error)
@@ -298,7 +301,7 @@ class MemberService(OrderedMultiService):
 
     async def _close(self) -> None:
         starting, self._starting = self._starting, succeed(None)
-        starting.cancel()  # has no effect once it has fired
+        starting.cancel()  # This has no effect once the Deferred has fired.
         await starting
         if self._phase is not _Phase.FAILED:
             self._phase = _Phase.STOPPED
@@ -334,7 +337,7 @@ def _warn_of_plaintext(config: Config) -> None:
         exposed = [str(url) for url in urls if not url.secure and not is_local(url)]
         if exposed:
             _log.warn(
-                "serving {what} traffic insecurely; this is strongly discouraged! "  # as in etcd
+                "serving {what} traffic insecurely; this is strongly discouraged! "  # This sentence is etcd's.
                 "Anyone on the network can read and change traffic to {urls}",
                 what=what,
                 urls=", ".join(exposed),

@@ -13,10 +13,10 @@ __all__ = ["Options", "makeService"]
 
 def makeService(options: Options) -> IService:
     """Create the service that twistd runs. The reactor must not be imported earlier; twistd chooses it first."""
-    gc.disable()  # nothing loaded at startup becomes garbage; process/service.py enables it again
+    gc.disable()  # Nothing that is loaded at startup becomes garbage. process/service.py enables the collector again.
     from twisted.internet import reactor  # noqa: TID251 - twistd has chosen it
 
-    from twistedkv.app.process.logging import log_of_twistd  # imported late, so that --help is fast
+    from twistedkv.app.process.logging import log_of_twistd  # These imports are deferred, so that --help is fast.
     from twistedkv.app.process.service import make_service
 
     twistd = options.twistd

@@ -51,12 +51,12 @@ def check_can_be_alone(config: Config, loaded: LoadedState, wal: RecoveredLog, m
 
 
 def _check_same_storage(config: Config, location: WALLocation) -> None:
-    """Check that a member without a WAL is not started with another database than the last time.
+    """Check that a member without a WAL is started with the same database as the last time.
 
     If that is the database from before a move, ``--force-new-cluster`` would serve its outdated data.
 
     Raises:
-        BackendError: the database is another one.
+        BackendError: the member had another database before.
     """
     if before := former_storage(config.data_dir, config.storage):
         raise BackendError(

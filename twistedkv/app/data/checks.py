@@ -18,13 +18,13 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.format import RecoveredLog
 
-Meta = Mapping[bytes, bytes]  # the records of Bucket.META
+Meta = Mapping[bytes, bytes]  # The records of Bucket.META.
 
 _log = Logger()
 
 
 class MismatchError(BackendError):
-    """The database is not the one of this WAL. It may be somebody's only copy, so the member must not replace it."""
+    """The database does not belong to this WAL. It may be somebody's only copy, so the member must not replace it."""
 
 
 class TooOldError(BackendError):
@@ -44,7 +44,7 @@ def check_not_forgotten(config: Config, meta: Meta, wal: RecoveredLog) -> None:
     if before is None or not (wal.entries or wal.snapshot.index):
         return
     now, applied = without_password(config.storage), _number(meta, META_APPLIED_INDEX)
-    if applied and applied >= wal.snapshot.index:  # it was moved, or its server has another name
+    if applied and applied >= wal.snapshot.index:  # The database was moved, or its server has another name.
         if applied < wal.hard_state.commit:
             _log.warn(
                 "this member's data was in {before}; it is in {now} from now on, which gets the later changes from the "

@@ -15,9 +15,10 @@ from twisted.logger import Logger
 from twistedkv.files.private import OTHERS, keep_private, make_directory, ownership_advice
 
 LOCK_NAME = "lock"
-CONTENT = frozenset({LOCK_NAME, "fixtures", "incoming", "pki", "wal", "wal.new"})  # created by a member
+# The files and directories that a member creates.
+CONTENT = frozenset({LOCK_NAME, "fixtures", "incoming", "pki", "wal", "wal.new"})
 DATABASE_NAME = "twistedkv.db"
-# Prefixes, because SQLite adds further files and logs are rotated.
+# A member also creates these. They are prefixes of names, because SQLite adds further files and logs are rotated.
 FAMILIES = (DATABASE_NAME, "twistd.log", "twistedkv.rehearsal")
 
 _ETCD: Final = "an etcd member"
@@ -32,15 +33,16 @@ class _Signature(NamedTuple):
     pattern: str
     owner: str
     offset: int = 0
-    content: bytes = b""  # at the offset
+    content: bytes = b""  # The bytes that the file has at the offset.
 
 
-_BOLT: Final = (16, b"\xed\xda\x0c\xed")  # bbolt db.go, magic; after the header of the first page
+# The magic number of bbolt (db.go), which follows the header of the first page.
+_BOLT: Final = (16, b"\xed\xda\x0c\xed")
 _CHECKSUM: Final = (8, b"\x08\x04")  # etcd server/storage/wal/wal.go, saveCrc: the type of the first record in a file
 _SIGNATURES: Final = (
     _Signature("member/snap/db", _ETCD, *_BOLT),  # etcd server/config/config.go, MemberDir
     _Signature("member/wal/*.wal", _ETCD, *_CHECKSUM),
-    _Signature("snap/db", _ETCD, *_BOLT),  # if the directory is "member" itself
+    _Signature("snap/db", _ETCD, *_BOLT),  # These two match if the directory is etcd's "member" directory itself.
     _Signature("wal/*.wal", _ETCD, *_CHECKSUM),
     _Signature("proxy/cluster", "an etcd v2 proxy"),
     _Signature("PG_VERSION", "PostgreSQL"),
@@ -106,7 +108,7 @@ class DataDirectory:
     def _keep_private(self) -> None:
         """Remove other users' access, which earlier versions or copying may have left. Only changes our own files."""
         status = self._path.stat()
-        is_shared = bool(status.st_mode & stat.S_ISVTX)  # such as /tmp, even if it is empty
+        is_shared = bool(status.st_mode & stat.S_ISVTX)  # An example is /tmp, which is shared even if it is empty.
         # A container can use a volume of another user only because of its mode, as with Kubernetes' fsGroup.
         is_volume = not is_shared and status.st_uid != os.geteuid() and os.path.ismount(self._path)
         ours, foreign = [], is_shared or is_volume
@@ -125,7 +127,7 @@ class DataDirectory:
                 owner=status.st_uid,
                 mode=oct(mode),
             )
-        elif mode & OTHERS:  # etcd client/pkg/fileutil/fileutil.go, CheckDirPermission: it warns, too
+        elif mode & OTHERS:  # etcd warns, too (client/pkg/fileutil/fileutil.go, CheckDirPermission).
             _log.warn(
                 "other users can access the data directory {path}, because it has mode {mode}; 0o700 is recommended",
                 path=self._path,
@@ -145,13 +147,13 @@ def foreign_data(directory: Path) -> str:
     store, and the data would seem to be lost. Other files, such as ``lost+found`` or certificates, are ignored.
     """
     try:
-        os.listdir(directory)  # so that the error names this directory if it cannot be read
+        os.listdir(directory)  # If the directory cannot be read, this makes the error name it.
         for signature in _SIGNATURES:
             for path in _files(directory / signature.pattern):
                 if _has(path, signature):
                     advice = _HOW_TO_IMPORT if signature.owner is _ETCD else ""
                     return f"it contains the data of {signature.owner} ({path.relative_to(directory)}){advice}"
-    except PermissionError as error:  # etcd's files are only readable by their owner
+    except PermissionError as error:  # etcd's files are only readable by their owner.
         return f"{error.filename} cannot be read by this user{ownership_advice(error)}"
     return ""
 
@@ -180,10 +182,10 @@ def warn_of_other_names(directory: Path, name: str) -> None:
     """Warn if a new member gets the default directory of its name, and the directory of another name has data.
 
     The name has probably changed, and the data would seem to be lost. But this is no reason to refuse, because several
-    members may share a working directory. Those that already run are not mentioned.
+    members may share a working directory. Directories of running members are not mentioned.
     """
-    exists = os.path.exists  # unlike Path.exists, it raises no error for a directory of another user
-    if directory != Path(f"{name}.twistedkv"):  # as in twistedkv.config.load
+    exists = os.path.exists  # Unlike Path.exists, this raises no error for a directory of another user.
+    if directory != Path(f"{name}.twistedkv"):  # twistedkv.config.load builds the default directory in the same way.
         return
     for other in sorted(directory.parent.glob("*.twistedkv")):
         has_data = exists(other / DATABASE_NAME) or exists(other / "wal")

@@ -31,12 +31,14 @@ from twistedkv.storage.postgresql import url as postgresqlurl
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.dialect import Dialect
 
-QUIET_S: Final = 11.0  # even an idle API server renews its lease every 10 s
-MAX_MISSING: Final = 1_000_000  # revisions without a row; each of them needs a row in our history
+# The table must stay unchanged for this long. Even an idle API server renews its lease every 10 s.
+QUIET_S: Final = 11.0
+# The maximum number of revisions without a row in kine's table. Each of them needs a row in our history.
+MAX_MISSING: Final = 1_000_000
 
 _POLL_S: Final = 0.2
 _DEFAULT_DATABASE: Final = "kubernetes"
-_DEFAULT_ENDPOINTS: Final = {  # what kine uses for a scheme alone
+_DEFAULT_ENDPOINTS: Final = {  # The endpoints that kine uses if it is given only a scheme.
     "sqlite": "./db/state.db",
     "mysql": "root@unix(/var/run/mysqld/mysqld.sock)/",
     "postgres": "postgres:postgres@localhost/",
@@ -49,8 +51,9 @@ _MYSQL: Final = re.compile(
     re.DOTALL,
 )
 _PGX_PARAMETERS: Final = ("default_query_exec_mode", "statement_cache_capacity", "description_cache_capacity")
-_COMPACTION: Final = "compact_rev_key"  # kine's own row, with the compact revision in prev_revision
-_CLIENTS_COMPACTION: Final = "compact_rev_key_apiserver"  # what clients see under the name above, as version|value
+_COMPACTION: Final = "compact_rev_key"  # The name of kine's own row, which has the compact revision in prev_revision.
+# kine's clients see this row under the name above. Its value is stored as version|value.
+_CLIENTS_COMPACTION: Final = "compact_rev_key_apiserver"
 _KINE: Final = table(
     "kine", *map(column, ("id", "name", "created", "deleted", "create_revision", "prev_revision", "lease", "value"))
 )
@@ -65,12 +68,13 @@ def storage_url(endpoint: str) -> str:
         BackendError: it is not an endpoint of kine's SQL drivers.
     """
     scheme, slashes, rest = endpoint.partition("://")
-    if not slashes and (os.path.exists(endpoint) or not re.search("[=@]", endpoint)):  # otherwise it may be a login
+    # Text with "=" or "@" may be a login rather than a path.
+    if not slashes and (os.path.exists(endpoint) or not re.search("[=@]", endpoint)):
         return f"sqlite:///{os.path.abspath(endpoint)}"
     if slashes and not rest:
         rest = _DEFAULT_ENDPOINTS.get(scheme, "")
         endpoint += rest
-    if scheme == "sqlite":  # the path begins after two slashes, and the parameters are those of Go's driver
+    if scheme == "sqlite":  # The path begins after two slashes, and the parameters are those of Go's driver.
         return f"sqlite:///{os.path.abspath(rest.removeprefix('file:').partition('?')[0])}"
     if scheme in ("mysql", "mariadb"):
         return _mysql_url(scheme, rest)
@@ -82,7 +86,7 @@ def storage_url(endpoint: str) -> str:
         raise BackendError(f"bad URL for --kine: {error}") from error
     parameters["dbname"] = parameters.get("dbname", _DEFAULT_DATABASE).lower()
     schema = parameters.pop("search_path", "")
-    if schema:  # libpq does not pass unknown parameters to the server
+    if schema:  # libpq does not pass unknown parameters to the server.
         parameters["options"] = f"{parameters.get('options', '')} -csearch_path={schema}".lstrip()
     known = {name: value for name, value in parameters.items() if name not in _PGX_PARAMETERS}
     return f"postgresql://?{urlencode(known, quote_via=quote)}"
@@ -99,7 +103,8 @@ def _mysql_url(scheme: str, source_name: str) -> str:
         network = "tcp"
     if parts["address"]:
         server = f"{network}({parts['address']})"
-    elif re.search("(^|&)unix[-_]socket=", parts["query"]):  # our spelling, with a password that is percent-encoded
+    # This is our spelling, in which the password is percent-encoded.
+    elif re.search("(^|&)unix[-_]socket=", parts["query"]):
         server = network
     else:
         server = _MYSQL_NETWORKS.get(network, network)
@@ -127,7 +132,7 @@ def open_kine(url: str) -> Iterator[KineTable]:
     """Make sure that nobody writes to the table, which takes :data:`QUIET_S`, and begin to read it.
 
     Args:
-        url: from :func:`storage_url`.
+        url: the result of :func:`storage_url`.
 
     Raises:
         BackendError: the database cannot be read, has no data of kine, or kine is running.
@@ -160,8 +165,8 @@ class KineTable:
     Needs memory for the names of all live keys, but not for their values.
 
     Args:
-        connection: has begun the transaction.
-        name: of the database, for errors.
+        connection: a connection on which the transaction has begun.
+        name: the name of the database, for error messages.
         last: the highest ``id``.
     """
 
@@ -171,7 +176,7 @@ class KineTable:
         self._name = name
         self._last = last
         self._live: dict[bytes, _LiveKey] = {}
-        self._keys: dict[int, bytes] = {}  # the live keys by their revision
+        self._keys: dict[int, bytes] = {}  # The live keys by their revision.
         compacted = connection.scalar(select(func.max(_KINE.c.prev_revision)).where(_KINE.c.name == _COMPACTION))
         self._compacted = int(compacted or 0)
         self.revision = max(last, self._compacted)
@@ -179,10 +184,11 @@ class KineTable:
             raise BackendError(f"{name}: revision {self.revision} is too high; the highest is {MAX_MAIN}")
         recent = connection.execute(select(func.count()).where(_KINE.c.id > self._compacted)).scalar_one()
         missing = last - self._compacted - recent
-        if missing > MAX_MISSING:  # the history is given up, because filling its gaps would take too many rows
+        if missing > MAX_MISSING:  # Drop the history, because filling its gaps would take too many rows.
             self._compacted = last
         self.size_bytes = int(connection.scalar(select(func.sum(_BYTES))) or 0)
-        self.identity = f"{name} {last} {self._compacted} {self.size_bytes}".encode()  # changes with the table
+        # The identity changes whenever the table does.
+        self.identity = f"{name} {last} {self._compacted} {self.size_bytes}".encode()
 
     def v2_store(self) -> V2Store:
         """An empty store, because kine has no v2 API."""
@@ -202,9 +208,9 @@ class KineTable:
                 if len(batch.rows) >= BATCH_ROWS or size >= BATCH_BYTES:
                     yield batch
                     batch, size = Batch(), 0
-        except SQLAlchemyError as error:  # otherwise the target would report it as its own
+        except SQLAlchemyError as error:  # Otherwise the target database would report the error as its own.
             raise _failure(self._dialect, error) from error
-        with _connected(self._dialect) as connection:  # the transaction does not see later rows
+        with _connected(self._dialect) as connection:  # The transaction does not see later rows.
             _check_unchanged(connection, self._name, self._last)
         # kine's lease ID is the TTL. As after a restart of kine, the time begins again.
         for ttl_s in {key.ttl_s for key in self._live.values()} - {0}:
@@ -245,7 +251,8 @@ class KineTable:
 
     def _convert(self, row: Row[Any]) -> RevisionRow | None:
         """Convert the next row. Returns None if it changes no key."""
-        main, name, value = row.id, str(row.name), bytes(row.value or b"")  # old tables in SQLite convert "1" to 1
+        # Old tables in SQLite convert the name "1" to the number 1.
+        main, name, value = row.id, str(row.name), bytes(row.value or b"")
         if name == _COMPACTION or not name:
             return None
         if name == _CLIENTS_COMPACTION:
@@ -253,11 +260,11 @@ class KineTable:
         key = name.encode()
         previous_key = self._keys.get(row.prev_revision, key)
         if not row.created and previous_key.lower() == key.lower():
-            key = previous_key  # MySQL ignores the case of names, so a deletion of "A" has deleted "a"
+            key = previous_key  # MySQL ignores the case of names, so a deletion of "A" has deleted "a".
         before = self._live.pop(key, None)
         if before is not None:
             del self._keys[before.revision]
-        if row.deleted:  # also the rows "gap-N", with which kine fills unused ids
+        if row.deleted:  # This includes the rows "gap-N", with which kine fills unused IDs.
             return None if before is None else RevisionRow(pack(main), key, 0, 0, 0, b"", True)
         # kine has no versions. They are counted from the oldest row that is left.
         if before is not None:

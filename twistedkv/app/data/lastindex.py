@@ -19,7 +19,8 @@ from twistedkv.scheduling.periodic import PeriodicTask
 from twistedkv.server.persistence.worker import StorageWorker
 
 INTERVAL_S: Final = 10.0
-STOP_S: Final = 2.0  # for the last write; without it, the file has the index of up to one interval ago
+# The timeout of the last write. If that write fails, the file has the index of up to one interval ago.
+STOP_S: Final = 2.0
 _NAME: Final = f"{DATABASE_NAME}.index"
 
 _log = Logger()

@@ -46,7 +46,7 @@ from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL
 
-# In a data directory without data: certificates, what a file system creates, and the lock.
+# A data directory without data may contain certificates, what a file system creates, and the lock.
 _ALLOWED: Final = {"pki", "fixtures", "lost+found", LOCK_NAME}
 
 
@@ -110,7 +110,8 @@ def defragment(config: Config) -> None:
     Raises:
         DataDirectoryError, BackendError: there is no member, it is running, or its database cannot be used.
     """
-    was_used = (config.data_dir / LOCK_NAME).exists() or WAL.exists(config.wal_directory)  # --wal-dir is not known
+    # This command does not know --wal-dir.
+    was_used = (config.data_dir / LOCK_NAME).exists() or WAL.exists(config.wal_directory)
     location = location_in(open_backend(config.storage, config.storage_password_command))
     if not was_used and (location is None or not location.exists()):
         raise DataDirectoryError(f"{config.data_dir} is not a data directory of twistedkv")
@@ -136,7 +137,7 @@ def plan_cluster(config: Config, wal_dir: Path | None) -> tuple[BootstrapPlan, P
 def hash_of(path: Path) -> hashlib._Hash:
     """The SHA-256 of a snapshot's content."""
     with open_content(path) as content:
-        content.seek(0)  # on some systems, a path in /dev/fd shares its position
+        content.seek(0)  # On some systems, a path in /dev/fd shares its position.
         return hashlib.file_digest(cast(BufferedReader, content), "sha256")
 
 
@@ -164,7 +165,7 @@ def create_member(
     """
     _check_no_other_wal(config, wal_path)
     digest.update(b"%x %d" % (plan.cluster_id, bump_revision))
-    origin = b"%d %b" % (cluster.meta.index, digest.hexdigest().encode())  # see META_ORIGIN
+    origin = b"%d %b" % (cluster.meta.index, digest.hexdigest().encode())  # META_ORIGIN describes the format.
     with (
         kept_if_complete(config.data_dir, is_ours),
         kept_if_complete(wal_path.parent, lambda name: name in _names_of(wal_path)),
@@ -208,7 +209,7 @@ def _check_no_other_member(config: Config, meta: Mapping[bytes, bytes], plan: Bo
 
 
 def _is_unused(meta: Mapping[bytes, bytes]) -> bool:
-    """Whether a database with these records is as a restore or an import has left it."""
+    """Whether a database with these records is unchanged since it was restored or imported."""
     if META_ORIGIN not in meta:
         return False
     restored_index, _, _ = meta[META_ORIGIN].partition(b" ")
@@ -219,7 +220,7 @@ def _may_be_unused(config: Config) -> bool:
     """Like :func:`_is_unused`, but without opening the database, because that could migrate a member's data."""
     backend = open_backend(config.storage, config.storage_password_command)
     if not isinstance(backend, SQLBackend):
-        return True  # only opening it can tell
+        return True  # The only way to find out is to open the database.
     try:
         with backend.reading() as reader:
             return _is_unused(reader.records(Bucket.META))
@@ -257,13 +258,14 @@ def _check_empty(config: Config, wal_path: Path) -> None:
     def may_stay(each: Path) -> bool:
         if each.resolve() == complete and WAL.exists(each):
             return _may_be_unused(config)
-        if each.resolve() == unfinished or (each.resolve() == complete and not each.exists()):  # or the link to it
+        # The second case is a link to a WAL that does not exist yet.
+        if each.resolve() == unfinished or (each.resolve() == complete and not each.exists()):
             return True
         if each.parent == path and (each.name in _ALLOWED or each.name.startswith(DATABASE_NAME)):
             return True
-        if each.is_symlink() and each.parent != path:  # it could lead in a circle
+        if each.is_symlink() and each.parent != path:  # The link could form a cycle.
             return False
-        return each.is_dir() and all(map(may_stay, each.iterdir()))  # may be a mount point
+        return each.is_dir() and all(map(may_stay, each.iterdir()))  # An empty directory may be a mount point.
 
     if not (path.is_dir() and all(map(may_stay, path.iterdir()))):
         raise DataDirectoryError(f'data-dir "{path}" not empty or could not be read')

@@ -14,7 +14,7 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.mvcc.store import Store
 from twistedkv.storage.sql.log.keyreplica import KeyReplica, ReplicaError
 
-INTERVAL_S: Final = 0.5  # between updates
+INTERVAL_S: Final = 0.5  # The time between two updates of the replica.
 
 _log = Logger()
 
@@ -40,13 +40,13 @@ class KeyPreloader:
         self._updates.check_now()
 
     async def finish(self) -> Store | None:
-        """Return the keys, after this process has locked the database. None if they have to be loaded from there."""
+        """Return the keys once this process has locked the database; None if they must be loaded from the database."""
         self._updates.stopService()
         try:
             return await self._worker.run(self._replica.finish)
-        except CancelledError:  # this process is being stopped
+        except CancelledError:  # This process is being stopped.
             raise
-        except Exception:  # a takeover must not depend on this
+        except Exception:  # A takeover must not depend on the preloaded keys.
             _log.failure("the keys that were loaded in advance cannot be used")
             return None
 
@@ -57,7 +57,7 @@ class KeyPreloader:
         await self._worker.stop()
 
     async def _update(self) -> None:
-        was_loaded, self._is_loaded = self._is_loaded, False  # after any error, the replica begins a new copy
+        was_loaded, self._is_loaded = self._is_loaded, False  # After any error, the replica begins a new copy.
         try:
             while not await self._worker.run(self._replica.update):
                 pass

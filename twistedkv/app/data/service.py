@@ -42,13 +42,13 @@ from twistedkv.storage.wal.files import RecoveredLog
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader
 
-_STOP_WAIT_S: Final = 5.0  # how long a stop waits for a database server
+_STOP_WAIT_S: Final = 5.0  # How long a stop waits for a database server.
 
 _log = Logger()
 
 
 class _OpenWAL(NamedTuple):
-    place: WALLocation  # where it is now
+    place: WALLocation  # Where the WAL is now.
     wal: DurableWAL
     recovered: RecoveredLog
 
@@ -62,9 +62,9 @@ class StorageService(Service):
         while_loading: returns a context manager that is active while all keys are loaded.
     """
 
-    # Set by the start:
+    # startService sets these attributes.
     contents: MemberStorage
-    remotes: Mapping[int, tuple[str, ...]]  # the URLs of members that are not in the WAL yet
+    remotes: Mapping[int, tuple[str, ...]]  # The URLs of members that are not in the WAL yet.
 
     def __init__(
         self,
@@ -88,7 +88,7 @@ class StorageService(Service):
         self._backend = platform.database(config)
         self._capabilities = Capabilities.of(self._backend)
         self._wal: DurableWAL | None = None
-        self._give_up: IDelayedCall | None = None  # while the member stops
+        self._give_up: IDelayedCall | None = None  # This timer is only set while the member stops.
 
     def startService(self) -> Deferred[None]:
         """Open the database and the WAL. If there is no WAL, first bootstrap a cluster or join one.
@@ -114,7 +114,7 @@ class StorageService(Service):
     async def _close(self) -> None:
         try:
             if self._wal is not None:
-                with suppress(DiskFullError):  # it is closed all the same, and lacks only a commit index
+                with suppress(DiskFullError):  # The WAL is closed all the same, and lacks only a commit index.
                     await self.wal_worker.run(self._wal.close)
         finally:
             try:
@@ -138,7 +138,7 @@ class StorageService(Service):
             loaded = await self._load(backend)
             log = await self._bootstrap(loaded, location, keyring)
         else:
-            # Before the database, because this ends the session of a suspended process, which still locks it.
+            # Open the WAL first, because that ends the session of a suspended process, which still locks the database.
             log = await self._open_wal(place)
             if self._is_own_database(log, location):
                 repairer = self._repairer(backend, keyring, log)
@@ -174,7 +174,8 @@ class StorageService(Service):
     async def _bootstrap(self, loaded: LoadedState, location: WALLocation, keyring: Keyring | None) -> _OpenWAL:
         """Create the WAL of a member that has none."""
         plan = plan_from_database(self._config, loaded, location)
-        self._check_ports()  # before the bootstrap, because the next start would ignore new options for the cluster
+        # Check before the bootstrap, because the next start would ignore new options for the cluster.
+        self._check_ports()
         if plan is None:
             plan = await self._platform.bootstrap_or_join(self._config, self._client_tls)
             check_encryption(plan, keyring)
@@ -238,7 +239,7 @@ class StorageService(Service):
         self._check_ports()
 
     def _check_ports(self) -> None:
-        if self._preloader is None:  # a standby listens already
+        if self._preloader is None:  # A standby is already listening on its ports.
             self._platform.check_ports(self._config)
 
     async def _move_wal(self, log: _OpenWAL, directory: WALDirectory, location: WALLocation) -> _OpenWAL:

@@ -19,7 +19,7 @@ from twistedkv.storage.backend import BackendError, DatabaseInUseError
 from twistedkv.storage.wal.base import WALLocation
 from twistedkv.storage.wal.format import RecoveredLog, WALError
 
-# The errors that those commands report in one line, besides OSError.
+# The commands for a stopped member report these errors, and OSError, in one line.
 DATA_ERRORS: Final = (
     *(BackendError, BackupError, BootstrapError, CertificateFileError, ConfigError),
     *(DataDirectoryError, SnapshotDamagedError, WALError),
@@ -50,7 +50,7 @@ def kept_if_complete(path: Path, is_ours: Callable[[str], bool]) -> Iterator[Non
             if child.name not in names_before and is_ours(child.name):
                 _delete(child)
         for directory in missing:
-            with suppress(OSError):  # another program has created a file there
+            with suppress(OSError):  # Another program has created a file there.
                 directory.rmdir()
         raise
 

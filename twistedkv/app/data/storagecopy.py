@@ -40,16 +40,16 @@ class StorageLocation(NamedTuple):
 class CopyResult(NamedTuple):
     """The result of copying a database."""
 
-    sha256: str  # of the data, in hexadecimal digits
+    sha256: str  # The hash of the data, in hexadecimal digits.
     is_wal_in_target: bool
 
 
 class _Database(NamedTuple):
     """The source or the target database of a copy."""
 
-    name: str  # for messages
+    name: str  # The name that messages show.
     backend: Backend
-    wal: WALLocation | None  # where it can store a WAL; there need not be one
+    wal: WALLocation | None  # Where the database can store a WAL. The WAL need not exist.
 
 
 class _WALCopy(NamedTuple):
@@ -81,7 +81,8 @@ def copy_storage(
     new = _database(target, keyring)
     _check_exists(old.backend)
     with ExitStack() as opened:
-        wal = opened.enter_context(_wal_to_copy(old, new, data_dir, keyring))  # first, as at the start of a member
+        # Lock the WAL first, as a starting member does.
+        wal = opened.enter_context(_wal_to_copy(old, new, data_dir, keyring))
         opened.enter_context(_opened(old))
         _check_source(old, wal, keyring)
         opened.enter_context(_opened(new))
@@ -91,7 +92,7 @@ def copy_storage(
 
         if wal is not None and wal.destination.exists():
             digest = _accept_complete_copy(old, new, wal, progress)
-            wal = None  # nothing is left to do for it
+            wal = None  # The WAL has been copied already.
         elif not is_empty(new.backend):
             digest = _accept_equal_data(old, new, progress)
         else:
@@ -168,7 +169,10 @@ def _check_source(old: _Database, wal: _WALCopy | None, keyring: Keyring | None)
 
 
 def _check_state(copy: _Database) -> None:
-    """Check that the data is consistent. This reads the copy, because only its index by key is certainly right."""
+    """Check that the data is consistent.
+
+    This reads the copy instead of the source, because only the copy's index by key is known to be correct.
+    """
     is_encrypted = META_ENCRYPTION in copy.backend.records(Bucket.META)
     check_store(copy.backend, load(copy.backend, limit_bytes=0), returns_ciphertext=is_encrypted)
 

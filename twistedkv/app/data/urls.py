@@ -23,11 +23,11 @@ from twistedkv.storage.interfaces import IStoragePlugin
 from twistedkv.storage.optional import method_of
 from twistedkv.storage.urls import ShownURL, URLRules, without_login
 
-RECORD_NAME: Final = f"{DATABASE_NAME}.url"  # earlier versions ignore files whose name begins like the database's
+RECORD_NAME: Final = f"{DATABASE_NAME}.url"  # Earlier versions ignore files whose name begins like the database's.
 
 _GROUP: Final = "twistedkv.storage"
 _BUILT_IN: Final = tuple(EntryPoint(scheme, plugin, _GROUP) for scheme, plugin in plugins.BUILT_IN.items())
-_DATA_DIR: Final = "<data-dir>"  # in the record, so that the directory can be moved
+_DATA_DIR: Final = "<data-dir>"  # This stands for the data directory in the record, so that the directory can be moved.
 _SCHEME: Final = re.compile(r"[\w+.-]+")
 
 _log = Logger()
@@ -44,7 +44,7 @@ def open_backend(url: str, password_command: str = "") -> Backend:
             without the password, and says what to do.
     """
     scheme, colon, _ = url.partition(":")
-    if not (colon and _SCHEME.fullmatch(scheme)):  # it may be "host=… password=…"
+    if not (colon and _SCHEME.fullmatch(scheme)):  # The text may be "host=… password=…", so the error must not show it.
         if url.startswith(("/", "./")):
             raise BackendError(f"a storage URL must start with a scheme; for this file, write sqlite:///{url}")
         raise BackendError(f"a storage URL must start with a scheme, for example {_examples()}")
@@ -85,7 +85,7 @@ def _load(entry: EntryPoint) -> IStoragePlugin:
     package = entry.dist.name if entry.dist else "twistedkv"
     try:
         plugin: IStoragePlugin = entry.load()
-    except Exception as error:  # whatever the module does
+    except Exception as error:  # The plugin's module may raise anything.
         reason = " ".join(f"{type(error).__name__}: {error}".split())
         raise BackendError(
             f"cannot import the plugin for {entry.name}:… ({reason}); to update it and install what it needs, run "
@@ -121,7 +121,7 @@ def _plugin_of(url: str) -> IStoragePlugin | None:
     scheme, _, _ = url.partition(":")
     try:
         return _find_plugin(scheme.lower())
-    except BackendError:  # open_backend() reports it
+    except BackendError:  # open_backend() reports the error.
         return None
 
 
@@ -131,7 +131,7 @@ def without_password(url: str) -> str:
         return method_of(_plugin_of(url), URLRules.location_of)(url)
     except ValueError:
         scheme, _, _ = url.partition(":")
-        return f"{scheme}:…"  # any other part of it may be the password
+        return f"{scheme}:…"  # Any other part of the URL may be the password.
 
 
 def canonical_storage(url: str) -> str:
@@ -179,7 +179,7 @@ def former_storage(data_dir: Path, url: str) -> str | None:
     recorded = recorded_storage(data_dir)
     if recorded is None:
         return None
-    without_parameters = _normalized(without_login(url))  # as earlier releases recorded it
+    without_parameters = _normalized(without_login(url))  # Earlier releases recorded the storage in this form.
     return None if _normalized(recorded) in (canonical_storage(url), without_parameters) else recorded
 
 

@@ -25,7 +25,7 @@ _log = Logger()
 
 
 def choose_location(config: Config, backend: Backend, directory: WALDirectory) -> WALLocation:
-    """Where the member has its WAL according to its options. It has the keyring of ``directory``. Blocks.
+    """Return where the WAL belongs according to the options, with the keyring of ``directory``. Blocks.
 
     Raises:
         BackendError: this database cannot store or encrypt a WAL, or it has the WAL although the option is missing.
@@ -67,7 +67,7 @@ def wal_database(config: Config) -> LogDialect | None:
 
 def wal_database_of(backend: Backend) -> LogDialect | None:
     """The database server in which ``backend`` would keep a WAL; None if it would keep it in another way."""
-    from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
+    from twistedkv.storage.sql.log.table import WALDatabase  # This import is slow, so it is deferred.
 
     location = location_in(backend)
     return location.database if isinstance(location, WALDatabase) else None
@@ -82,7 +82,7 @@ def check_wal_was_moved(config: Config, database: LogDialect) -> None:
     Raises:
         BackendError: the WAL is on the disk of another process, or the database cannot be used.
     """
-    from twistedkv.storage.sql.log.table import WALDatabase  # slow to import, so only when needed
+    from twistedkv.storage.sql.log.table import WALDatabase  # This import is slow, so it is deferred.
 
     location = WALDatabase(database, keyring=None)
     if not config.force_new_cluster and not WAL.exists(config.wal_directory) and location.is_missing():
@@ -98,7 +98,7 @@ def missing_wal(config: Config, location: WALStorage) -> BackendError:
             "this member or, if it is the only one, start it once with --force-new-cluster"
         )
     elif config.wal_dir and WAL.exists(usual := config.data_dir / "wal"):
-        # `storage import` creates it there, and the option is often added later
+        # `storage import` creates the WAL there, and the option is often added later.
         cure = f"there is one in {usual}: leave out --wal-dir, or move it to {config.wal_directory}"
     else:
         cure = "if it is elsewhere, set --wal-dir; if it is lost, replace this member or, if it is the only one, start "
@@ -121,7 +121,7 @@ def delete_moved_wal(directory: WALDirectory, location: WALLocation, identity: b
     """Delete the WAL in the directory, if it was moved to ``location``. Blocks.
 
     Args:
-        identity: the metadata of the WAL there.
+        identity: the metadata of the WAL in ``location``.
 
     Raises:
         BackendError: the WAL in the directory is that of another member.

@@ -43,7 +43,7 @@ class ClientPortsService(Service):
     """Serves the clients of ``member``.
 
     Args:
-        ports: are open already if this process has waited as a standby.
+        ports: the client ports, which are open already if this process has waited as a standby.
         audit, find_authors: None without ``--audit-log``.
     """
 
@@ -69,8 +69,8 @@ class ClientPortsService(Service):
         self._reconfiguration = reconfiguration
         self._statistics = statistics
         self._audit = audit
-        self._end_sessions: Callable[[], None] = lambda: None  # of the console, which sample the members
-        self._stop_jobs: Callable[[], None] = lambda: None  # of the console
+        self._end_sessions: Callable[[], None] = lambda: None  # Ends the console's sessions, which sample the members.
+        self._stop_jobs: Callable[[], None] = lambda: None  # Stops the console's jobs.
         self._threads = low_priority_threads()
         self._passwords = PasswordHasher(partial(platform.in_thread, pool=self._threads), config.bcrypt_cost)
         self._access = AccessControl(
@@ -162,7 +162,7 @@ class ClientPortsService(Service):
         self.ports.serve(self._table, site, monitoring, observer, console)
 
     def _console(self) -> ConsoleSite:
-        from twistedkv.app.member.console import MemberLogin  # rarely used
+        from twistedkv.app.member.console import MemberLogin  # The console is rarely used, so its imports are deferred.
         from twistedkv.console.sessions import SessionStore
         from twistedkv.console.site import ConsoleSite
 

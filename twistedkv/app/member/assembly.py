@@ -101,19 +101,19 @@ async def start_member(
 class _Assembly:
     """The steps of :func:`start_member` in their order, and the parts that each step leaves for the later ones."""
 
-    # Set by load_key_files():
+    # load_key_files() sets these attributes.
     _tokens: TokenProvider
     _peer_server_tls: ServerContext | None
     _peer_client_tls: ClientContext | None
-    # Set by open_storage():
+    # open_storage() sets this attribute.
     _storage: StorageService
-    # Set by build_member():
+    # build_member() sets these attributes.
     _peer_metrics: PeerMetrics
     _peers: Peers
     _member: Member
     _reconfiguration: Reconfiguration
     _statistics: V2Stats
-    # Set by add_certificates():
+    # add_certificates() sets these attributes.
     _dates: CertificateDates
     _managed: ManagedCertificates
 
@@ -143,13 +143,13 @@ class _Assembly:
 
     async def wait_as_standby(self, on_waiting: Callable[[], None]) -> KeyPreloader | None:
         """Wait until no other process serves this member. Returns the keys that were loaded meanwhile, if any."""
-        from twistedkv.app.member.standby import StandbyService  # imports SQLAlchemy
+        from twistedkv.app.member.standby import StandbyService  # This import is deferred, because it loads SQLAlchemy.
 
         share_authority = self._certificates.share_authority
         standby = StandbyService(self._config, self._reactor, self._ports, self._metrics, on_waiting, share_authority)
         self._tree.add("standby", standby)
         await self._tree.start_children()
-        await share_authority()  # the other process may have replaced the CA
+        await share_authority()  # The other process may have replaced the CA.
         return standby.preloader
 
     def load_key_files(self) -> None:
@@ -168,7 +168,7 @@ class _Assembly:
         server_tls, client_tls = self._peer_server_tls, self._peer_client_tls
         # The storage checks that the ports are free, but a repair opens the metrics port before that.
         config = replace(self._config, listen_metrics_urls=())
-        if self._config.listen_metrics_urls and preloader is None:  # a standby listens already
+        if self._config.listen_metrics_urls and preloader is None:  # A standby is already listening on its ports.
             only_metrics = replace(self._config, listen_peer_urls=(), listen_client_urls=(), listen_client_http_urls=())
             self._platform.check_ports(only_metrics)
         self._storage = StorageService(
@@ -199,7 +199,7 @@ class _Assembly:
         self._member = platform.build_member(host, contents, self._tokens)
         self._reconfiguration = Reconfiguration(self._member, platform.wall_s)
         self._statistics = V2Stats(self._member, self._config.name, self._peer_metrics.stats)
-        self._statistics.start()  # only adds a listener to the member, so there is nothing to stop
+        self._statistics.start()  # This only adds a listener to the member, so there is nothing to stop.
 
     def add_certificates(self) -> None:
         """Watch the expiry of the certificates, and build the parts that manage them."""
@@ -271,7 +271,8 @@ class _Assembly:
             member, new_worker=platform.new_worker, new_store=platform.backup_store
         )
         self._add_data_task("encryption", encryption)
-        self._add_data_task("shipping", shipping)  # before the ports, so that it stops after the last write
+        # The shipper starts before the ports, so that it stops after the last write.
+        self._add_data_task("shipping", shipping)
         if trust is not None:
             tree.add("trust-backup", trust)
         verifier = self._add_backup_verifier() if config.backup_dir else None
@@ -292,13 +293,18 @@ class _Assembly:
             delete_user=self._managed.delete_user,
         )
         tree.add("client-ports", clients)
-        tree.add("leadership", LeadershipService(member))  # after the ports, which serve clients during a transfer
+        # This service stops before the ports, so that clients are served during a leadership transfer.
+        tree.add("leadership", LeadershipService(member))
         self._add_data_task("backup", backup)
         await tree.start_children()
-        await self._storage.worker.run(record_storage, config.data_dir, config.storage)  # not if the first start fails
+        # The storage is recorded last, so that a first start that fails does not record it.
+        await self._storage.worker.run(record_storage, config.data_dir, config.storage)
 
     def _answering_probes(self) -> AbstractContextManager[None]:
-        """If a repair begins before the end of the block, probes are answered until the member serves."""
+        """Return a context manager that opens the probe endpoints if a repair begins inside its block.
+
+        The probes are then answered until the member serves clients.
+        """
         if not self._config.listen_metrics_urls:
             return nullcontext()
         probes = ProbesService(self._repair, self._ports, self._metrics)

@@ -1,4 +1,4 @@
-"""Writes the audit log. A thread does so, so a file or pipe that hangs does not stop the member."""
+"""Writes the audit log on a separate thread, so that a file or pipe that hangs does not stop the member."""
 
 from __future__ import annotations
 
@@ -22,12 +22,13 @@ from twistedkv.files.private import opener
 from twistedkv.scheduling.repeatederror import RepeatedError
 from twistedkv.server.persistence.worker import StorageWorker
 
-MAX_UNWRITTEN_BYTES: Final = 32 << 20  # of lines; enough for more than 100,000 changes
-MAX_SEARCHES: Final = 64  # that wait for the thread
-STOP_TIMEOUT_S: Final = 5.0  # for the last lines
+# The memory limit for lines that wait to be written. It is enough for more than 100,000 changes.
+MAX_UNWRITTEN_BYTES: Final = 32 << 20
+MAX_SEARCHES: Final = 64  # The maximum number of searches that wait for the thread.
+STOP_TIMEOUT_S: Final = 5.0  # How long a stop waits for the last lines to be written.
 
 _STANDARD_OUTPUT: Final = "-"
-_LINE_BYTES: Final = 40  # memory of a line without its text
+_LINE_BYTES: Final = 40  # The memory that a line needs in addition to its text.
 
 _log = Logger()
 
@@ -71,7 +72,7 @@ class _Stream:
         if self._descriptor < 0:
             self._stream.write(data.decode())
             self._stream.flush()
-        else:  # a thread that hangs in the stream itself would hold its lock, which the process needs to exit
+        else:  # A thread that hung in the stream itself would hold the stream's lock, which the process needs to exit.
             _write_all(self._descriptor, data)
 
     def close(self) -> None:
@@ -82,7 +83,7 @@ class AuditLogService(Service):
     """Keeps the audit log open. The path ``-`` is standard output. ``worker`` writes and searches the files.
 
     Attributes:
-        unwritten_bytes: of the lines that were accepted, and that the file does not have yet.
+        unwritten_bytes: the size of the lines that were accepted, but are not in the file yet.
     """
 
     def __init__(self, path: str, worker: StorageWorker, clock: IReactorTime) -> None:
@@ -91,10 +92,10 @@ class AuditLogService(Service):
         self._worker = worker
         self._clock = clock
         self._output: _File | _Stream
-        self._lines: list[bytes] = []  # not passed to the worker yet
-        self._writes = 0  # that the worker has not finished
-        self._searches = 0  # likewise
-        self._dropped = 0  # lines that were not reported in the log yet
+        self._lines: list[bytes] = []  # The lines that were not passed to the worker yet.
+        self._writes = 0  # The number of writes that the worker has not finished.
+        self._searches = 0  # The number of searches that the worker has not finished.
+        self._dropped = 0  # The number of dropped lines that were not reported in the log yet.
         self._failure = RepeatedError()
 
     def startService(self) -> None:
@@ -113,7 +114,7 @@ class AuditLogService(Service):
             return False
         self._lines.append(line)
         self.unwritten_bytes += line_bytes
-        if not self._writes:  # otherwise the lines are collected for the next write
+        if not self._writes:  # During a write, lines are collected for the next write.
             self._write_lines()
         return True
 
@@ -123,7 +124,7 @@ class AuditLogService(Service):
             return succeed({})
         if self._searches >= MAX_SEARCHES:
             return fail(TooManyRequestsError())
-        self._write_lines()  # the search must see them
+        self._write_lines()  # The search must see the pending lines.
         self._searches += 1
         # The caller gets a Deferred of its own, because a cancelled search still has its place in the worker's queue.
         found: Deferred[dict[int, str]] = Deferred()
@@ -179,7 +180,7 @@ def _write_all(descriptor: int, data: bytes) -> None:
     while rest:
         try:
             rest = rest[os.write(descriptor, rest) :]
-        except BlockingIOError:  # another process that shares standard output has made it non-blocking
+        except BlockingIOError:  # Another process that shares standard output has made it non-blocking.
             poll = select.poll()
             poll.register(descriptor, select.POLLOUT)
             poll.poll()

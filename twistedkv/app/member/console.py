@@ -30,7 +30,7 @@ class MemberLogin:
     Without authentication, everybody who may use the API may use the console.
 
     Args:
-        name: of the member, for messages.
+        name: the member's name, for messages.
         accept: creates the member's end of a connection from this process. Its arguments are the user whose
             identity the calls have, and the browser's host and port.
         tls: the certificates with which the console asks the other members for their status.
@@ -67,7 +67,7 @@ class MemberLogin:
             return self._session_without_password(peer)
         if not self._access.enabled:
             raise AuthNotEnabledError
-        if not user:  # the channel would not log in, and the call below needs no user
+        if not user:  # Without a user, the channel would not log in, and the call below would succeed anyway.
             raise AuthFailedError
         self._limiter.begin(peer.host)
         channel = self._channel(peer, self._tls, user=user, password=password)
@@ -81,7 +81,7 @@ class MemberLogin:
         self._limiter.forget(peer.host)
 
         def is_valid(browser: CallPeer) -> bool:
-            """If authentication is disabled later, a password does not open what a certificate protects."""
+            """Whether the session is valid. If authentication is disabled later, a password replaces no certificate."""
             return self._access.enabled or not browser.lacks_certificate
 
         return ConsoleSession(channel, user, has_password=True, is_valid=is_valid, resources=self._resources)
@@ -94,7 +94,7 @@ class MemberLogin:
             tls = replace(tls, cert_file="", key_file="")
 
         def is_valid(browser: CallPeer) -> bool:
-            """A browser whose certificate was revoked could connect without it."""
+            """Whether the session is valid. A browser whose certificate was revoked could connect without it."""
             return self.needs(browser) is LoginMethod.NONE and self._user_of(browser) == name
 
         channel = self._channel(peer, tls, certified=name)

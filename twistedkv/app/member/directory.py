@@ -45,7 +45,8 @@ class DataDirectoryService(Service):
         if config.import_etcd:
             await self._import(Path(config.import_etcd))
         self._directory.claim()
-        joins = config.initial_cluster_state is ClusterState.EXISTING  # and gets its data from the other members
+        # A member that joins gets its data from the other members.
+        joins = config.initial_cluster_state is ClusterState.EXISTING
         if not (joins or config.log_in_storage or WAL.exists(config.wal_directory)):
             warn_of_other_names(config.data_dir, config.name)
 
@@ -54,7 +55,7 @@ class DataDirectoryService(Service):
         if WAL.exists(config.wal_directory):
             _log.info(_NOT_IMPORTING, source=source)
             return
-        from twistedkv.app.data.offline import import_member  # rarely used
+        from twistedkv.app.data.offline import import_member  # Importing is rare, so these modules are loaded only now.
         from twistedkv.app.data.wal import has_wal
 
         pool = reactor.getThreadPool()
@@ -72,7 +73,8 @@ class DataDirectoryService(Service):
                 _log.info("imported {percent}%", percent=tenths * 10)
 
         _log.info("importing etcd data from {source}", source=source)
-        elsewhere = config.wal_dir and not (source / "member" / "wal").exists()  # etcd had this option, too
+        # etcd may have run with --wal-dir, too.
+        elsewhere = config.wal_dir and not (source / "member" / "wal").exists()
         wal = Path(config.wal_dir) if elsewhere else None
         await deferToThreadPool(reactor, pool, import_member, config, source, wal, progress)
         _log.info("import finished; {source} was not changed", source=source)

@@ -28,14 +28,15 @@ class PortExposure(Collector):
     def __init__(self, config: Config, auth: AuthStore) -> None:
         self._auth = auth
         self._has_v2 = config.enable_v2
-        with_keys = config.listen_client_urls + config.listen_client_http_urls  # the metrics URLs serve none
+        with_keys = config.listen_client_urls + config.listen_client_http_urls  # The metrics URLs serve no keys.
         self._client_urls = _exposed(with_keys, tls_for_clients(config))
         self._peer_urls = _exposed(config.listen_peer_urls, tls_for_peers(config))
         self._had_users: bool | None = None
 
     def start(self) -> None:
         """Warn now, and whenever authentication is enabled or disabled. The member must have caught up with the log."""
-        if secure := [url for url in self._peer_urls if url.secure]:  # the others have the warning about plaintext
+        # The other URLs already cause the warning about plaintext.
+        if secure := [url for url in self._peer_urls if url.secure]:
             _log.warn(
                 "anyone who can reach {urls} can act as a member, without a certificate; set --peer-trusted-ca-file",
                 urls=", ".join(map(str, secure)),

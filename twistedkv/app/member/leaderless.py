@@ -1,4 +1,4 @@
-"""Opens the ports of a member that has restarted without a quorum, so that nobody takes it for dead.
+"""Opens the ports of a member that has restarted without a quorum, so that it is not mistaken for dead.
 
 Its data may be stale, so it refuses all calls, as a standby does. Its metrics have the Raft index, by which an operator
 chooses the survivor to rebuild the cluster from.
@@ -24,7 +24,8 @@ from twistedkv.errors import NoLeaderError
 from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.server.member import Member
 
-PATIENCE: Final = 5  # election timeouts; after an ordinary restart, the member has found a leader by then
+# The ports open after this many election timeouts. After an ordinary restart, the member has found a leader by then.
+PATIENCE: Final = 5
 
 _log = Logger()
 
@@ -33,7 +34,7 @@ class LeaderlessService(Service):
     """Opens the ports early if the member finds no leader. Once it has caught up, its own endpoints take over.
 
     Args:
-        member_metrics: are not among the member's metrics yet.
+        member_metrics: a collector that is not included in the member's metrics yet.
         on_failure: called if a port cannot be opened, which would also end the start later.
     """
 
@@ -59,7 +60,7 @@ class LeaderlessService(Service):
     def _check(self) -> None:
         member, ports = self._member, self._ports
         me = member.cluster.membership.members.get(member.cluster.member_id)
-        if self._has_opened or member.leader or me is None or not me.client_urls:  # a new member has no data to offer
+        if self._has_opened or member.leader or me is None or not me.client_urls:  # A new member has no data to offer.
             return
         self._has_opened = True
         config, metrics, methods = member.config, member.metrics, leaderless_methods()

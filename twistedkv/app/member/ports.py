@@ -32,7 +32,7 @@ from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.builder import GRPC_OVERHEAD_BYTES
 
-_THIS_PROCESS: Final = "this process"  # the purpose of a port without an address
+_THIS_PROCESS: Final = "this process"  # The purpose of the port that has no address and serves only this process.
 
 _log = Logger()
 
@@ -87,8 +87,9 @@ class ClientPorts:
             )
             for policed in (True, False)
         )
-        self._ports: dict[str, HTTPPort] = {}  # by their purpose
-        self._failed: list[Deferred[None]] = []  # fire when the ports that could not be opened in full are closed
+        self._ports: dict[str, HTTPPort] = {}  # The ports by their purpose.
+        # Each of these fires when a port that could not be opened completely is closed again.
+        self._failed: list[Deferred[None]] = []
 
     def gateway(self, methods: MethodTable, observer: CallObserver) -> JSONGateway:
         """Create the JSON gateway for ``methods``, with the size limit that these ports have for gRPC."""
@@ -106,11 +107,11 @@ class ClientPorts:
         """Open the ports, or replace what they serve, and ask the connected clients to connect again.
 
         Args:
-            methods: for gRPC.
-            site: for other requests of clients.
-            monitoring: for requests to the metrics URLs.
+            methods: the gRPC methods.
+            site: serves the other requests of clients.
+            monitoring: serves the requests to the metrics URLs.
             observer: counts calls and bytes.
-            console: for browsers without the certificate that other clients need.
+            console: serves browsers that lack the certificate that other clients need.
 
         Raises:
             CertificateError: the certificate files cannot be used.
@@ -120,7 +121,7 @@ class ClientPorts:
         self._serve(_THIS_PROCESS, (), methods, site, observer)
         if config.listen_client_http_urls:
             self._serve("HTTP", config.listen_client_http_urls, none, site, observer, console)
-            site, console = HTTPSite(None, self.wall_s), None  # only gRPC
+            site, console = HTTPSite(None, self.wall_s), None  # The client URLs then serve only gRPC.
         self._serve("clients", config.listen_client_urls, methods, site, observer, console)
         self.serve_monitoring(monitoring, observer)
 
@@ -206,7 +207,8 @@ class ClientPorts:
             self._ports[purpose].replace_protocols(http2, http1)
             return
         port = self._ports[purpose] = HTTPPort(self._reactor, http2, http1, self._write_batch)
-        schemes: dict[tuple[str, int, bool], set[bool]] = {}  # by address: whether it uses TLS; it may have both
+        # For each address, whether its URLs use TLS. An address may be used both with and without TLS.
+        schemes: dict[tuple[str, int, bool], set[bool]] = {}
         for url in to_open(urls):
             schemes.setdefault((url.host, url.port, url.is_socket), set()).add(url.secure)
         for (host, number, is_socket), secure in schemes.items():

@@ -1,4 +1,4 @@
-"""Answers probes while a member repairs its database, so that nobody takes it for dead and interrupts the repair.
+"""Answers probes while a member repairs its database, so that no supervisor takes it for dead and interrupts it.
 
 Only the metrics URLs are opened. Clients move on if a port is closed, but etcd's clients do not repeat a write that is
 refused with a reason; see :class:`twistedkv.errors.NotServingError`.
@@ -20,7 +20,7 @@ from twistedkv.app.member.ports import ClientPorts
 from twistedkv.app.repair.state import RepairState, RepairTracker
 from twistedkv.protocols.rpc import CallObserver
 
-CHECK_INTERVAL_S: Final = 0.25  # between two checks of the state of the repair, while the storage is opened
+CHECK_INTERVAL_S: Final = 0.25  # The time between two checks of the repair's state while the storage is being opened.
 
 _log = Logger()
 

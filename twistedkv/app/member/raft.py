@@ -16,7 +16,8 @@ from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.server.member import Member
 from twistedkv.server.membership.transfer import hand_over
 
-_LINGER_HEARTBEATS: Final = 2  # after a leadership transfer, until the other members have heard from the new leader
+# After a leadership transfer, wait for this many heartbeats, until the other members have heard from the new leader.
+_LINGER_HEARTBEATS: Final = 2
 _STALL_CHECK_S: Final = 10.0
 
 _log = Logger()

@@ -42,8 +42,9 @@ from twistedkv.storage.sql.log.keyreplica import Decrypt, KeyReplica
 from twistedkv.storage.sql.log.lockmonitor import LockMonitor
 
 CHECK_INTERVAL_S: Final = 0.5
-RECONNECT_CHECKS: Final = 6  # a process that still runs, but has lost its sessions, has locked the WAL again by then
-_AUTHORITY_S: Final = 10.0  # between two checks of the CA in the database
+# After this many checks, a process that still runs but has lost its sessions has locked the WAL again.
+RECONNECT_CHECKS: Final = 6
+_AUTHORITY_S: Final = 10.0  # The time between two checks of the CA in the database.
 
 _log = Logger()
 
@@ -90,7 +91,7 @@ class StandbyService(Service):
         self._standby = Standby(LockMonitor(database), StorageWorker(reactor, "standby"), reactor, self._begin_waiting)
 
     def _decryption(self, meta: Mapping[bytes, bytes]) -> Decrypt:
-        keyring = keyring_of(self._config)  # again, because the active process may have got a new key
+        keyring = keyring_of(self._config)  # Read the keys again, because the active process may have got a new key.
         allows_plain = PLAIN in needed_keys(meta, keyring)
         return list if keyring is None else partial(open_rows, keyring, allows_plain)
 
@@ -114,11 +115,11 @@ class StandbyService(Service):
             self._following.stopService()
 
     async def _follow_authority(self) -> None:
-        """If the other process replaces the CA, probes and clients must still be able to ask this one."""
+        """Fetch the current CA, so that probes and clients can still reach this process after the CA is replaced."""
         try:
             await self._share_authority()
         except BackendError:
-            pass  # Standby logs that the database is away
+            pass  # Standby logs that the database cannot be reached.
         except (CertificateFileError, OSError) as error:
             if self._authority_error.is_new(error):
                 _log.warn("cannot update the certificates, will retry: {error}", error=error)
@@ -163,8 +164,8 @@ class Standby:
         self._clock = clock
         self._on_waiting = on_waiting
         self._state = StandbyState.STARTING
-        self._logged = ""  # the last reason for waiting
-        self._free_checks = 0  # consecutive checks in which no process had locked the WAL
+        self._logged = ""  # The last reason for waiting.
+        self._free_checks = 0  # The number of consecutive checks in which no process had locked the WAL.
 
     @property
     def reason(self) -> str:
@@ -198,7 +199,7 @@ class Standby:
             return False
         self._free_checks += 1
         if not held and self._state is not StandbyState.DISCONNECTED:
-            return True  # the other process has ended
+            return True  # The other process has ended.
         if self._state is StandbyState.STARTING:
             self._enter(StandbyState.WAITING, "another process has locked the database of this member")
         return self._free_checks >= RECONNECT_CHECKS
@@ -206,7 +207,7 @@ class Standby:
     async def _is_still_free(self) -> bool:
         """Check once more with a new session, because another server may have become a primary since the last one."""
         if self._state is StandbyState.STARTING:
-            return True  # the session is new
+            return True  # The session is new.
         await self._worker.run(self._monitor.close)
         return await self._may_take_over()
 

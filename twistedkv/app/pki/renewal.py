@@ -24,17 +24,16 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.encryption.sources import keyring_of
 from twistedkv.storage.keyring import MissingKeyError
 
-if TYPE_CHECKING:  # slow to import
+if TYPE_CHECKING:  # This module is slow to import.
     from twistedkv.storage.sql.log.dialect import LogDialect
 
 T = TypeVar("T")
 
-INTERVAL_S: Final = (
-    0.5  # between two checks of the clocks. After a jump of the wall clock, certificates may be invalid.
-)
+# The time between two checks of the clocks. After a jump of the wall clock, certificates may be invalid.
+INTERVAL_S: Final = 0.5
 
-_RENEWAL_S: Final = 3600  # between two checks of the files
-_RETRY_S: Final = 1.0  # until the database can be reached
+_RENEWAL_S: Final = 3600  # The time between two checks of the files.
+_RETRY_S: Final = 1.0  # The time between two attempts to reach the database.
 
 _log = Logger()
 
@@ -44,7 +43,7 @@ class _Period:
     """The numbers of the current periods of :data:`_RENEWAL_S`. The files are checked when either one changes."""
 
     of_wall_clock: int
-    of_timers: int  # these go on, whatever is done to the wall clock
+    of_timers: int  # The reactor's timers keep running, whatever happens to the wall clock.
 
 
 class CertificatesService(PeriodicTask):
@@ -62,11 +61,11 @@ class CertificatesService(PeriodicTask):
     def __init__(self, config: Config, platform: Platform) -> None:
         super().__init__(platform.reactor, INTERVAL_S)
         self.config = config
-        self._given = config  # without the files that this service sets
+        self._given = config  # The options without the files that this service sets.
         self._platform = platform
         self._checked_in: _Period | None = None
         self._is_prepared = False
-        self._threads_at_files = 0  # calls that are replacing the CA's files on another thread
+        self._threads_at_files = 0  # The number of calls that are replacing the CA's files on another thread.
 
     def startService(self) -> Deferred[None]:  # type: ignore[override]
         """Join the cluster if the member was invited, and create the certificates.
@@ -78,7 +77,7 @@ class CertificatesService(PeriodicTask):
 
     def check(self) -> None:
         """Renew the certificates each hour, and after the wall clock has jumped."""
-        # Between two files of another thread, a renewal could find no CA and create one.
+        # While another thread is between writing two files, a renewal could find no CA and create one.
         if not self._is_prepared or self._threads_at_files:
             return
         period = self._period()
@@ -108,7 +107,7 @@ class CertificatesService(PeriodicTask):
             return
         database = self._wal_database()
         if database is not None:
-            await self._with_shared_authority(database, self.renew)  # a new CA needs new certificates
+            await self._with_shared_authority(database, self.renew)  # A new CA needs new certificates.
 
     async def _prepare(self) -> None:
         if self._given.join:
@@ -120,7 +119,8 @@ class CertificatesService(PeriodicTask):
         else:
             self.config = self._given
         self._is_prepared = True
-        self.check_now()  # options may name the member's own files, which may have expired while it was off
+        # The options may name the member's own files, which may have expired while the member was stopped.
+        self.check_now()
 
     def _create(self) -> Config:
         return with_own_certificates(self._given, self._platform)
@@ -142,7 +142,7 @@ class CertificatesService(PeriodicTask):
 
     async def _with_shared_authority(self, database: LogDialect, use_files: Callable[[], T]) -> T:
         """Call ``use_files`` on another thread, while the directory has the same CA as the database."""
-        from twistedkv.app.pki.files.shared import shared_authority  # rarely used
+        from twistedkv.app.pki.files.shared import shared_authority  # This is rarely needed, so the import is deferred.
 
         config = self._given
         now = clock_range_at(config, self._platform.wall_s()).reached
@@ -161,7 +161,7 @@ class CertificatesService(PeriodicTask):
         try:
             return await self._platform.in_thread(blocking)
         except CancelledError:
-            database.interrupt()  # the process cannot end while that thread waits for the server
+            database.interrupt()  # The process cannot end while that thread waits for the server.
             raise
 
     def _wal_database(self) -> LogDialect | None:

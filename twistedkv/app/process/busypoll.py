@@ -22,13 +22,13 @@ from typing import Any, Final
 
 from twisted.logger import Logger
 
-MAX_LIMIT_S: Final = 0.001  # timers can be late by the limit
+MAX_LIMIT_S: Final = 0.001  # The highest limit that is allowed, because polling can delay timers by the limit.
 # Each wait that polling has saved, or would have saved, earns one point. Each other wait costs PENALTY.
-MIN_POINTS: Final = 4  # for polling
+MIN_POINTS: Final = 4  # Polling needs at least this many points.
 MAX_POINTS: Final = 16
 PENALTY: Final = 2
-LOST_S: Final = 0.001  # polling that ends so much too late has lost the core
-PAUSE_FACTOR: Final = 50  # it then pauses so many times as long as it was late
+LOST_S: Final = 0.001  # Polling that ends more than this much too late has lost the core.
+PAUSE_FACTOR: Final = 50  # After losing the core, polling pauses for this multiple of the time by which it was late.
 MAX_PAUSE_S: Final = 1.0
 
 Events = list[tuple[int, int]]
@@ -49,7 +49,7 @@ class BusyPoller:
         self._limit_s = min(limit_s, MAX_LIMIT_S)
         self._is_lowered = limit_s > MAX_LIMIT_S
         self._now_s = now_s
-        self._inner: Any = None  # the reactor's own
+        self._inner: Any = None  # The reactor's own poller.
         self._points = 0
         self._paused_until_s = -inf
 
@@ -78,7 +78,7 @@ class BusyPoller:
             events = self._poll_until(end_s, max_events)
             self._score(is_short=bool(events))
             late_s = self._now_s() - end_s
-            if late_s > LOST_S:  # timers may be due now, so do not sleep
+            if late_s > LOST_S:  # Timers may be due now, so do not sleep.
                 self._paused_until_s = end_s + min(PAUSE_FACTOR * late_s, MAX_PAUSE_S)
             elif not events:
                 events = self._inner.poll(timeout_s, max_events)

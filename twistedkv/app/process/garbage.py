@@ -19,9 +19,10 @@ from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.scheduling.periodic import PeriodicCall
 
-MAX_PAUSE_S: Final = 0.01  # after a longer collection, its survivors are frozen
-CHECK_INTERVAL_S: Final = 3600.0  # scanning all objects can take longer than a turn should, so it must be rare
-# Python 3.11's: all unfrozen objects are scanned after 70,000 new ones. With later defaults, those are 200,000.
+MAX_PAUSE_S: Final = 0.01  # After a longer collection, its survivors are frozen.
+CHECK_INTERVAL_S: Final = 3600.0  # Scanning all objects can take longer than a reactor turn should, so it must be rare.
+# These are the defaults of Python 3.11: all unfrozen objects are scanned after 70,000 new ones. With the defaults of
+# later versions, that takes 200,000.
 THRESHOLDS: Final = (700, 10, 10)
 
 
@@ -34,9 +35,10 @@ class GarbagePolicy:
 
     def __init__(self, clock: IReactorTime, cpu_s: Callable[[], float] = thread_time) -> None:
         self._cpu_s = cpu_s
-        self._began_s = 0.0  # of the current collection
-        self._blocks = 0  # of memory, when no frozen object was garbage; counting those objects would take too long
-        self._has_frozen = False  # since then
+        self._began_s = 0.0  # When the current collection began.
+        # The number of memory blocks when no frozen object was garbage. Counting those objects would take too long.
+        self._blocks = 0
+        self._has_frozen = False  # Whether objects have been frozen since the blocks were counted.
         self._checks = PeriodicCall(clock, CHECK_INTERVAL_S, self._check)
 
     @contextmanager
@@ -52,7 +54,9 @@ class GarbagePolicy:
     def start(self) -> None:
         """Freeze all objects, and enable the collector. May be called again."""
         gc.freeze()
-        gc.collect()  # of nothing; or Python lets new objects pile up to a quarter of those that it has last scanned
+        # This collection scans nothing. Without it, Python lets new objects pile up to a quarter of those that it has
+        # last scanned.
+        gc.collect()
         self._blocks, self._has_frozen = sys.getallocatedblocks(), False
         gc.enable()
         if not self._checks.running:

@@ -79,7 +79,7 @@ class ProcessLog:
         self._journal = journal
         self._files: list[LogFile] = []
         self._streams: list[LogStream] = []
-        self._previous: dict[int, Any] = {}  # the handlers from before watch(), by signal
+        self._previous: dict[int, Any] = {}  # The handlers from before watch(), by signal.
         # All threads log. Without the lock, one of them could write to a file that another has closed to rotate it.
         self._writing = RLock()
 
@@ -112,14 +112,15 @@ class ProcessLog:
         return textFileLogObserver(file)
 
     def _journal_text(self, event: LogEvent) -> str:
-        """The journal records the time itself."""
+        """Format an event without a timestamp in its text, because the journal records the time itself."""
         text = json_line(event) if self._config.log_format == JSON else eventAsText(event, includeTimestamp=False)
         return text.rstrip("\n")
 
     def _without_blocking(self, stream: TextIO) -> TextIO:
         try:
             descriptor = stream.fileno()
-        except (OSError, AttributeError):  # the program has replaced it by an object, or was started without it
+        # The program has replaced the stream by another object, or was started without it.
+        except (OSError, AttributeError):
             return stream
         if descriptor < 0:
             return stream
@@ -141,7 +142,7 @@ class ProcessLog:
     def watch(self, reactor: IReactorFromThreads) -> None:
         """Rotate a log file on SIGHUP, and on SIGUSR1 as twistd does. Earlier handlers are still called."""
         if not self._files:
-            return  # without a file, SIGHUP means that the terminal was closed
+            return  # Without a file, SIGHUP means that the terminal was closed.
 
         def rotate(number: int, frame: FrameType | None) -> None:
             reactor.callFromThread(self.rotate)
@@ -163,14 +164,15 @@ class ProcessLog:
         """Start a new file. The old one gets the suffix ``.1``, unless another program has already moved it."""
         if os.path.exists(self._config.audit_log):
             audit_log = _open(self._config.audit_log)
-            audit_log.rotate()  # the member notices that its file was moved
+            audit_log.rotate()  # The member notices that its file was moved.
             audit_log.close()
         with self._writing:
             for file in self._files:
                 if self._is_in_place(file):
                     file.rotate()
                 else:
-                    file.defaultMode = _mode_of(file.path)  # the program that moved it may have created a new one
+                    # The program that moved the file may have created a new one.
+                    file.defaultMode = _mode_of(file.path)
                     file.reopen()
 
     @staticmethod
@@ -198,7 +200,8 @@ def _mode_of(path: str) -> int:
     except FileNotFoundError:
         return 0o600
     mode = stat.S_IMODE(found.st_mode)
-    return 0o600 if stat.S_ISREG(found.st_mode) and mode & stat.S_IRWXO else mode  # never changes /dev/null
+    # The mode of /dev/null is never changed.
+    return 0o600 if stat.S_ISREG(found.st_mode) and mode & stat.S_IRWXO else mode
 
 
 def json_line(event: LogEvent) -> str:
@@ -206,14 +209,15 @@ def json_line(event: LogEvent) -> str:
     level = event["log_level"].name
     written = datetime.fromtimestamp(event["log_time"], UTC).isoformat(timespec="microseconds")
     line = {
-        "level": "fatal" if level == "critical" else level,  # the others have the same names
+        "level": "fatal" if level == "critical" else level,  # The other levels have the same names as in etcd.
         "ts": written.replace("+00:00", "Z"),
         "caller": event.get("log_namespace", ""),
         "msg": formatEvent(event),
     }
     if (failure := event.get("log_failure")) is not None:
         line["stacktrace"] = failure.getTraceback()
-    if (error := event.get("etcd_error")) is not None:  # scripts search for it as etcd writes it, without spaces
+    # Scripts search for this error as etcd writes it, without spaces.
+    if (error := event.get("etcd_error")) is not None:
         return json.dumps({**line, "error": error}, ensure_ascii=False, separators=(",", ":")) + "\n"
     # Keep the spaces. Bitnami's script deletes the data directory if it finds "level":"fatal", but that level also
     # covers a port in use, a database that is down, the data of a newer release, and errors that the member survives.
@@ -244,6 +248,6 @@ def log_of_command(config: Config) -> ProcessLog:
 
 
 def _syslog_observer(prefix: str) -> ILogObserver:
-    from twisted.python.syslog import SyslogObserver  # needs the syslog module, which some platforms lack
+    from twisted.python.syslog import SyslogObserver  # This import needs the syslog module, which some platforms lack.
 
     return LegacyLogObserverWrapper(cast(Any, SyslogObserver(prefix).emit))

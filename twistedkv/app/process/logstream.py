@@ -19,7 +19,7 @@ from twisted.logger import Logger
 MAX_BACKLOG_BYTES: Final = 4 << 20
 DRAIN_TIMEOUT_S: Final = 1.0
 
-_LINE_BYTES: Final = 40  # memory of a line without its text
+_LINE_BYTES: Final = 40  # The memory that a line needs in addition to its text.
 
 _log = Logger()
 
@@ -31,11 +31,11 @@ class LogStream:
     which a thread writes. The thread runs only while there is a backlog, so it is not lost when twistd forks.
 
     Args:
-        lock: the one that is held while an event is logged. A finalizer may log in any thread at any time, so with a
+        lock: the lock that is held while an event is logged. A finalizer may log in any thread at any time, so with a
             second lock two threads could take them in opposite orders.
 
     Attributes:
-        backlog_bytes: of the lines that wait.
+        backlog_bytes: the size of the lines that wait to be written.
     """
 
     def __init__(self, descriptor: int, lock: RLock) -> None:
@@ -44,7 +44,7 @@ class LogStream:
         self._lock = lock
         self._backlog: deque[bytes] = deque()
         self._thread: Thread | None = None
-        self._dropped = 0  # lines since the backlog was last empty
+        self._dropped = 0  # The number of lines that were dropped since the backlog was last empty.
 
     def write(self, text: str) -> None:
         """Write a line now or later, or drop it if the backlog is full."""
@@ -68,13 +68,13 @@ class LogStream:
             thread.join(DRAIN_TIMEOUT_S)
 
     def _write_what_fits(self, descriptor: int, data: bytes) -> bytes:
-        """Returns the rest. A pipe that is reported as writable takes ``PIPE_BUF`` bytes without blocking."""
+        """Write as much as fits without blocking, and return the rest. A writable pipe takes ``PIPE_BUF`` bytes."""
         while data and self._wait_for_room(timeout_ms=0):
             try:
                 written = os.write(descriptor, data[: select.PIPE_BUF])
             except BlockingIOError:
                 break
-            except OSError:  # the reader is gone, or the disk is full; there is no other place to report that
+            except OSError:  # The reader is gone, or the disk is full; there is no other place to report that.
                 return b""
             data = data[written:]
         return data
@@ -96,7 +96,7 @@ class LogStream:
         self._thread = Thread(target=self._write_backlog, name="log", daemon=True)
         try:
             self._thread.start()
-        except RuntimeError:  # there are too many threads; the next line tries again
+        except RuntimeError:  # There are too many threads; the next line tries again.
             self._thread = None
 
     def _write_backlog(self) -> None:
@@ -116,10 +116,10 @@ class LogStream:
 
     def _write_all(self, data: bytes) -> None:
         rest = memoryview(data)
-        with suppress(OSError):  # see _write_what_fits
+        with suppress(OSError):  # _write_what_fits says why errors are ignored.
             while rest:
                 self._wait_for_room(timeout_ms=None)
-                with suppress(BlockingIOError):  # another process may have made the descriptor non-blocking
+                with suppress(BlockingIOError):  # Another process may have made the descriptor non-blocking.
                     rest = rest[os.write(self._descriptor, rest) :]
 
 
@@ -132,7 +132,7 @@ def _without_waiting(descriptor: int) -> Iterator[int]:
     """
     try:
         terminal = os.open(os.ttyname(descriptor), os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY)
-    except OSError:  # it is not a terminal, or belongs to another user
+    except OSError:  # The descriptor is not a terminal, or the terminal belongs to another user.
         terminal = None
     try:
         yield descriptor if terminal is None else terminal

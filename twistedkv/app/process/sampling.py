@@ -21,8 +21,9 @@ from threading import Thread, current_thread, main_thread
 from types import FrameType
 from typing import Final
 
-_SIGNAL: Final = signal.SIGURG  # names the handler; it is ignored by default, and no socket of ours asks for it
-_MAX_NAMES: Final = 16  # functions in the description of a stack
+# The handler is registered for this signal. It is ignored by default, and none of our sockets asks for it.
+_SIGNAL: Final = signal.SIGURG
+_MAX_NAMES: Final = 16  # The maximum number of functions in the description of a stack.
 _CLOCK_MONOTONIC: Final = 1  # linux/time.h
 _NS_PER_S: Final = 1_000_000_000
 
@@ -40,13 +41,14 @@ class KernelTimer:
         try:
             import ctypes  # noqa: TID251 - for two system calls, which get no Python object
 
-            library = ctypes.PyDLL(None)  # its calls keep the GIL, so the caller does not have to wait for it again
+            # Calls through PyDLL keep the GIL, so the caller does not have to wait for it again.
+            library = ctypes.PyDLL(None)
             create, self._set_time = library.timerfd_create, library.timerfd_settime
         except (ImportError, AttributeError) as error:
             raise OSError(f"timerfd_create is not available: {error}") from error
         self._itimerspec = ctypes.c_long * 4
         self._cleared = self._itimerspec()
-        self._setting = cache(self._new_setting)  # the timer is set for each turn, always to the same values
+        self._setting = cache(self._new_setting)  # The timer is set for each turn, always to the same values.
         self._descriptor: int = create(_CLOCK_MONOTONIC, os.O_CLOEXEC)
         if self._descriptor < 0:
             raise OSError("timerfd_create has failed")
@@ -82,14 +84,14 @@ class StackSampler:
 
     def __init__(self, on_sample: Callable[[str], None]) -> None:
         self._on_sample = on_sample
-        self._timer: KernelTimer | None = None  # None unless it is running
+        self._timer: KernelTimer | None = None  # This is None unless the sampler is running.
         self._helper: Thread | None = None
         self._is_armed = False
 
     def start(self) -> None:
         """Start the helper thread. There are no samples if this process cannot take them safely."""
         if current_thread() is not main_thread() or signal.getsignal(_SIGNAL) is not signal.SIG_DFL:
-            return  # handlers only run on the main thread, and the handler of other code must stay
+            return  # Handlers only run on the main thread, and a handler that other code has installed must stay.
         try:
             self._timer = KernelTimer()
         except OSError:
@@ -129,7 +131,7 @@ class StackSampler:
     def _sample(self, number: int, frame: FrameType | None) -> None:
         try:  # noqa: SIM105 - suppress() is a call, which can raise these errors, too
             self._on_sample(_describe(frame))
-        except (RecursionError, MemoryError):  # they would be raised in the code that was interrupted
+        except (RecursionError, MemoryError):  # These errors would be raised in the code that was interrupted.
             pass
 
 

@@ -30,7 +30,7 @@ from twistedkv.config.options import Config
 from twistedkv.errors import RemovedError
 from twistedkv.scheduling.reactor import Reactor
 
-MAX_STOP_S: Final = 25.0  # less than Kubernetes waits before it kills a process
+MAX_STOP_S: Final = 25.0  # This is less than the time that Kubernetes waits before it kills a process.
 # After each system call, the reactor may have to wait this long for the storage thread. Python's default is 5 ms.
 SWITCH_INTERVAL_S: Final = 0.0005
 
@@ -72,7 +72,7 @@ class MemberProcess(MultiService):
     def startService(self) -> None:
         """Start the member."""
         if sys.__stderr__ is not None:
-            faulthandler.enable(sys.__stderr__)  # prints the stacks when systemd's watchdog sends SIGABRT
+            faulthandler.enable(sys.__stderr__)  # This prints the stacks when systemd's watchdog sends SIGABRT.
         self._reactor.callWhenRunning(self._startup.end_on_sigterm, self._reactor)
         if self._log_output is not None:
             self._log_output.watch(self._reactor)
@@ -89,11 +89,11 @@ class MemberProcess(MultiService):
 
     async def _stop(self) -> None:
         self._systemd.stopping()
-        stopped: Deferred[object] = Deferred()  # the time limit must not cancel the stop itself
+        stopped: Deferred[object] = Deferred()  # The time limit must not cancel the stop itself.
         super().stopService().chainDeferred(stopped)
         try:
             await stopped.addTimeout(MAX_STOP_S, self._reactor)
-        except TimeoutError:  # like a crash, this loses no acknowledged write
+        except TimeoutError:  # Like a crash, this loses no acknowledged write.
             _log.error("ending without the database or disk, which has not answered for {s:g} s", s=MAX_STOP_S)
         if self._log_output is not None:
             self._log_output.unwatch()
@@ -110,7 +110,7 @@ class MemberProcess(MultiService):
         else:
             status = HALTED_STATUS if self._has_started else START_FAILED_STATUS
         self._startup.ended(status, explain(error))
-        self._reactor.callWhenRunning(stop_once, self._reactor)  # the reactor may not be running yet
+        self._reactor.callWhenRunning(stop_once, self._reactor)  # The reactor may not be running yet.
 
 
 class _Tuning(Service):
@@ -124,12 +124,12 @@ class _Tuning(Service):
 
     def startService(self) -> None:
         super().startService()
-        self._member.when_waiting().addCallback(lambda _: self._garbage.start())  # a standby may wait for months
+        self._member.when_waiting().addCallback(lambda _: self._garbage.start())  # A standby may wait for months.
         self._member.when_ready().addCallbacks(self._ready, lambda _: None)  # MemberProcess handles failures
 
     def _ready(self, _: None) -> None:
         sys.setswitchinterval(SWITCH_INTERVAL_S)
-        self._poller.start()  # first, so that polling does not count as part of a turn
+        self._poller.start()  # The poller starts first, so that polling does not count as part of a turn.
         self._turns.start()
 
     def stopService(self) -> None:

@@ -20,10 +20,10 @@ from twisted.internet.error import ReactorNotRunning
 from twistedkv.scheduling.reactor import Reactor
 
 START_FAILED_STATUS = 2
-HALTED_STATUS = 1  # the member had to stop itself after it had started
-REMOVED_STATUS = 0  # as in etcd, so that a supervisor does not restart it
+HALTED_STATUS = 1  # The member had to stop itself after it had started.
+REMOVED_STATUS = 0  # As in etcd, a removed member exits with 0, so that a supervisor does not restart it.
 
-_STARTED = b"started"  # error messages use the same pipe, and end with a newline
+_STARTED = b"started"  # Error messages use the same pipe, and end with a newline.
 _ENDED_EARLY = b"twistedkv: the process ended before the member had started; see its log\n"
 
 
@@ -33,7 +33,7 @@ class StartupReporter:
     def __init__(self) -> None:
         self._reader: int | None = None
         self._writer: int | None = None
-        self._launcher = 0  # pid of the process that waits for the daemon; 0 in the foreground
+        self._launcher = 0  # The ID of the process that waits for the daemon; 0 in the foreground.
 
     def daemonise(self) -> None:
         """Make the parent of twistd's next ``fork`` wait until the daemon has started or failed.
@@ -51,7 +51,7 @@ class StartupReporter:
         By default, Python raises KeyboardInterrupt. A Deferred would store it, and the process would not end.
         """
         before = signal.getsignal(signal.SIGINT)
-        if before is signal.default_int_handler:  # shells start background jobs with SIGINT ignored
+        if before is signal.default_int_handler:  # Shells start background jobs with SIGINT ignored.
             signal.signal(signal.SIGINT, signal.SIG_DFL)
         try:
             yield
@@ -66,7 +66,7 @@ class StartupReporter:
         """
 
         def stop(number: int, frame: FrameType | None) -> None:
-            signal.signal(number, signal.SIG_IGN)  # ignore further ones
+            signal.signal(number, signal.SIG_IGN)  # Ignore further signals.
             reactor.callFromThread(stop_once, reactor)
 
         signal.signal(signal.SIGTERM, stop)
@@ -83,7 +83,7 @@ class StartupReporter:
         """
         atexit.register(_exit, status)
         if status == START_FAILED_STATUS:
-            atexit.register(self._report, line)  # runs before _exit
+            atexit.register(self._report, line)  # This runs before _exit.
         else:
             self._report(line)
 
@@ -106,7 +106,7 @@ class StartupReporter:
         # twistd forks twice. The first child also runs this after its own fork, but must not wait.
         if self._writer is None or self._reader is None or os.getpid() != self._launcher:
             return
-        os.close(self._writer)  # now only the daemon has the writing end, so the pipe closes if it dies
+        os.close(self._writer)  # Now only the daemon has the writing end, so the pipe closes if it dies.
         with open(self._reader, "rb") as pipe:
             result = pipe.read()
         self._reader = self._writer = None
@@ -127,7 +127,7 @@ def _exit(status: int) -> None:
 
 
 def _write_error(text: bytes) -> None:
-    # Not sys.stderr, because twistd has redirected it to the log.
+    # Do not use sys.stderr, because twistd has redirected it to the log.
     if sys.__stderr__ is not None:
         sys.__stderr__.write(text.decode(errors="replace"))
         sys.__stderr__.flush()

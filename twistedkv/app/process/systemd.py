@@ -69,7 +69,8 @@ def is_journal(stream: TextIO) -> bool:
     """Whether systemd has connected this stream to its journal."""
     try:
         status = os.fstat(stream.fileno())
-    except (OSError, AttributeError):  # the program has replaced it by an object, or was started without it
+    # The program has replaced the stream by another object, or was started without it.
+    except (OSError, AttributeError):
         return False
     return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
@@ -102,8 +103,9 @@ class JournalObserver:
                 probe.connect(address)
         except OSError as error:
             raise OSError(error.errno, f"cannot connect to systemd's journal: {error.strerror}", address) from error
-        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)  # not connected: the journal may be restarted
-        self._socket.setblocking(False)  # otherwise a journal that hangs would block the member
+        # The socket is not connected, because the journal may be restarted.
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._socket.setblocking(False)  # Otherwise a journal that hangs would block the member.
 
     def __call__(self, event: LogEvent) -> None:
         fields = {

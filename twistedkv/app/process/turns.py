@@ -23,14 +23,14 @@ from twistedkv.app.process.sampling import StackSampler
 from twistedkv.server.metrics.metrics import CALL_SECONDS, Histogram, histogram, single
 
 SLOW_S: Final = 0.05
-LOG_INTERVAL_S: Final = 10.0  # at most one line for each cause
-SAMPLE_INTERVAL_S: Final = 0.04  # so every slow turn is seen after it has run for SAMPLED_AFTER_S
+LOG_INTERVAL_S: Final = 10.0  # At most one line is logged for each cause in this interval.
+SAMPLE_INTERVAL_S: Final = 0.04  # With this interval, every slow turn is sampled after it has run for SAMPLED_AFTER_S.
 SAMPLED_AFTER_S: Final = SLOW_S - SAMPLE_INTERVAL_S
 
-CPU: Final = "cpu"  # the reactor's thread has computed for more than SLOW_S
-WAITING: Final = "waiting"  # it has waited for the disk, a free core or another thread
+CPU: Final = "cpu"  # The reactor's thread has computed for more than SLOW_S.
+WAITING: Final = "waiting"  # The reactor's thread has waited for the disk, a free core or another thread.
 
-_QUICK_S: Final = 0.001  # reading the CPU time is a system call, so it is not read more often
+_QUICK_S: Final = 0.001  # Reading the CPU time is a system call, so it is not read more often.
 # Arming and disarming the sampler are system calls, too. So it stays armed after this many short waits in a row.
 BUSY_TURNS: Final = 32
 _SHORT_WAIT_S: Final = 0.005
@@ -52,13 +52,13 @@ class TurnMonitor(Collector):
         self._reactor = reactor
         self._now_s = now_s
         self._cpu_s = cpu_s
-        self._poller: Any = None  # the reactor's own
-        self._began_s = inf  # of the current turn; inf while the reactor waits
-        self._cpu_read_s = -inf  # when ``_used_s`` was read
-        self._used_s = 0.0  # CPU time
+        self._poller: Any = None  # The reactor's own poller.
+        self._began_s = inf  # When the current turn began; inf while the reactor waits.
+        self._cpu_read_s = -inf  # When ``_used_s`` was read.
+        self._used_s = 0.0  # The CPU time that the thread had used by then.
         self._sampler = StackSampler(self._note)
-        self._samples: list[str] = []  # the stacks that were seen in the current turn
-        self._busy_turns = 0  # turns in a row that began after a short wait
+        self._samples: list[str] = []  # The stacks that were seen in the current turn.
+        self._busy_turns = 0  # The number of turns in a row that began after a short wait.
         self._durations = Histogram((0.001, 0.0025, *CALL_SECONDS))
         self._longest_cpu_s = 0.0
         self._slow = {CPU: 0, WAITING: 0}
@@ -118,7 +118,8 @@ class TurnMonitor(Collector):
             self._sampler.arm(SAMPLED_AFTER_S, SAMPLE_INTERVAL_S)
 
     def _note(self, stack: str) -> None:
-        if self._now_s() - self._began_s >= SAMPLED_AFTER_S:  # an armed sampler also sees short turns, and waits
+        # An armed sampler also takes samples during short turns and during waits.
+        if self._now_s() - self._began_s >= SAMPLED_AFTER_S:
             self._samples.append(stack)
 
     def _account(self, now_s: float, took_s: float) -> None:

@@ -46,13 +46,13 @@ def _last_configuration(wal: RecoveredLog) -> Configuration:
     configuration = Configuration.of(wal.snapshot.conf_state)
     for entry in wal.entries:
         if entry.type is not EntryType.NORMAL:
-            with suppress(confchange.ConfChangeError, ValueError):  # the cluster has ignored it, too
+            with suppress(confchange.ConfChangeError, ValueError):  # The cluster has ignored this change, too.
                 configuration = configuration.changed(confchange.as_v2(confchange.decode(entry)))
     return configuration
 
 
 async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, wal: RecoveredLog) -> str:
-    """The end of a sentence that names the backup to restore."""
+    """Return advice that names the backup to restore, worded as the end of a sentence."""
     options, others, then = "", "keys, storage and peer URLs", ""
     if has_other_voters(wal):
         options, others, then = f" {_cluster_options(config, wal)}", "keys and storage", _FOR_A_CLUSTER
@@ -65,15 +65,16 @@ async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | 
     words = [config.backup_dir, f"--data-dir={config.data_dir}", f"--name={config.name}"]
     command = f"tkv snapshot restore {shlex.join(words)}{options}"
     steps = f"move the data directory aside, run `{command}` with this member's options for {others}"
-    has_authority = (config.own_certificates_directory / "ca.key").exists()  # then a restore revokes the member's keys
+    # If the member has the CA's key, a restore revokes the member's keys.
+    has_authority = (config.own_certificates_directory / "ca.key").exists()
     pki = "with --ca for its old pki" if has_authority else "copy pki back"
     return f"restore the backup in {config.backup_dir}{newest}: {steps}, and {pki}{then}"
 
 
 def _cluster_options(config: Config, wal: RecoveredLog) -> str:
-    """Without these, each restored member becomes a cluster of its own, and accepts writes."""
+    """The cluster options for a restore. Without them, each restored member is its own cluster, and accepts writes."""
     members, voters = _ALL_MEMBERS, _last_configuration(wal).all_voters
-    if len(config.initial_cluster) == len(voters):  # the list of members itself is in the corrupt database
+    if len(config.initial_cluster) == len(voters):  # The list of members itself is in the corrupt database.
         members = str(config.initial_cluster)
     own = ",".join(map(str, config.initial_advertise_peer_urls))
     return f"--initial-cluster={members} --initial-advertise-peer-urls={own}"
@@ -91,4 +92,4 @@ async def _list_backups(config: Config, platform: Platform, keyring: Keyring | N
         _log.warn("cannot list the backups: {reason}", reason=reason)
         return []
     finally:
-        worker.stop()  # without waiting for it
+        worker.stop()  # Do not wait for the thread, which may hang.

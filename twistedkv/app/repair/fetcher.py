@@ -64,7 +64,7 @@ class StateFetcher:
             client_tls=self.client_tls,
             receiver=self,
             observer=None,
-            accepts_any_member=True,  # the list of members was in the database
+            accepts_any_member=True,  # The list of members was in the database.
         )
         commit = recovered.hard_state.commit
         if commit > recovered.last_index:
@@ -142,7 +142,7 @@ class StateFetcher:
 
     def received(self, message: Message) -> None:
         if self._is_stopped or self._outcome is not None:
-            return  # an answer would make the leader send the data again
+            return  # An answer would make the leader send the data again.
         if message.snapshot is not None:
             self._take_snapshot(message, message.snapshot)
             return
@@ -172,7 +172,7 @@ class StateFetcher:
         return b"[]"
 
     def version_json(self) -> bytes:
-        return b"{}"  # the cluster keeps its version while that of a member is unknown
+        return b"{}"  # The cluster keeps its version while the version of a member is unknown.
 
     # --- the Raft loop ---------------------------------------------------------------------------------
 
@@ -207,7 +207,8 @@ class StateFetcher:
 
     def _tick(self) -> None:
         if self._outcome is not None:
-            # Not at once, because the waiter closes the port, and the leader has yet to get the answer to its snapshot.
+            # The waiter is woken only at the next tick, because it closes the port, and the leader has yet to get the
+            # answer to its snapshot.
             self._waiting.fire(None)
             return
         self._node.tick()
@@ -226,7 +227,7 @@ class StateFetcher:
             if ready.must_sync:
                 await self.wal_worker.run(self.wal.append, ready.hard_state, ready.entries)
                 self._note_written(ready)
-            if self.wal.is_owned:  # otherwise a standby may have voted in a later term; the senders ask again
+            if self.wal.is_owned:  # Otherwise a standby may have voted in a later term. The senders ask again.
                 self._peers.send([*ready.messages, *ready.responses])
             self._node.advance(ready)
         self._is_driving = False

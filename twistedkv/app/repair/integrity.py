@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader
 
 _ROWS_PER_STEP: Final = 1_000
-# The operator has to decide about these: replacing the database could destroy what belongs to somebody else.
+# The operator has to decide about these errors: replacing the database could destroy somebody else's data.
 REFUSALS: Final = (checks.MismatchError, MissingKeyError, DatabaseInUseError, MustStopError)
 
 
@@ -43,10 +43,10 @@ class IntegrityStatus(Enum):
     """The outcome of one integrity check."""
 
     HEALTHY = "sound"
-    CORRUPT = "damaged"  # it returns something other than was written
-    LOST = "lost"  # it is empty, or ends before the log begins
-    UNREADABLE = "unreadable"  # the disk fails to read it, which says nothing about its content
-    UNAVAILABLE = "unavailable"  # any other error, such as an outage of its server
+    CORRUPT = "damaged"  # The database returns something other than what was written.
+    LOST = "lost"  # The database is empty, or ends before the log begins.
+    UNREADABLE = "unreadable"  # The disk fails to read the database, which says nothing about its content.
+    UNAVAILABLE = "unavailable"  # There was any other error, such as an outage of the database server.
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class IntegrityResult:
 
 @dataclass(kw_only=True, eq=False)
 class IntegrityChecker:
-    """Checks the integrity of databases. Each must be closed before, and is left open only if it is intact.
+    """Checks the integrity of databases. Each must be closed beforehand, and is left open only if it is intact.
 
     Args:
         while_loading: returns a context manager that is active while all keys are loaded.
@@ -104,7 +104,7 @@ class IntegrityChecker:
             return IntegrityResult(IntegrityStatus.UNAVAILABLE, error=error)
 
     async def _corrupt_or_unreadable(self, backend: Backend, error: DamagedError) -> IntegrityResult:
-        """SQLite reports a failed read as corruption, so ask the disk itself."""
+        """Tell corruption from a failed read by reading the files, because SQLite reports both as corruption."""
         files = Capabilities.of(backend).files
         if files is not None:
             try:
@@ -119,7 +119,7 @@ class IntegrityChecker:
         except DamagedError:
             await self._check_remains(wal)
             raise
-        # First, so that a database of somebody else is refused even if it is corrupt.
+        # Check the owner first, so that somebody else's database is refused even if it is corrupt.
         meta = await self.worker.run(backend.records, Bucket.META)
         checks.check_owner(self.config, meta, wal, self.wal_location)
         if not int(meta.get(META_APPLIED_INDEX, b"0")) and await self.worker.run(_has_rows, backend):
@@ -130,8 +130,8 @@ class IntegrityChecker:
             return await self.worker.run(load_state, backend, self.config, keys)
 
     async def _check_remains(self, wal: RecoveredLog) -> None:
-        """Refuse a log in a database that is only partly restored, if the log was cut, too. It must repair nothing."""
-        from twistedkv.storage.sql.checks.tables import remaining_meta  # slow to import, so only when needed
+        """Refuse a partly restored database whose log was cut, too. Such a log must not be used for a repair."""
+        from twistedkv.storage.sql.checks.tables import remaining_meta  # These imports are slow, so they are deferred.
         from twistedkv.storage.sql.log.table import WALDatabase
 
         if isinstance(self.wal_location, WALDatabase):
@@ -143,7 +143,8 @@ class IntegrityChecker:
     async def _read_all(self, backend: Backend, wal: RecoveredLog) -> LoadedState:
         loaded = await self._load(backend, wal, None)
         steps = _steps_of_reading(backend)
-        while not await self.worker.run(next, steps, True):  # in steps, so that a stop or a snapshot need not wait
+        # Read in steps, so that a stop or a snapshot need not wait.
+        while not await self.worker.run(next, steps, True):
             pass
         return loaded
 

@@ -34,7 +34,7 @@ def read_marker(data_dir: Path) -> str | None:
     except FileNotFoundError:
         return None
     _, _, reason = text.partition(" ")
-    return reason or "an earlier healing was not finished"  # earlier releases empty the file half-way
+    return reason or "an earlier healing was not finished"  # Earlier releases empty the file halfway through a repair.
 
 
 def delete_marker(data_dir: Path) -> None:

@@ -58,17 +58,18 @@ from twistedkv.storage.wal.format import RecoveredLog, WALError
 if TYPE_CHECKING:
     from twistedkv.app.data.preloader import KeyPreloader
 
-CONFIRMING_CHECKS = 3  # in a row must find corruption
-PAUSE_S = 0.5  # before each of them
-WAITING_PAUSE_S = 2.0  # between later integrity checks, unless one takes longer
-MAX_RETRY_S = 60.0  # after a replacement has failed; the pause doubles up to this
-# For how long an error may last and still pass. After that, an unreadable database is replaced, and a member that was
-# running stops if nobody has its data.
+CONFIRMING_CHECKS = 3  # A repair starts only after this many checks in a row have found corruption.
+PAUSE_S = 0.5  # The pause before each of the confirming checks.
+# The pause between later integrity checks. If a check takes longer, the pause is as long as the check.
+WAITING_PAUSE_S = 2.0
+MAX_RETRY_S = 60.0  # After each failed replacement, the pause before the next attempt doubles, up to this limit.
+# How long an error may last and still count as transient. After that, an unreadable database is replaced, and a member
+# that was running stops if no other member has its data.
 TIMEOUT_S = 600.0
-START_TIMEOUT_S = 3.0  # a member that has just been started stops sooner, because somebody waits for the outcome
-LEARNER_TIMEOUT_S = 10.0  # but a learner gets this long to connect, and to repeat its promise of the data
-DISTRUST_S = 30.0  # for how long a member with a recurring error looks for a leader, before it serves again
-ADVICE_AFTER_S = 10.0  # without a leader
+START_TIMEOUT_S = 3.0  # A member that has just been started stops sooner, because somebody is waiting for the outcome.
+LEARNER_TIMEOUT_S = 10.0  # A learner always gets this long to connect, and to repeat its promise to send the data.
+DISTRUST_S = 30.0  # How long a member with a recurring error looks for a leader before it serves again.
+ADVICE_AFTER_S = 10.0  # The log advises the operator after this long without a leader.
 ADVICE_EVERY_S = 60.0
 
 _log = Logger()
@@ -79,7 +80,7 @@ class DatabaseRepairer:
     """Loads the database for one start of the member, and repairs it if necessary.
 
     Args:
-        backend: not open.
+        backend: the database, which must not be open.
         plain: the same database without encryption.
         recovered: the contents of ``wal``; kept up to date, because the member votes while it waits.
         new_fetcher: creates a fetcher for a WAL with these contents.
@@ -101,10 +102,10 @@ class DatabaseRepairer:
     def __post_init__(self) -> None:
         self._files = Capabilities.of(self.plain).files
         self._now_s = self.platform.monotonic_s
-        self._finding = IntegrityResult(IntegrityStatus.HEALTHY)  # of the last integrity check
-        self._check_s = 0.0  # how long it took
+        self._finding = IntegrityResult(IntegrityStatus.HEALTHY)  # The result of the last integrity check.
+        self._check_s = 0.0  # How long the last integrity check took.
         self._unreadable_since_s: float | None = None
-        self._distrusts_until_s: float | None = None  # only if the error is recurring
+        self._distrusts_until_s: float | None = None  # This is only set if the error is recurring.
         self._advice_due_s = 0.0
         self._obstacle = RepeatedError()
 
@@ -125,7 +126,7 @@ class DatabaseRepairer:
         else:
             self.repair.suspect(self.repair.reason or marked or "")
         if preloader is not None:
-            await preloader.finish()  # its keys may be from corrupt rows
+            await preloader.finish()  # The preloaded keys are discarded, because they may be from corrupt rows.
         _log.warn("healing: {reason}; examining the whole database", reason=without_advice(self.repair.reason))
         await self.worker.run(write_marker, self.config.data_dir, self._stamp(), self.repair.reason)
         try:
@@ -138,13 +139,16 @@ class DatabaseRepairer:
         return loaded
 
     def _keeping_the_log(self) -> AbstractContextManager[None]:
-        """A server gives the log of a silent member to a standby, and one check can take longer than it waits."""
+        """Return a context manager that keeps confirming this process's ownership of a WAL on a database server.
+
+        The server lets a standby take the WAL of a silent member, and one integrity check can outlast that timeout.
+        """
         if not self.wal.is_remote:
             return nullcontext()
         return PeriodicCall(self.platform.reactor, CONFIRM_S, self._try_to_confirm_owner)
 
     async def _try_to_confirm_owner(self) -> None:
-        with suppress(WALError, MustStopError):  # if the error lasts, the next step of the repair raises it
+        with suppress(WALError, MustStopError):  # If the error lasts, the next step of the repair raises it.
             await self.wal_worker.run(self.wal.confirm_owner)
 
     async def _repair(self) -> LoadedState:
@@ -186,7 +190,7 @@ class DatabaseRepairer:
             count = count + 1 if self._is_beyond_use else 0
 
     async def _examine(self) -> None:
-        await self.wal_worker.run(self.wal.confirm_owner)  # the database belongs to the process that has the log
+        await self.wal_worker.run(self.wal.confirm_owner)  # The database belongs to the process that has the log.
         began_s = self._now_s()
         if self._distrusts_until_s is not None and began_s < self._distrusts_until_s:
             self._finding = IntegrityResult(IntegrityStatus.CORRUPT, error=DamagedError(self.repair.reason))
@@ -220,10 +224,10 @@ class DatabaseRepairer:
 
     @property
     def _waiting_pause_s(self) -> float:
-        return max(WAITING_PAUSE_S, self._check_s)  # so that the disk is idle half of the time
+        return max(WAITING_PAUSE_S, self._check_s)  # The disk is then idle at least half of the time.
 
     def _raise_if_start_fails(self, finding: IntegrityResult) -> None:
-        """An error that is unrelated to corruption, such as a wrong password, ends a start as it always does."""
+        """Fail the start for an error that is unrelated to corruption, such as a wrong password."""
         if finding.status is not IntegrityStatus.UNAVAILABLE or finding.error is None or self.repair.was_running:
             return
         is_outage = isinstance(finding.error, DatabaseUnavailableError)
@@ -238,7 +242,7 @@ class DatabaseRepairer:
             )
 
     async def _begin_distrust(self) -> None:
-        """Believe the error and not the integrity checks, but only for as long as the data can be had elsewhere."""
+        """Trust a recurring error over the integrity checks, but only while the data is available elsewhere."""
         if self._has_whole_log or self._can_fetch:
             _log.warn("healing: this error keeps coming back, although the database seems sound; replacing it")
             self._distrusts_until_s = self._now_s() + DISTRUST_S
@@ -309,7 +313,7 @@ class DatabaseRepairer:
                 )
 
     async def _wait_as_only_voter(self, fetcher: StateFetcher | None) -> ReplacementData | None:
-        """A learner's data; None after an end of the error, or with a file that was set aside.
+        """Wait for a learner's data. Returns None if the error has passed, or a file that was set aside is intact.
 
         Args:
             fetcher: None if there is no learner to ask.
@@ -328,7 +332,7 @@ class DatabaseRepairer:
             problem = f"{self._finding.reason}; neither its log nor another member has all the data"
             if self._is_proven and self._now_s() >= end_s:
                 advice = await self._advice()
-                await self.worker.run(delete_marker, self.config.data_dir)  # the operator may put a good copy in place
+                await self.worker.run(delete_marker, self.config.data_dir)  # The operator may put a good copy in place.
                 if isinstance(self._finding.error, MixedStateError):
                     advice = f"restore all tables from one consistent dump, or {advice}"
                 raise BackendError(f"{problem}, so {advice}")
@@ -356,9 +360,8 @@ class DatabaseRepairer:
 
     async def _replace(self, replacement: ReplacementData) -> None:
         """Fill the database and check it. If either fails, put the former file back."""
-        await self.wal_worker.run(
-            self.wal.confirm_owner
-        )  # a standby may have taken over during the last integrity check
+        # A standby may have taken over during the last integrity check.
+        await self.wal_worker.run(self.wal.confirm_owner)
         former, was_corrupt = self._finding, self._is_proven
         identity = Metadata.FromString(self.recovered.metadata)
         marks = owner_records(identity.NodeID, identity.ClusterID, identity.History)
@@ -416,7 +419,7 @@ class DatabaseRepairer:
         began_s = self._now_s()
         try:
             finding = await self.checker.examine(copy, self.recovered)
-        except REFUSALS:  # it is from another history, or its encryption key is gone
+        except REFUSALS:  # The copy is from another history, or its encryption key is gone.
             return False
         finally:
             await self.worker.run(copy.close)

@@ -25,7 +25,7 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.copying import batches_of
 from twistedkv.storage.memory import MemoryBackend
 
-Marks = Mapping[bytes, bytes]  # the records that say whose database it is
+Marks = Mapping[bytes, bytes]  # The records that say whose database it is.
 
 _log = Logger()
 

@@ -16,9 +16,10 @@ from twistedkv.storage.encryption.sources import KeysUnavailableError
 from twistedkv.storage.mvcc.fetching import RowsGoneError
 from twistedkv.storage.wal.base import WALFailedError, WALUnavailableError
 
-WINDOW_S = 600.0  # for the following two limits
-MAX_REPAIRS = 3  # of a running member; after that, its disk is not to be trusted
-MAX_FALSE_ALARMS = 5  # with the same reason; after that, the corruption may be of a kind that an integrity check misses
+WINDOW_S = 600.0  # The period in which the following two limits are counted.
+MAX_REPAIRS = 3  # A running member is repaired at most this often. After that, its disk cannot be trusted.
+# After this many false alarms with the same reason, the corruption may be of a kind that an integrity check misses.
+MAX_FALSE_ALARMS = 5
 
 _log = Logger()
 
@@ -26,11 +27,11 @@ _log = Logger()
 class RepairState(Enum):
     """What is known of the database, and what the member does about it."""
 
-    HEALTHY = "sound"  # as far as is known
-    SUSPECTED = "suspected"  # a read has failed; the member serves nobody, and checks the database
-    WAITING = "waiting"  # the corruption is confirmed; the member waits for the data, and keeps checking
-    REPLACING = "replacing"  # the data is here; the member writes it, and reads it back
-    CATCHING_UP = "catching up"  # the database is intact, and gets the later changes from the log
+    HEALTHY = "sound"  # No problem is known.
+    SUSPECTED = "suspected"  # A read has failed; the member serves nobody, and checks the database.
+    WAITING = "waiting"  # The corruption is confirmed; the member waits for the data, and keeps checking.
+    REPLACING = "replacing"  # The data has arrived; the member writes it, and reads it back.
+    CATCHING_UP = "catching up"  # The database is intact, and gets the later changes from the log.
 
 
 # Every state leads to SUSPECTED, because a start can fail at any point, and then begins with an integrity check.
@@ -75,7 +76,8 @@ class RepairTracker:
 
     def takes_over(self, error: BaseException) -> bool:
         """Whether the member has to start again, because the error that has stopped it may be corruption."""
-        if isinstance(error, RowsGoneError):  # while an entry is applied, no compaction can have deleted them
+        # While an entry is being applied, no compaction can have deleted the rows.
+        if isinstance(error, RowsGoneError):
             error = DamagedError("the database is damaged: the row of a key is missing")
         if not isinstance(error, DamagedError):
             return False

@@ -94,7 +94,7 @@ def _set_file(path: Path, content: bytes | None) -> None:
 
 def _delete_authority(database: LogDialect) -> None:
     with (
-        suppress(SQLAlchemyError),  # it would hide the first error
+        suppress(SQLAlchemyError),  # An error here would hide the first error.
         database.watching_engine(STATEMENT_TIMEOUT_S).connect() as connection,
         database.transaction(connection),
     ):

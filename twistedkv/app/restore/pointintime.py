@@ -25,25 +25,25 @@ from twistedkv.server.etcdfiles.saved import OnProgress, verify_checksum
 from twistedkv.server.snapshot.load import load_state
 from twistedkv.storage.keyring import Keyring
 
-_VERIFY_ATTEMPTS: Final = 3  # members may delete old backups while they are read
+_VERIFY_ATTEMPTS: Final = 3  # Members may delete old backups while they are read.
 _VERIFY_OPTIONS: Final = {"allow-plaintext": "true", "value-cache-bytes": "8MiB"}
 
 ProgressDisplay = Callable[[str], AbstractContextManager[OnProgress]]
-"""Is entered for each phase of a restore, with the name of that phase."""
+"""Returns a context manager for one phase of a restore, given the name of that phase."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupSource:
     """The backups or the single snapshot to restore, and the point in time."""
 
-    name: str  # a path or a URL, as it was given
+    name: str  # A path or a URL, as it was given.
     location: BackupLocation | None = None  # None for a file or a stream
-    stream: IO[bytes] | None = None  # is read instead of the file ``name``
+    stream: IO[bytes] | None = None  # If this is set, it is read instead of the file ``name``.
     target: RestoreTarget = field(default_factory=RestoreTarget)
-    series: str = ""  # empty for the series that has the target
-    keyring: Keyring | None = None  # decrypts the backup, and encrypts the restored data
-    ca: Path | None = None  # a directory with the CA and its key
-    check_hash: bool = True  # of a single snapshot
+    series: str = ""  # The series to restore; empty for the series that has the target.
+    keyring: Keyring | None = None  # The keys that decrypt the backup, and encrypt the restored data.
+    ca: Path | None = None  # A directory with the CA and its key.
+    check_hash: bool = True  # Whether to verify the checksum of a single snapshot.
 
     @property
     def archive(self) -> BackupArchive | None:
@@ -58,9 +58,9 @@ class RestoreRequest:
     """A backup, and the member to create from it."""
 
     source: BackupSource
-    options: Mapping[str, str]  # of the member, by flag
+    options: Mapping[str, str]  # The member's options, by flag.
     bump_revision: int = 0
-    has_none_started: bool = False  # of the other members of the new cluster
+    has_none_started: bool = False  # Whether none of the other members of the new cluster has been started.
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,8 +70,8 @@ class RestoreResult:
     config: Config
     restored: RestoredState | None  # None for a single snapshot
     trust: RestoredTrust
-    highest_revision: int  # of all series in the backup store
-    newest_s: float  # the last time that the restored series can bring back; 0 for a single snapshot
+    highest_revision: int  # The highest revision in all series at the backup location.
+    newest_s: float  # The latest time to which the restored series can be restored; 0 for a single snapshot.
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +119,7 @@ def verify(source: BackupSource, progress: ProgressDisplay = _no_display) -> Ver
 def _verify_once(source: BackupSource, progress: ProgressDisplay) -> VerifyResult:
     with TemporaryDirectory(prefix="twistedkv-verify-") as directory:
         request = RestoreRequest(source, _VERIFY_OPTIONS | {"data-dir": directory})
-        result = _restore(request, progress, writes_certificates=False)  # TMPDIR is no place for the CA's key
+        result = _restore(request, progress, writes_certificates=False)  # The CA's key must not be written to TMPDIR.
         with locked_database(result.config, source.keyring) as backend:
             store = load_state(backend, result.config).store
             return VerifyResult(result, store.revision, len(store.index))
@@ -135,7 +135,7 @@ def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certi
     snapshot: FetchedSnapshot | RebuiltSnapshot
     with ExitStack() as opened:
         if archive := source.archive:
-            plan_cluster(config, wal_dir)  # for its errors, because fetching a snapshot can take long
+            plan_cluster(config, wal_dir)  # Check the options first, because fetching a snapshot can take long.
             with progress("Replaying") as report:
                 snapshot = opened.enter_context(rebuilt(archive, source.target, source.series, config, report))
             restored = snapshot.restored
@@ -153,7 +153,7 @@ def _restore(request: RestoreRequest, progress: ProgressDisplay, *, writes_certi
         if source.check_hash and restored is None:  # rebuilt() has verified its snapshot
             verify_checksum(snapshot.path, report)
         trust = trust_for(config, snapshot.path, snapshot.authority, origin=origin, ca=source.ca)
-        # Members whose registers differ would apply its changes differently, so they have to refuse each other.
+        # Members whose registries differ would apply the same change differently, so they have to refuse each other.
         config = load_config(options | {"initial-cluster-token": token + trust.digest}, {})
         written = trust if writes_certificates else replace(trust, files={})
         bump = request.bump_revision

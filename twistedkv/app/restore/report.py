@@ -16,7 +16,7 @@ from twistedkv.server.backup.s3 import SCHEME
 from twistedkv.server.backup.windows import time_text
 from twistedkv.storage.wal.files import WAL
 
-_MAX_SKEW_S: Final = 5  # a backup that is dated further ahead than this shows a wrong clock
+_MAX_SKEW_S: Final = 5  # A backup that is dated further ahead than this shows a wrong clock.
 _WITHOUT_CA: Final = (
     "Restore into an empty data directory with --ca and a copy of an old member's pki directory. Otherwise the member "
     "creates a new CA, and every client needs a new invitation. If you bring certificates yourself, nothing is renewed "
@@ -52,7 +52,7 @@ def restore_lines(request: RestoreRequest, result: RestoreResult) -> Iterator[st
         text += f"; start the member with --wal-dir={request.options.get('wal-dir')}"
     yield text
     yield from outcome_lines(request.source, result, is_test=False)
-    highest = result.highest_revision  # a series from an earlier restore has had a bump of its own
+    highest = result.highest_revision  # A series from an earlier restore has had a bump of its own.
     if bump and result.restored is not None and result.restored.point.revision + bump <= highest:
         yield (
             f"Warning: the backups reach revision {highest}. If your clients have got that far, they would see "

@@ -35,7 +35,7 @@ class SavedState(NamedTuple):
 
     revision: int
     time_ms: int | None  # None if the backup does not say it
-    warnings: Sequence[str] = ()  # why this may not be the state at the requested time
+    warnings: Sequence[str] = ()  # Why this may not be the state at the requested time.
 
     def __str__(self) -> str:
         return f"revision {self.revision}" + (f" ({time_text(self.time_ms)})" if self.time_ms else "")
@@ -46,7 +46,7 @@ class SavedKeys:
     """One key, or the keys with a prefix, as a backup has them."""
 
     prefix: bytes
-    rows: Sequence[RevisionRow]  # in the order of their keys
+    rows: Sequence[RevisionRow]  # The rows, in the order of their keys.
     state: SavedState
 
     async def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:
@@ -74,7 +74,7 @@ def read_saved_keys(
     """Read keys into memory. The temporary files are gone afterwards, and have no decrypted values meanwhile.
 
     Args:
-        cluster_id: of the cluster whose backups are meant, unless the source names a series or a single snapshot.
+        cluster_id: the cluster whose backups are meant, unless the source names a series or a single snapshot.
 
     Raises:
         AmbiguousError: several series or states could be meant, or the backups are those of another cluster.
@@ -94,7 +94,8 @@ def read_saved_keys(
         for row in file.rows():
             if main_of(row.revision) > state.revision:
                 break
-            if row.key and (row.key.startswith(key) if is_prefix else row.key == key):  # a bump's row has no key
+            # The row of a revision bump has no key.
+            if row.key and (row.key.startswith(key) if is_prefix else row.key == key):
                 if row.tombstone:
                     found.pop(row.key, None)
                 else:
@@ -127,7 +128,8 @@ def _open_next_snapshot(
     fetched = opened.enter_context(archive.fetched(later.backup.name, progress))
     file = _open_verified(opened, fetched.path, progress)
     try:
-        return file, _find_in_history(file, target, str(archive.store))._replace(warnings=())  # it ends later
+        # The snapshot ends after the target, so its warnings do not apply.
+        return file, _find_in_history(file, target, str(archive.store))._replace(warnings=())
     except NotSavedError as error:
         (oldest,) = error.nearest
         if oldest.time_ms is None:

@@ -1,4 +1,4 @@
-"""Decides whom a restored member trusts. The data may go back in time, but the CA and the revocations never do.
+"""Decides which CAs a restored member trusts. The data may go back in time, but the CA and the revocations never do.
 
 The sources are copies of the trust (:mod:`twistedkv.server.backup.trust`): the restored snapshot, the trust files of
 its series and of the clusters that were restored from it, and directories with certificates. The result has the latest
@@ -47,30 +47,32 @@ from twistedkv.state.cluster.certificates import key_of, revocation
 from twistedkv.state.cluster.levels import check_known
 from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES, AUTHORITY_KEY
 
-ROOT_DAYS: Final = 7  # of the administrator's certificate, which nobody renews
+ROOT_DAYS: Final = 7  # The lifetime of the administrator's certificate, which is not renewed.
 
-_OF_MEMBERS: Final = (Issued.SERVER, Issued.PEER)  # a member's client.crt stays valid, because clients may use it
+_OF_MEMBERS: Final = (Issued.SERVER, Issued.PEER)  # A member's client.crt stays valid, because clients may use it.
 
 
 class CAOutcome(Enum):
     """What a restore has done with the cluster's CA."""
 
-    RESTORED = auto()  # the member has the CA and its key
-    UNCHECKED = auto()  # the member has a CA and its key, but the backup does not name that CA
-    WITHOUT_KEY = auto()  # the data directory has certificates from the CA, but nobody has supplied its key
-    OTHER = auto()  # the data directory keeps another CA
-    MISSING = auto()  # the cluster had a CA, but nobody has supplied it
-    UNKNOWN = auto()  # the backup says nothing about a CA
+    RESTORED = auto()  # The member has the CA and its key.
+    UNCHECKED = auto()  # The member has a CA and its key, but the backup does not name that CA.
+    WITHOUT_KEY = auto()  # The data directory has certificates from the CA, but nobody has supplied its key.
+    OTHER = auto()  # The data directory keeps another CA.
+    MISSING = auto()  # The cluster had a CA, but nobody has supplied it.
+    UNKNOWN = auto()  # The backup says nothing about a CA.
 
 
 @dataclass(slots=True)
 class TrustSources:
     """The copies of the CAs and the revocations in a backup."""
 
-    snapshot: TrustCopy  # of the state that is restored
-    later: list[TrustCopy] = field(default_factory=list)  # the latest of its series; none for a single file
-    other_series: dict[str, list[TrustCopy]] = field(default_factory=dict)  # in the same store, of any cluster
-    may_have_own_series: bool = True  # whether other members of the new cluster may have started already
+    snapshot: TrustCopy  # The trust in the state that is restored.
+    # The latest trust of the snapshot's series; empty for a single file.
+    later: list[TrustCopy] = field(default_factory=list)
+    # The trust of the other series at the backup location, of any cluster.
+    other_series: dict[str, list[TrustCopy]] = field(default_factory=dict)
+    may_have_own_series: bool = True  # Whether other members of the new cluster may have started already.
     warnings: list[str] = field(default_factory=list)
 
 
@@ -79,10 +81,13 @@ class RestoredTrust:
     """The registry records and certificate files that a restore has to write, and what it has to report."""
 
     outcome: CAOutcome = CAOutcome.UNKNOWN
-    authorities: Sequence[x509.Certificate] = ()  # the cluster's current CAs, the old one first
-    revoked_count: int = 0  # of clients; the keys of former members and invitations are revoked, too
-    records: dict[bytes, bytes | None] = field(default_factory=dict)  # changes of Bucket.CLUSTER; None deletes
-    files: dict[str, bytes | None] = field(default_factory=dict)  # changes of pki, in their order; None deletes
+    authorities: Sequence[x509.Certificate] = ()  # The cluster's current CAs, the old one first.
+    # The number of revoked client certificates. The keys of former members and invitations are revoked, too.
+    revoked_count: int = 0
+    # The changes of Bucket.CLUSTER. None deletes a record.
+    records: dict[bytes, bytes | None] = field(default_factory=dict)
+    # The changes of the pki directory, in their order. None deletes a file.
+    files: dict[str, bytes | None] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
 
     @property
@@ -100,24 +105,27 @@ class RestoredTrust:
 class _Current:
     """The CAs that some copies of the trust agree on."""
 
-    authorities: Sequence[x509.Certificate] = ()  # the old one first
-    record: Record | None = None  # of the registry, if that is about these CAs
+    authorities: Sequence[x509.Certificate] = ()  # The CAs, the old one first.
+    record: Record | None = None  # The registry's record, if it is about these CAs.
 
     def replaces(self, other: _Current) -> bool:
         """Whether this would be a later step in the replacement of ``other``, if both are of one cluster."""
         if not self.authorities or self.is_first or not is_our_authority(self.authorities[-1]):
             return False
         if other.is_first and not self._has_known(other.authorities[-1]):
-            return self.ends_after(other)  # it may be the new CA of a cluster that was restored without this one
+            return self.ends_after(other)  # This may be the new CA of a cluster that was restored without the other CA.
         return self._step() > other._step()
 
     @property
     def is_first(self) -> bool:
-        """Whether the latest CA has replaced none."""
+        """Whether the latest CA is a cluster's first CA, which has replaced no other."""
         return bool(self.authorities) and common_name(self.authorities[-1]) == CA_NAME
 
     def ends_after(self, other: _Current) -> bool:
-        """Only its end tells the age of a first CA, because it begins early to allow for a wrong clock."""
+        """Whether the latest CA expires after the latest CA of ``other``.
+
+        The start date does not tell the age of a first CA, because it is backdated to allow for a wrong clock.
+        """
         return self.authorities[-1].not_valid_after_utc > other.authorities[-1].not_valid_after_utc
 
     def _has_known(self, authority: x509.Certificate) -> bool:
@@ -128,7 +136,7 @@ class _Current:
         return any(ca in other.authorities for ca in self.authorities)
 
     def _step(self) -> tuple[float, int, int]:
-        """The dates of a cluster's CAs rise even if its clock is set back."""
+        """A sort key for the steps of CA rotations. The dates of a cluster's CAs rise even if its clock is set back."""
         if not self.authorities:
             return 0, 0, 0
         stage = self.record.authority.stage if self.record else STEADY
@@ -169,10 +177,11 @@ class _Planner:
         self._is_alone = is_alone
         self._copies = [sources.snapshot, *sources.later]
         self._current = _current_in(self._copies)
-        self._in_backup = self._current  # before directories are considered
-        self._own = TrustCopy({}, {})  # the data directory's
-        self._is_like_etcdutl = not is_alone and not sources.later  # several members from a file, without --ca
-        self._has_other_authority = False  # in the data directory
+        self._in_backup = self._current  # The CAs in the backup, before directories are considered.
+        self._own = TrustCopy({}, {})  # The trust in the data directory.
+        # Whether several members are restored from a single file, without --ca.
+        self._is_like_etcdutl = not is_alone and not sources.later
+        self._has_other_authority = False  # Whether the data directory has another CA.
         self._warnings = list(sources.warnings)
 
     def add_successors(self) -> None:
@@ -214,7 +223,7 @@ class _Planner:
         files[AUTHORITY_CERTIFICATES] = pair.certificate.read_text("latin-1")
         files[AUTHORITY_KEY] = pair.key.read_text("latin-1")
         copy = TrustCopy({}, files)
-        if not self._is_alone:  # each member may be given the directory of another old member
+        if not self._is_alone:  # Each member may be given the directory of another old member.
             copy = _without_member(copy)
         given = _current_in([copy])
         if not _issuers(given.authorities, [copy]):
@@ -249,7 +258,8 @@ class _Planner:
         if not self._fits(own):
             self._has_other_authority = True
         elif self._is_alone:
-            self._add_directory(_without_member(self._own))  # its keys stay, unless they are those of an old member
+            # The member's keys stay valid, unless they are those of an old member.
+            self._add_directory(_without_member(self._own))
 
     def _fits(self, found: _Current) -> bool:
         """Whether a directory can have the cluster's CA. A single file does not know of later CAs."""
@@ -339,7 +349,7 @@ class _Planner:
             if record != snapshot.records.get(key):
                 changes[key] = record.SerializeToString(deterministic=True)
         level = max(copy.feature_level for copy in self._copies)
-        if records and level > snapshot.feature_level:  # or the registry could not change
+        if records and level > snapshot.feature_level:  # Without the feature level, the registry could not be changed.
             changes[FEATURE_LEVEL] = b"%d" % check_known(level)
         return changes
 
@@ -350,15 +360,16 @@ class _Planner:
     ) -> dict[str, bytes | None]:
         files: dict[str, bytes | None] = dict(of_root)
         for issued, name in _member_certificates(self._own):
-            if issued.key in revoked:  # the member creates another key, and a certificate for the same hosts
+            if issued.key in revoked:  # The member creates another key, and a certificate for the same hosts.
                 files[str(Path(name).with_suffix(".key"))] = None
         all_revoked = {*revoked, *_revoked_keys([self._own])}
         if all_revoked:
             files[REVOKED] = "".join(f"{key}\n" for key in sorted(all_revoked)).encode("latin-1")
 
-        files = {**self._public_files(), **files}  # the backup may have an earlier root.crt
+        files = {**self._public_files(), **files}  # The backup may have an earlier root.crt.
         files[AUTHORITY_KEY] = b"".join(key_pem(issuer.key) for issuer in issuers)
-        files[AUTHORITY_CERTIFICATES] = files.pop(AUTHORITY_CERTIFICATES)  # last, because it completes the CA
+        # This file is written last, because it completes the CA.
+        files[AUTHORITY_CERTIFICATES] = files.pop(AUTHORITY_CERTIFICATES)
         return files
 
     def _public_files(self) -> dict[str, bytes]:
@@ -429,7 +440,7 @@ def _issuers(authorities: Sequence[x509.Certificate], copies: Iterable[TrustCopy
     keys = []
     for copy in copies:
         if AUTHORITY_KEY in copy.files:
-            with suppress(ValueError):  # the caller reports that the key is missing
+            with suppress(ValueError):  # The caller reports that the key is missing.
                 keys += parse_keys(copy.files[AUTHORITY_KEY].encode("latin-1"), Path(AUTHORITY_KEY))
     return issuers_among(authorities, keys)
 
@@ -454,7 +465,7 @@ def _all_issued(copies: Iterable[TrustCopy]) -> list[Issued]:
 def _member_certificates(copy: TrustCopy) -> Iterator[tuple[Issued, str]]:
     """The certificates of server and peer among the files, each with the name of its file."""
     for name in MEMBER_CERTIFICATES:
-        with suppress(KeyError, ValueError):  # a member replaces a corrupt one
+        with suppress(KeyError, ValueError):  # A member replaces a corrupt certificate.
             yield described(x509.load_pem_x509_certificate(copy.files[name].encode("latin-1"))), name
 
 

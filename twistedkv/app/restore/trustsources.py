@@ -26,14 +26,14 @@ class SnapshotOrigin(NamedTuple):
 
     archive: BackupArchive
     series: str
-    is_newest: bool  # whether the snapshot has the newest restore point of the series
-    may_have_own_series: bool = True  # see :class:`TrustSources`
+    is_newest: bool  # Whether the snapshot has the newest restore point of the series.
+    may_have_own_series: bool = True  # See :class:`TrustSources`.
 
 
 def trust_for(
     config: Config, snapshot: Path, authority: Mapping[str, str], *, origin: SnapshotOrigin | None, ca: Path | None
 ) -> RestoredTrust:
-    """Whom a member that is restored from ``snapshot`` has to trust. Writes nothing.
+    """Plan the CAs and revocations for a member that is restored from ``snapshot``. Writes nothing.
 
     Args:
         authority: the files of the CA in the head of an encrypted snapshot.
@@ -59,7 +59,10 @@ def trust_for(
 
 
 def _warn_of_missing_files(sources: TrustSources, origin: SnapshotOrigin) -> None:
-    """An earlier release or ``snapshot save`` has written none, or they were not copied with the snapshots."""
+    """Warn that the series has no trust files.
+
+    An earlier release or ``snapshot save`` has written none, or they were not copied with the snapshots.
+    """
     if sources.snapshot.records or sources.snapshot.files:
         sources.warnings.append(
             f"{origin.archive.store} has no file changes/{origin.series}/trust-…, so later revocations and a later CA "
@@ -91,7 +94,7 @@ def _add_other_series(sources: TrustSources, origin: SnapshotOrigin) -> None:
     for series in sorted({backup.series for backup in origin.archive.backups()} - {"", origin.series}):
         try:
             sources.other_series[series] = latest_trust(origin.archive, series)
-        except BackupError as error:  # for example, another cluster with another key shares the backup store
+        except BackupError as error:  # For example, another cluster with another key shares the backup location.
             reason = error.__cause__ or error
             sources.warnings.append(
                 f"if the series {series} has continued this one, its revocations and its CA are missing: {reason}"

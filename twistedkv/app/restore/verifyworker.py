@@ -45,10 +45,12 @@ from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.files import SEGMENT_BYTES
 from twistedkv.storage.wal.format import WALError
 
-_COPIES: Final = 3  # of the database at one time: the snapshot, the temporary database, and the journal of that
-_GUARD_S: Final = 0.1  # between two checks of the free space and memory
-_NICENESS: Final = 5  # more would keep it from ever ending on a busy machine
-_JOB_NAME: Final = "job.json"  # not an argument, because the command for the keys may have a secret
+# The copies of the database that exist at one time: the snapshot, the temporary database, and its journal.
+_COPIES: Final = 3
+_GUARD_S: Final = 0.1  # The time between two checks of the free disk space and memory.
+_NICENESS: Final = 5  # With a higher value, the process might never finish on a busy machine.
+# The job is passed in a file and not as an argument, because the command for the keys may contain a secret.
+_JOB_NAME: Final = "job.json"
 # The process must find the same modules as the member, which may be embedded in a program with paths of its own.
 _START: Final = f"import sys; sys.path[:] = sys.argv[2:]; from {__name__} import main; main(sys.argv[1])"
 
@@ -98,14 +100,14 @@ def main(job_file: str) -> NoReturn:
     _give_way()
     tempfile.tempdir = os.environ["SQLITE_TMPDIR"] = job.directory  # /tmp is often in memory
     guard = _Guard(job.directory, job.member_pid, report=os.dup(sys.stdout.fileno()))
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what a library prints would spoil the result
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # What a library prints would spoil the result.
     guard.check()
     Thread(target=guard.watch, daemon=True).start()
     try:
         result = verify_newest(open_store(job.place), read_keyring(job.key_file, job.key_command), job.series)
     except (BackendError, DataDirectoryError, WALError, OSError, MemoryError) as error:
         result = not_tested(str(error) or "there is not enough memory")
-    except Exception as error:  # it would end a real restore, too
+    except Exception as error:  # The error would end a real restore, too.
         result = Rehearsal(outcome=Rehearsal.FAILED, reason=f"{type(error).__name__}: {error}")
     guard.end(result)
 
@@ -123,7 +125,7 @@ class _Guard(NamedTuple):
 
     directory: str
     member_pid: int
-    report: int  # the file descriptor for the result
+    report: int  # The file descriptor for the result.
 
     def watch(self) -> NoReturn:
         never = Event()
@@ -134,7 +136,7 @@ class _Guard(NamedTuple):
     def check(self) -> None:
         if os.getppid() != self.member_pid:
             shutil.rmtree(self.directory, ignore_errors=True)
-            os.killpg(0, signal.SIGKILL)  # the process has its own group, which includes the command for the keys
+            os.killpg(0, signal.SIGKILL)  # The process has its own group, which includes the command for the keys.
         if shutil.disk_usage(self.directory).free < MIN_FREE_DISK_BYTES:
             self.end(not_tested(f"it would have filled the disk of {self.directory}"))
         memory_bytes = free_memory_bytes()

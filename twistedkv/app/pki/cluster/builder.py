@@ -37,12 +37,12 @@ from twistedkv.server.membership.reconfiguration import Reconfiguration
 class ManagedCertificates:
     """The parts of a member's certificate management that the caller has to start, serve and call."""
 
-    reconciler: CertificateReconciler  # to be started when the member has caught up with the log
-    others: CertificatePeers  # answers on the peer port
-    confirmations: RevocationConfirmer  # also answers there
-    methods: list[ServerMethod]  # for the client ports
-    delete_user: DeleteUser  # for the Auth service
-    become_voter: Callable[[], Awaitable[None]]  # for a member that has joined by invitation
+    reconciler: CertificateReconciler  # Start the reconciler when the member has caught up with the log.
+    others: CertificatePeers  # This answers requests on the peer port.
+    confirmations: RevocationConfirmer  # This also answers requests on the peer port.
+    methods: list[ServerMethod]  # The methods that the client ports serve.
+    delete_user: DeleteUser  # The Auth service deletes users with this.
+    become_voter: Callable[[], Awaitable[None]]  # A member that has joined by invitation calls this.
 
 
 def build_certificates(
@@ -57,14 +57,14 @@ def build_certificates(
     renew: Callable[[], None],
     share: Callable[[], Awaitable[None]],
 ) -> ManagedCertificates:
-    """Build what manages the certificates of ``member`` with its cluster. Nothing is started, and no file is read.
+    """Build the parts that manage the certificates of ``member`` with its cluster. Starts nothing, and reads no file.
 
     Args:
-        random: for the names of CAs.
+        random: generates the names of CAs.
         contexts: all of the member's TLS contexts.
-        seen: the client ports tell it of each connection.
+        seen: collects the certificate of each connection to the client ports.
         connected_clients: returns the certificates of the open connections, in DER.
-        go_clients: the same for those of Go programs.
+        go_clients: like ``connected_clients``, but only for the connections of Go programs.
         renew: renews the member's certificates that are due.
         share: copies the CA to the database of a standby, if there is one.
     """

@@ -13,9 +13,11 @@ from twistedkv.protocols.tls.certificates import common_name
 from twistedkv.protocols.tls.issued import CA_NAME
 from twistedkv.state.cluster.certificates import CertificateRegistry
 
-MAX_SEEN: Final = 10_000  # certificates that wait, and about as many settled ones; ours have less than 500 bytes
+# The limit for waiting certificates, and roughly also for settled ones. Our certificates have less than 500 bytes.
+MAX_SEEN: Final = 10_000
 
-_SETTLED_S: Final = 3600  # the registry forgets certificates, so a settled one is compared with it again each hour
+# The registry forgets certificates, so a settled certificate is compared with it again each hour.
+_SETTLED_S: Final = 3600
 
 
 class SeenClients:
@@ -27,15 +29,15 @@ class SeenClients:
 
     def __init__(self, *, is_enabled: bool) -> None:
         self._is_enabled = is_enabled
-        self._waiting: dict[bytes, None] = {}  # in the order of their connections
-        self._settled: set[bytes] = set()  # so that not every connection causes work
+        self._waiting: dict[bytes, None] = {}  # The certificates are in the order of their connections.
+        self._settled: set[bytes] = set()  # These are remembered so that not every connection causes work.
         self._settled_in_hour = 0
 
     def saw(self, certificate: bytes) -> None:
-        """A client has connected with this certificate, in DER; empty without one. Called for every connection."""
+        """Note that a client has connected with this certificate (DER; empty if it has none). Called per connection."""
         if not self._is_enabled or not certificate or certificate in self._settled:
             return
-        if len(self._waiting) < MAX_SEEN:  # otherwise it is noted at a later connection
+        if len(self._waiting) < MAX_SEEN:  # Otherwise the certificate is noted at a later connection.
             self._waiting[certificate] = None
 
     @property
@@ -52,7 +54,7 @@ class SeenClients:
         """
         self._unsettle_if_due(now)
         newest_name = common_name(newest_authority)
-        found: dict[str, Issued] = {}  # by key, of which there may be several certificates
+        found: dict[str, Issued] = {}  # The records by key. One key may have several certificates.
         for certificate in for_one_entry(self._waiting):
             issued = described(x509.load_der_x509_certificate(certificate))
             known = found.get(issued.key) or registry.issued(issued.key)
@@ -76,7 +78,7 @@ def _needs_record(issued: Issued, known: Issued | None, newest_name: str | None)
         return False
     if known is None:
         return True
-    if known.is_revoked or known.member:  # a member records its own certificates
+    if known.is_revoked or known.member:  # A member records its own certificates.
         return False
     is_from_newest = issued.issuer == newest_name
     was_from_newest = known.issuer == newest_name

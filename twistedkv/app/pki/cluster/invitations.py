@@ -38,10 +38,11 @@ from twistedkv.storage.keyring import Keyring
 
 INVITATION_LIFE: Final = timedelta(hours=1)
 
-_MEMBER_NAMES: Final = (SERVER_NAME, PEER_NAME, CLIENT_NAME)  # of a member's certificates, in the order of its requests
+# The common names of a member's certificates, in the order of its signing requests.
+_MEMBER_NAMES: Final = (SERVER_NAME, PEER_NAME, CLIENT_NAME)
 _MAX_NAME_BYTES: Final = 64  # RFC 5280, ub-common-name
-_PUBLIC_KEY_BYTES: Final = 32  # of Ed25519
-_MAX_ENDPOINTS: Final = 3  # in a token
+_PUBLIC_KEY_BYTES: Final = 32  # The size of an Ed25519 public key.
+_MAX_ENDPOINTS: Final = 3  # The maximum number of endpoints in a token.
 _USED: Final = "this invitation was already used; ask for a new one"
 
 _log = Logger()
@@ -51,7 +52,7 @@ class InvitationIssuer:
     """Issues and redeems invitations on a member. The service has checked who the caller is.
 
     Args:
-        client_urls, peer_urls: those that this member advertises.
+        client_urls, peer_urls: the URLs that this member advertises.
         keyring: None if this member does not encrypt its data.
         until_readable: waits until this member has applied all changes that were acknowledged before.
         clock_range: returns the range of the true time.
@@ -97,10 +98,11 @@ class InvitationIssuer:
         if request.is_member:
             await self._prepare_for_member(request)
         await self._reconciler.begin()
-        await self._others.check(self._others.outsiders())  # etcd would take the invitation for a client's certificate
+        # An etcd member would accept the invitation as a client's certificate.
+        await self._others.check(self._others.outsiders())
 
         public_key = Ed25519PublicKey.from_public_bytes(request.public_key)
-        # By the clock alone: an invitation that allowed for a wrong clock could be a valid secret for years.
+        # Only the clock counts here: an invitation that allowed for a wrong clock could be a valid secret for years.
         certificate = self._trust.issuer(for_client=True).invite(public_key, self._clock_range().now, INVITATION_LIFE)
         issued = described(certificate)
         issued.name, issued.promotes = request.name, request.promotes
@@ -132,7 +134,7 @@ class InvitationIssuer:
             await self._reconfiguration.update(members[0].id, peer_urls)
 
     def _is_only_local(self) -> bool:
-        """Whether another machine could not reach the peer port, or no client port to redeem the invitation."""
+        """Whether other machines can reach no peer URL, or no client URL at which to redeem the invitation."""
         client_urls = [parse_url(url) for url in self._client_urls()]
         return all(map(is_local, self._own_peer_urls)) or all(map(is_local, client_urls))
 
@@ -161,7 +163,7 @@ class InvitationIssuer:
         if not invitation.redeemed_by:
             await self._bind(invitation, key_ids, request.peer_urls)
         member = await self._add_member(request, key_ids[0], invitation.name) if is_member else None
-        self._check_not_revoked([invitation.key, *key_ids])  # while this call has waited
+        self._check_not_revoked([invitation.key, *key_ids])  # A key may have been revoked while this call was waiting.
         await self._record(invitation.key, certificates, member)
 
         response = pb.RedeemResponse(
@@ -188,7 +190,10 @@ class InvitationIssuer:
             raise refusal(_USED)
 
     def _check_encryption_key(self, request: pb.RedeemRequest, name: str) -> None:
-        """Refuse a member without this one's current key. During a rotation, the key need not be its first one."""
+        """Refuse a new member that lacks the current encryption key.
+
+        During a rotation, it need not be its first key.
+        """
         if self._keyring is None:
             return
         key, theirs = self._keyring.current, request.encryption_keys.split()
@@ -222,7 +227,7 @@ class InvitationIssuer:
         """Reserve the invitation for these keys. Of several callers at the same time, only one succeeds."""
         are_distinct = len(set(key_ids)) == len(key_ids)
         are_unknown = all(self._registry.issued(key) is None for key in key_ids)
-        if not (are_distinct and are_unknown):  # the caller would take over the record of somebody else
+        if not (are_distinct and are_unknown):  # The caller would take over somebody else's record.
             raise invalid("an invitation needs new keys")
         bound = pb.Record(issued=invitation)
         bound.issued.redeemed_by = " ".join(key_ids)
@@ -235,17 +240,17 @@ class InvitationIssuer:
         urls = parse_peer_urls(request.peer_urls)
         with_same_urls = [member for member in self._membership.listed() if set(member.peer_urls) == set(urls)]
         recorded = self._registry.issued(server_key_id)
-        if recorded is not None:  # an earlier attempt has lost only its response
+        if recorded is not None:  # An earlier attempt has lost only its response.
             member = self._membership.members.get(recorded.member)
-        elif with_same_urls:  # an earlier attempt may have ended between adding the learner and recording its keys
+        elif with_same_urls:  # An earlier attempt may have ended between adding the learner and recording its keys.
             member = with_same_urls[0]
-        else:  # the member may have been added for another address
+        else:  # The member may have been added for another address.
             member = self._membership.members.get(request.member)
 
         if member is None:
             added = await self._reconfiguration.add(urls, is_learner=True)
             member = added.member
-        elif member.name:  # it has been started
+        elif member.name:  # The member has been started.
             is_used = recorded is not None or member not in with_same_urls
             raise refusal(
                 _USED
@@ -260,7 +265,8 @@ class InvitationIssuer:
         self, invitation_key: str, certificates: Sequence[x509.Certificate], member: MemberInfo | None
     ) -> None:
         issued = [described(certificate, member) for certificate in certificates]
-        # A revocation cannot know the new keys yet. With the invitation's record, this entry fails if one comes first.
+        # A revocation cannot know the new keys yet. With the invitation's record in it, this entry fails after a
+        # revocation.
         invitation = self._registry.issued(invitation_key)
         if invitation is not None:
             issued.insert(0, invitation)
@@ -284,7 +290,8 @@ def _proven_keys(requests: Sequence[bytes], *, is_member: bool) -> list[Certific
     """The public keys in signing requests, whose signatures prove that the caller has the private ones."""
     count = len(_MEMBER_NAMES) if is_member else 1
     try:
-        parsed = [x509.load_der_x509_csr(der) for der in requests[: count + 1]]  # enough to see that it has too many
+        # One more request is enough to detect that there are too many.
+        parsed = [x509.load_der_x509_csr(der) for der in requests[: count + 1]]
         if len(parsed) == count and all(csr.is_signature_valid for csr in parsed):
             return [csr.public_key() for csr in parsed]
     except (ValueError, UnsupportedAlgorithm) as error:

@@ -49,7 +49,8 @@ async def join(config: Config, platform: Platform) -> Config:
         BackendError: the encryption keys cannot be read.
         CannotListenError: a port is in use.
     """
-    from twistedkv.client.invitations import begin_attempt, name_of  # only this needs the client library
+    # The import is deferred, because only a join needs the client library.
+    from twistedkv.client.invitations import begin_attempt, name_of
 
     assert config.join is not None
     invitation = config.join.invitation
@@ -62,7 +63,7 @@ async def join(config: Config, platform: Platform) -> Config:
             f"{config.data_dir} belongs to a member that did not join with this invitation; start that member with its "
             "own options, or choose an empty --data-dir"
         )
-    platform.check_ports(config)  # before the cluster gets a learner that could not start
+    platform.check_ports(config)  # Check the ports before the cluster gets a learner that could not start.
     keyring = await platform.in_thread(partial(keyring_of, config))
 
     home = make_home(config.own_certificates_directory)
@@ -111,7 +112,10 @@ def remember_address(config: Config) -> None:
 
 
 def asks_for_vote(config: Config) -> bool:
-    """Whether a learner has itself promoted. A replica whose option is merely missing does not."""
+    """Whether this member, as a learner, asks for its promotion.
+
+    A former replica that merely lacks its option does not.
+    """
     if config.join is None or config.replica or config.join.invitation.stays_learner:
         return False
     was_replica = config.join.invitation.is_replica or _replica_file(config).exists()
@@ -137,7 +141,7 @@ async def become_voter(
         try:
             await promote()
             await until_readable()
-        except NotLearnerError:  # this member has not applied its promotion yet
+        except NotLearnerError:  # This member has not applied its promotion yet.
             await deferLater(clock, _PROMOTE_RETRY_S)
         except KVError as error:
             if last_error.is_new(error):
@@ -154,7 +158,8 @@ def _replica_file(config: Config) -> Path:
 
 def _hosts(config: Config, invitation: Invitation, platform: Platform) -> list[str]:
     """The names and addresses for the certificates of server and peer."""
-    source = platform.address_towards(invitation.endpoints)  # the others check the address from which a peer connects
+    # The other members check the address from which a peer connects.
+    source = platform.address_towards(invitation.endpoints)
     urls = (*config.advertise_client_urls, *config.initial_advertise_peer_urls)
     hosts = [*LOOPBACK, platform.host_name(), source, *(url.host for url in urls if not url.is_socket)]
     return [host for host in (*hosts, *config.extra_cert_hosts) if host]
@@ -167,7 +172,8 @@ async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config
         try:
             return await platform.redeem(invitation, request, config.own_certificates_directory)
         except (TooManyLearnersError, UnhealthyError) as error:
-            if invitation.member and isinstance(error, TooManyLearnersError):  # it could wait for its own place
+            # The member could be waiting for the learner slot that it occupies itself.
+            if invitation.member and isinstance(error, TooManyLearnersError):
                 raise BootstrapError(
                     f"cannot join: this invitation is for the member {invitation.member:x}. Either it was removed, or "
                     "the cluster runs an earlier release, which needs the --address that `tkv member list` shows for it"
@@ -175,6 +181,6 @@ async def _redeem(invitation: Invitation, request: RedeemRequest, config: Config
             if last_error.is_new(error):
                 _log.info("waiting to join: {reason}", reason=_REASONS_TO_WAIT[type(error)])
         except KVError as error:
-            if error.code != Code.ABORTED:  # after a race with another join, the next attempt learns who has won
+            if error.code != Code.ABORTED:  # After a race with another join, the next attempt learns who has won.
                 raise BootstrapError(f"cannot join: {error.text.removeprefix('twistedkv: ')}") from error
         await deferLater(platform.reactor, _REDEEM_RETRY_S)

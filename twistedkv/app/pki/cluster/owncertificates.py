@@ -34,8 +34,8 @@ class CAKeyStatus(Enum):
     """Whether a member has the keys of the registry's CAs."""
 
     COMPLETE = auto()
-    AWAITED = auto()  # another member may still send the missing key
-    NEW_ONE_LOST = auto()  # the new CA's key is not worth waiting for; the old CA's key is here
+    AWAITED = auto()  # Another member may still send the missing key.
+    NEW_ONE_LOST = auto()  # The new CA's key is not worth waiting for, and this member has the old CA's key.
 
 
 class OwnCertificates:
@@ -70,11 +70,14 @@ class OwnCertificates:
         self._renew = renew
         self._share = share
         self._clock_range = clock_range
-        self._refused_count = 0  # of the revoked keys that the contexts have
-        self._shared: list[x509.Certificate] = []  # the CAs that the standby's database has
+        self._refused_count = 0  # The number of revoked keys that the TLS contexts have been given.
+        self._shared: list[x509.Certificate] = []  # The CAs that the standby's database has.
 
     def refuse_revoked(self) -> None:
-        """Let the TLS contexts refuse all revoked keys, which waits for nothing and needs no disk. Then save that."""
+        """Make the TLS contexts refuse all revoked keys, and then save the keys.
+
+        Refusing them needs no wait and no disk.
+        """
         revoked = self._registry.revoked
         if len(revoked) == self._refused_count:
             return
@@ -85,12 +88,12 @@ class OwnCertificates:
             self._files.revoke(revoked)
         except OSError as error:
             _log.warn("cannot save the revoked keys, which only matters after a restore: {error}", error=error)
-        with suppress(KVError, OSError, ValueError):  # update() tries again, and its error is logged
+        with suppress(KVError, OSError, ValueError):  # update() tries again, and its error is logged.
             self._replace_revoked_client_key()
 
     def _replace_revoked_client_key(self) -> None:
-        """Otherwise the administrator on this machine would be locked out."""
-        if not self._trust.is_managed or not self._is_member():  # a removal has to lock the administrator out
+        """Replace a revoked client key of this member, so that the administrator on this machine is not locked out."""
+        if not self._trust.is_managed or not self._is_member():  # A removal has to lock the administrator out.
             return
         *_, client = self._files.certificates()
         if id_of(client) in self._registry.revoked:
@@ -107,10 +110,10 @@ class OwnCertificates:
         all_answered = await self._others.fetch_keys(authorities)
         current = self._registry.authority
         if current.certificates != authority.certificates or current.stage != authority.stage:
-            raise RegistryChangedError  # following the outdated record could delete the key of a newer CA
+            raise RegistryChangedError  # Following the outdated record could delete the key of a newer CA.
         self._files.follow(authority, self._clock_range())
         if self._files.can_renew:
-            self._renew()  # the key may have just arrived, and the report that follows should have the new dates
+            self._renew()  # The key may have just arrived, and the report that follows should have the new dates.
         for context in self._contexts:
             context.refresh()
         keys = self._keys(authorities, all_answered=all_answered)
@@ -143,7 +146,7 @@ class ProgressReporter:
 
     Args:
         connected_clients: returns the certificates of the open connections, in DER.
-        go_clients: the same for those of Go programs.
+        go_clients: like ``connected_clients``, but only for the connections of Go programs.
     """
 
     member_id: int
@@ -173,20 +176,20 @@ class ProgressReporter:
         progress = self._progress(authority)
         if progress != self.registry.progress(self.member_id):
             records.append(Record(progress=progress))
-        if records and self.member_id in self.membership.members:  # a removed member must not leave records behind
+        if records and self.member_id in self.membership.members:  # A removed member must not leave records behind.
             await self.writer.propose(records)
 
     def unrecorded(self) -> list[Issued]:
         """The certificates of this member and its clients that are later than what the registry has."""
         me = self.membership.members.get(self.member_id)
-        found: dict[str, Issued] = {}  # by key
+        found: dict[str, Issued] = {}  # The records by key.
         for certificate in self.files.certificates():
             own = described(certificate, me)
             if self._needs_record(own):
                 found[own.key] = own
         newest_authority = self.trust.authorities()[-1]
         for client in self.seen.unrecorded(self.registry, newest_authority, self.now()):
-            found.setdefault(client.key, client)  # a client may have used this member's client.crt
+            found.setdefault(client.key, client)  # A client may have used this member's client.crt.
         return list(found.values())
 
     def _needs_record(self, own: Issued) -> bool:

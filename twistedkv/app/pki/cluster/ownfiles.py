@@ -74,7 +74,11 @@ class OwnFiles:
     # --- following the registry ----------------------------------------------------------------------
 
     def follow(self, authority: Authority, clock_range: ClockRange) -> None:
-        """Of the CAs of twistedkv, trust exactly the record's, and get certificates as its stage prescribes."""
+        """Update the files to match the registry's record.
+
+        Of the CAs of twistedkv, the member then trusts exactly those in the record, and it gets the certificates that
+        the record's stage prescribes.
+        """
         files = self._files
         authorities = authorities_of(authority)
         if self.authorities() != authorities:
@@ -83,12 +87,13 @@ class OwnFiles:
             replace_file(files.ca.certificate, with_authorities(files.ca.certificate.read_bytes(), authorities))
         for pair in files.leaves.values():
             issuer = self.issuer(signer_of(authorities, authority.stage, for_client=pair is files.client))
-            links = links_of(authority) if pair is files.server else []  # members read their CA file again
+            # Peers need no cross-certificates, because members reload their CA file.
+            links = links_of(authority) if pair is files.server else []
             reissue(pair, issuer, links, clock_range=clock_range, days=self._days)
 
     def revoke(self, keys: Collection[str]) -> None:
         """Add the keys with these IDs to the file of revoked keys. Not even a restore takes a key out of it."""
-        if not self._revoked.parent.is_dir():  # this member has no certificates of its own
+        if not self._revoked.parent.is_dir():  # This member has no certificates of its own.
             return
         known = set(self._revoked.read_text("latin-1").split()) if self._revoked.exists() else set()
         if not known.issuperset(keys):

@@ -22,7 +22,7 @@ from twistedkv.server.peersite import PeerRequest, PeerSite
 from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.members import MemberInfo, Membership
 
-STATUS_PATH: Final = "/twistedkv/certificates"  # on the peer port
+STATUS_PATH: Final = "/twistedkv/certificates"  # Both paths are on the peer port.
 KEYS_PATH: Final = "/twistedkv/certificates/keys"
 
 _KEYS_TIMEOUT_S: Final = 2.0
@@ -32,9 +32,9 @@ _KEYS_TIMEOUT_S: Final = 2.0
 class _Status:
     """The answer at :data:`STATUS_PATH`, as JSON. Other releases read it by these names."""
 
-    obstacle: str  # why the member cannot follow the registry; empty if it can
-    authorities: list[str]  # the IDs of the keys of the CAs that it trusts
-    has_key: bool  # of each of them
+    obstacle: str  # Why the member cannot follow the registry; empty if it can.
+    authorities: list[str]  # The IDs of the keys of the CAs that it trusts.
+    has_key: bool  # Whether the member has the private key of each of those CAs.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -112,7 +112,7 @@ class CertificatePeers:
                 keys = self.files.keys_in(reply.body, authorities)
             except CancelledError:
                 raise
-            except Exception:  # any network error, or that member has no keys either
+            except Exception:  # This is a network error, or that member has no keys either.
                 continue
             self.files.add_keys(keys)
             unanswered.remove(member_id)
@@ -123,11 +123,11 @@ class CertificatePeers:
             reply = await self.peers.ask(member.id, "GET", STATUS_PATH)
         except CancelledError:
             raise
-        except Exception as error:  # any network error
+        except Exception as error:  # This covers any network error.
             raise refusal(f"{name_of(member)} does not answer; start it or remove it") from error
         if reply.status != 200:
             return _Status(obstacle="it runs etcd or an earlier release", authorities=[], has_key=False)
-        fields = json.loads(reply.body)  # a later release may have more
+        fields = json.loads(reply.body)  # A later release may send more fields.
         return _Status(obstacle=fields["obstacle"], authorities=fields["authorities"], has_key=fields["has_key"])
 
     async def _answer_status(self, _: PeerRequest) -> CompleteResponse:
@@ -140,7 +140,7 @@ class CertificatePeers:
         return CompleteResponse(200, JSON, json.dumps(asdict(status)).encode())
 
     async def _answer_keys(self, _: PeerRequest) -> CompleteResponse:
-        """Only a member that follows the registry answers, because then nobody but members can use its peer port."""
+        """Send the CA keys, but only if this member follows the registry: then only members can use its peer port."""
         if not self.trust.is_managed:
             return PAGE_NOT_FOUND
         return CompleteResponse(200, ERROR_TEXT, b"".join(map(key_pem, self.files.keys())))

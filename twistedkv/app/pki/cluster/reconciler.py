@@ -32,11 +32,13 @@ from twistedkv.server.metrics.metrics import single
 from twistedkv.state.cluster.certificates import CertificateRegistry, RegistryChangedError
 from twistedkv.storage.backend import BackendError
 
-INTERVAL_S: Final = 0.5  # with the 2 s of protocols/tls/revocation.py, how long a revoked client can stay
+# A revoked client can stay connected for this long, plus the 2 s of protocols/tls/revocation.py.
+INTERVAL_S: Final = 0.5
 
-_DATES_S: Final = 3600  # how often dates are checked, by the wall clock, which may jump
-_STAGE_S: Final = 2  # the same while the CA is replaced, which also depends on who is connected
-_REPORT_INTERVALS: Final = 6  # how long the command that creates the registry waits for the members' reports
+_DATES_S: Final = 3600  # How often dates are checked. It is measured by the wall clock, which may jump.
+_STAGE_S: Final = 2  # How often dates are checked during a CA rotation, which also depends on who is connected.
+# The command that creates the registry waits for the members' reports for this many intervals.
+_REPORT_INTERVALS: Final = 6
 
 _log = Logger()
 
@@ -44,10 +46,10 @@ _log = Logger()
 class ReconcilerState(Enum):
     """Whether a member's certificates agree with the registry. A *step* is one attempt to reconcile them."""
 
-    EXCLUDED = auto()  # the member's options do not let it follow a registry
-    OUTDATED = auto()  # a step is due or running; one that fails or is cancelled is repeated from its beginning
-    UNMANAGED = auto()  # there is no registry for this member's CA
-    CURRENT = auto()  # the files, the registry and the member's report agree
+    EXCLUDED = auto()  # The member's options do not let it follow a registry.
+    OUTDATED = auto()  # A step is due or running. A step that fails or is cancelled is repeated from its beginning.
+    UNMANAGED = auto()  # There is no registry for this member's CA.
+    CURRENT = auto()  # The files, the registry and the member's report agree.
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +57,7 @@ class _Situation:
     """What the result of a step depends on, apart from new clients. While it stays the same, no step is needed."""
 
     registry_changes: int
-    period: int  # number of the wall clock's period of _DATES_S or _STAGE_S
+    period: int  # The number of the wall clock's current period of _DATES_S or _STAGE_S.
     is_leader: bool
 
 
@@ -71,7 +73,7 @@ class CertificateReconciler(PeriodicTask, Collector):
         state: only the reconciler changes it.
     """
 
-    # Of the other members, the standby's database, the disk, and corrupt files.
+    # These errors come from the other members, the standby's database, the disk, and corrupt files.
     expected_errors = (KVError, BackendError, OSError, ValueError)
 
     def __init__(
@@ -101,10 +103,10 @@ class CertificateReconciler(PeriodicTask, Collector):
         self._own = own
         self._reporter = reporter
         self._rotator = rotator
-        self._stepped_in: _Situation | None = None  # when the last step began
-        # Held by steps and by commands. A step would delete the key of a new CA that is not in the registry yet.
+        self._stepped_in: _Situation | None = None  # The situation in which the last step began.
+        # Steps and commands hold this lock. A step would delete the key of a new CA that is not in the registry yet.
         self._lock = DeferredLock()
-        self._until_stopped = DeferredGroup[None]()  # commands that wait
+        self._until_stopped = DeferredGroup[None]()  # The commands that are waiting.
 
     def startService(self) -> Deferred[None]:  # type: ignore[override]
         """Refuse the revoked keys, and make a first step. The Deferred fires when that has ended, even in an error."""
@@ -113,7 +115,8 @@ class CertificateReconciler(PeriodicTask, Collector):
             _log.warn("this member does not follow the cluster's CA, because {reason}", reason=reason)
         super().startService()
         self.tick()
-        stepped: Deferred[None] = Deferred()  # cancelling it ends the member's start; stopService() ends the step
+        # Cancelling this Deferred ends only the member's start. stopService() ends the step.
+        stepped: Deferred[None] = Deferred()
         self.check_now().chainDeferred(stepped)
         return stepped
 
@@ -128,7 +131,7 @@ class CertificateReconciler(PeriodicTask, Collector):
 
     async def check(self) -> None:
         """Make a step if one is due. The leader also promotes the learners whose invitations say so."""
-        with suppress(RegistryChangedError):  # another member was faster, which is not worth a warning
+        with suppress(RegistryChangedError):  # Another member was faster, which is not worth a warning.
             await self._lock.run(self._step_if_due)
         if self.state is ReconcilerState.CURRENT and self._is_leader():
             await self._rotator.promote_learners()
@@ -138,8 +141,8 @@ class CertificateReconciler(PeriodicTask, Collector):
         _log.warn("cannot update the certificates, will retry: {error}", error=error)
 
     def collect(self) -> Iterator[Metric]:
-        """A metric that only a member with certificates from twistedkv has."""
-        with suppress(CertificateFileError, OSError):  # the next renewal logs it
+        """Yield whether this member can renew its certificates, if they are from twistedkv."""
+        with suppress(CertificateFileError, OSError):  # The next renewal logs the error.
             if not self._trust.why_not_manageable():
                 text = "Whether this member has the CA's key, with which it renews its certificates."
                 yield single("twistedkv_certificate_renewal_enabled", "gauge", text, self._files.can_renew)
@@ -156,7 +159,7 @@ class CertificateReconciler(PeriodicTask, Collector):
         await self._until_readable()
         self._trust.check_manageable()
         await self._lock.run(self._rotator.begin, private_key)
-        with suppress(*self.expected_errors):  # the next interval repeats the step, and logs its error
+        with suppress(*self.expected_errors):  # The next interval repeats the step, and logs its error.
             await self._lock.run(self._step)
         if not was_managed:
             await self._wait_for_reports()
@@ -195,14 +198,15 @@ class CertificateReconciler(PeriodicTask, Collector):
 
     async def _step(self) -> None:
         self.state = ReconcilerState.OUTDATED
-        self._stepped_in = self._situation()  # before the step, so that a change during it causes another one
+        # Note the situation before the step, so that a change during the step causes another step.
+        self._stepped_in = self._situation()
         if not self._trust.is_managed:
             if self._is_leader():
                 await self._rotator.begin_if_due()
             self.state = ReconcilerState.UNMANAGED
             return
 
-        authority = self._registry.authority  # the registry may get another one while this step waits
+        authority = self._registry.authority  # The registry may get another record while this step waits.
         keys = await self._own.update(authority)
         if keys is CAKeyStatus.NEW_ONE_LOST and self._is_leader():
             await self._rotator.create_authority()
@@ -212,7 +216,8 @@ class CertificateReconciler(PeriodicTask, Collector):
                 "no other member has sent the CA's key yet; if none has it, run `tkv certs adopt DIRECTORY`, or, if it "
                 "is lost, `tkv certs rotate-ca --force`"
             )
-        await self._own.share(authority)  # with a standby; before the report, which lets a rotation go on
+        # Share the CA with a standby before the report, which lets a rotation continue.
+        await self._own.share(authority)
         await self._reporter.report(authority)
         if self._is_leader():
             await self._rotator.lead()

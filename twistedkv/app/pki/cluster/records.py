@@ -23,10 +23,11 @@ from twistedkv.state.cluster.members import MemberInfo
 
 T = TypeVar("T")
 
-MAX_RECORDS: Final = 200  # in one entry
+MAX_RECORDS: Final = 200  # The maximum number of records in one log entry.
 INVITATIONS: Final = (Issued.USER_INVITATION, Issued.MEMBER_INVITATION)
 
-_USES: Final[dict[str | None, Issued.Use]] = {SERVER_NAME: Issued.SERVER, PEER_NAME: Issued.PEER}  # by common name
+# The use of a certificate by its common name.
+_USES: Final[dict[str | None, Issued.Use]] = {SERVER_NAME: Issued.SERVER, PEER_NAME: Issued.PEER}
 
 
 class RegistryWriter:
@@ -60,7 +61,7 @@ def in_fixed_order(issued: Iterable[Issued]) -> list[Issued]:
 
 
 def for_one_entry(items: Iterable[T]) -> list[T]:
-    """The first items, as many as one entry may have records."""
+    """The first items, up to the maximum number of records in one log entry."""
     return list(islice(items, MAX_RECORDS))
 
 
@@ -70,7 +71,7 @@ def id_of(certificate: x509.Certificate) -> str:
 
 
 def described(certificate: x509.Certificate, member: MemberInfo | None = None) -> Issued:
-    """A certificate as the registry has it.
+    """Convert a certificate into its record for the registry.
 
     Args:
         member: the member that has its key; None for the certificate of a client.

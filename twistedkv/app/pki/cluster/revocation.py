@@ -35,15 +35,16 @@ from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.certificates import CertificateRegistry, RegistryChangedError, revocation
 from twistedkv.state.cluster.members import MemberInfo, Membership
 
-CONFIRM_PATH: Final = "/twistedkv/certificates/revoked"  # on the peer port; the body is a log index, in decimal
-CONFIRM_S: Final = 10.0  # how long a member has to confirm
+# This path is on the peer port. The body of a request is a log index, in decimal.
+CONFIRM_PATH: Final = "/twistedkv/certificates/revoked"
+CONFIRM_S: Final = 10.0  # How long a member has to confirm.
 
 _RETRY_S: Final = 0.5
-_MIN_ID: Final = 8  # characters of a key's ID that select it
+_MIN_ID: Final = 8  # The minimum length of a prefix that selects a key by its ID.
 _MAX_INDEX_DIGITS: Final = 20
 _USES_OF_USERS: Final = (Issued.CLIENT, Issued.USER_INVITATION)
 
-# By the status of a member's answer. After any other status, the member is asked again.
+# The outcome for each HTTP status of a member's answer. After any other status, the member is asked again.
 _OUTCOMES: Final = {
     200: Confirmation.CONFIRMED,
     404: Confirmation.EARLIER_RELEASE,
@@ -56,7 +57,7 @@ class KeyRevoker:
     """Decides which keys a request means, and revokes them in the registry.
 
     Args:
-        enforcements: of the member's ports.
+        enforcements: close the connections with revoked keys on the member's ports.
         until_readable: waits until this member has applied all changes that were acknowledged before.
     """
 
@@ -80,14 +81,14 @@ class KeyRevoker:
         The revocation comes first in the log, so no member ever has the valid certificate of a deleted user. It is an
         entry of its own, because members of earlier releases must apply the deletion in the same way.
         """
-        await self.until_readable()  # another member may just have invited the user
+        await self.until_readable()  # Another member may just have invited the user.
         of_user = partial(self._of_user, name)
         with self.sparing(caller, of_user()):
             if of_user():
-                check()  # a deletion that is refused must not revoke anything
+                check()  # A deletion that is refused must not revoke anything.
                 await self._revoke_all(of_user)
             response = await delete()
-            await self._revoke_all(of_user)  # an invitation may have been recorded between the two entries
+            await self._revoke_all(of_user)  # An invitation may have been recorded between the two entries.
         return response
 
     @contextmanager
@@ -106,12 +107,13 @@ class KeyRevoker:
             yield
 
     async def _revoke_all(self, select: Callable[[], list[Issued]]) -> list[Issued]:
-        while True:  # more records may match after each entry, for example if an invitation was redeemed meanwhile
+        while True:  # More records may match after each entry, for example if an invitation was redeemed meanwhile.
             selected = select()
             left = in_fixed_order(issued for issued in selected if not issued.is_revoked)
             if not left:
                 return selected
-            with suppress(RegistryChangedError):  # a renewal has changed a record, which must not save its key
+            # A renewal has changed a record. Try again, so that its key does not escape the revocation.
+            with suppress(RegistryChangedError):
                 await self.writer.propose([revocation(issued) for issued in for_one_entry(left)])
 
     # --- what a revocation names ---------------------------------------------------------------------
@@ -140,13 +142,14 @@ class KeyRevoker:
         return {issued.key: issued for issued in (*unrecorded, *self.registry.all_issued())}
 
     def _of_user(self, name: str) -> list[Issued]:
-        if name == CLIENT_NAME:  # the administrators' certificates have this name, and do not depend on such a user
+        # The administrators' certificates have this name, and do not depend on a user of that name.
+        if name == CLIENT_NAME:
             return []
         with_name = [issued for issued in self._known().values() if issued.name == name]
         return [issued for issued in with_name if issued.use in _USES_OF_USERS and not issued.member]
 
     def _without_members(self, with_name: list[Issued]) -> list[Issued]:
-        """A name never stands for the keys of a current member, because a user may have the same name."""
+        """Leave out the keys of current members. A name never selects them, because a user may have the same name."""
         members = self.membership.members
         others = [issued for issued in with_name if issued.member not in members and not self._member_using(issued)]
         # If only the member's used invitation is left, the member was meant.
@@ -208,9 +211,9 @@ class RevocationConfirmer:
     """Asks all members to enforce the revocations at once, and does so when another member asks.
 
     Args:
-        enforcements: of the member's ports.
+        enforcements: close the connections with revoked keys on the member's ports.
         is_stopped: whether the member has stopped.
-        pause: waits for so many seconds, and fails as soon as the member stops.
+        pause: waits for the given number of seconds, and fails as soon as the member stops.
     """
 
     clock: IReactorTime
@@ -261,7 +264,7 @@ class RevocationConfirmer:
             raise
         except ConnectionRefusedError:
             return Confirmation.PORT_CLOSED
-        except Exception:  # any other network error
+        except Exception:  # This covers any other network error.
             return Confirmation.NO_ANSWER
         return _OUTCOMES.get(reply.status, Confirmation.NO_ANSWER)
 
@@ -275,7 +278,7 @@ class RevocationConfirmer:
             await self._enforce()
         except KVError as error:
             return error_text(503, error.text)
-        if self.trust.excluded_because:  # its ports may not close connections
+        if self.trust.excluded_because:  # The ports of such a member may not close connections.
             return error_text(409, self.trust.excluded_because)
         return CompleteResponse(200, ERROR_TEXT, b"")
 
@@ -283,5 +286,5 @@ class RevocationConfirmer:
         self.own.refuse_revoked()
         for enforcement in self.enforcements:
             await enforcement.run()
-        if self.is_stopped():  # that has interrupted the check, and open calls may still be answered
+        if self.is_stopped():  # Stopping has interrupted the check, and open calls may still be answered.
             raise StoppedError

@@ -97,7 +97,7 @@ def next_stage(
         return []
     old = authorities_of(authority)[0]
     if not authority.is_forced and now >= old.not_valid_after_utc - LAST_CALL:
-        forced = Record(authority=authority)  # a copy
+        forced = Record(authority=authority)  # The record gets a copy.
         forced.authority.is_forced = True
         return [forced]
     if waiting_for(registry, members, connected, now):
@@ -118,14 +118,14 @@ def _leave_clients(registry: CertificateRegistry, now: datetime) -> list[Record]
     has_waited = now >= date_of(authority.since) + timedelta(days=LEAF_DAYS)
     if not (authority.finishes or authority.is_forced or has_waited):
         return []
-    left_behind = in_fixed_order(_needing_old(registry, now))  # only if it is forced
+    left_behind = in_fixed_order(_needing_old(registry, now))  # There are such clients only if the rotation is forced.
     if left_behind:
-        return [revocation(issued) for issued in for_one_entry(left_behind)]  # this closes their connections
+        return [revocation(issued) for issued in for_one_entry(left_behind)]  # The revocation closes their connections.
     return [_in_stage(authority, SERVERS, now)]
 
 
 def _in_stage(authority: Authority, stage: Stage, now: datetime) -> Record:
-    record = Record(authority=authority)  # a copy
+    record = Record(authority=authority)  # The record gets a copy.
     record.authority.stage = stage
     record.authority.since = int(now.timestamp())
     return record
@@ -171,12 +171,13 @@ def cross_signing(authority: Authority, keys: Sequence[Key]) -> list[Record]:
     if trust_expiries(new, links) or not issuers or not allows_below(old, 1):
         return []
     cross_certificate = issuers[0].cross_sign(new)
-    record = Record(authority=authority)  # a copy
+    record = Record(authority=authority)  # The record gets a copy.
     del record.authority.predecessors[:]
     record.authority.predecessors.add(
         certificate=old.public_bytes(DER), cross_certificate=cross_certificate.public_bytes(DER)
     )
-    record.authority.predecessors.extend(_predecessors(old, links))  # without that of a new CA that was given up
+    # This drops the cross-certificate of a new CA that was abandoned.
+    record.authority.predecessors.extend(_predecessors(old, links))
     return [record]
 
 
@@ -200,7 +201,7 @@ def with_restarts(registry: CertificateRegistry, members: Sequence[MemberInfo], 
 
     That does not count for a program whose files have not been renewed, because it has read the old CA again.
     """
-    record = Record(authority=registry.authority)  # a copy
+    record = Record(authority=registry.authority)  # The record gets a copy.
     newest_name = common_name(authorities_of(registry.authority)[-1])
     renewed = [issued.key for issued in _to_restart(registry, members, now) if issued.issuer == newest_name]
     record.authority.restarted.extend(renewed)
@@ -210,7 +211,7 @@ def with_restarts(registry: CertificateRegistry, members: Sequence[MemberInfo], 
 def notes_on_old_programs(registry: CertificateRegistry, members: Sequence[MemberInfo], now: datetime) -> list[str]:
     """Sentences that say for how long programs that trust only a replaced CA can connect, or why they cannot."""
     authority = registry.authority
-    if authority.stage == TRUSTING:  # the old CA may be about to cross-sign
+    if authority.stage == TRUSTING:  # The old CA may be about to cross-sign.
         return []
     reach = trust_expiries(authorities_of(authority)[-1], links_of(authority), now)
     notes = [

@@ -5,7 +5,7 @@ time, the registry takes only the first change.
 
 The registry is created by the first command that needs it, or when the CA is due. Until then earlier releases can join.
 
-The clock may be wrong, so nothing that shuts a client out or deletes a record goes by the clock alone; see
+The clock may be wrong, so no decision that locks a client out or deletes a record relies on the clock alone; see
 :mod:`twistedkv.app.pki.files.clock`.
 """
 
@@ -36,8 +36,9 @@ from twistedkv.protocols.tls.issued import CA_NAME, DER
 from twistedkv.state.cluster.certificates import CertificateRegistry
 from twistedkv.state.cluster.members import Membership
 
-_FORGET_AFTER: Final = timedelta(days=30)  # from the expiry of a certificate
-_MAX_EARLY: Final = timedelta(days=365)  # how long before its time a wrong clock can begin the replacement of a CA
+# A certificate's record is deleted this long after the certificate has expired.
+_FORGET_AFTER: Final = timedelta(days=30)
+_MAX_EARLY: Final = timedelta(days=365)  # A wrong clock can begin the replacement of a CA at most this much too early.
 
 _log = Logger()
 
@@ -47,7 +48,7 @@ class CARotator:
     """Creates the registry and rotates the CA. Only one method may run at a time, as they change keys and registry.
 
     Args:
-        random: for the names of CAs; keys do not come from it.
+        random: generates the names of CAs, but no keys.
         clock_range: returns the range of the true time.
         promote: makes the learner with this ID a voter.
     """
@@ -70,14 +71,15 @@ class CARotator:
             return
         authority = self.files.authorities()[0]
         clock_range = self.clock_range()
-        has_expired = authority.not_valid_after_utc <= clock_range.now  # then nobody could get the new CA
+        # After the CA has expired, nobody could get the new CA.
+        has_expired = authority.not_valid_after_utc <= clock_range.now
         if has_expired or not _needs_replacement(authority, clock_range) or self.files.issuer(authority) is None:
             return
         try:
             all_have_key = await self.others.check(self.membership.listed())
             if all_have_key:
                 await self.begin(b"")
-        except KVError as error:  # it is tried again in the next hour
+        except KVError as error:  # The next attempt is in an hour.
             _log.warn("cannot renew the CA: {error}", error=error)
 
     async def begin(self, private_key: bytes) -> None:
@@ -98,7 +100,7 @@ class CARotator:
             await self.others.check(self.membership.listed())
         if given_keys:
             self.files.add_keys(given_keys)
-        if self.trust.is_managed:  # also if another member has begun it meanwhile
+        if self.trust.is_managed:  # Another member may have created the registry meanwhile.
             return
         self._check_can_begin(authorities)
         await self.writer.raise_feature_level()
@@ -116,7 +118,7 @@ class CARotator:
         have_same_name = len({ca.subject for ca in authorities}) < len(authorities)
         if len(authorities) > 1 and (have_same_name or not self.files.has_keys_of(authorities)):
             raise refusal("this member trusts two CAs of twistedkv; finish the replacement of the CA first")
-        self.trust.issuer(for_client=True)  # raises an error without the CA's key
+        self.trust.issuer(for_client=True)  # This raises an error if the CA's key is missing.
 
     # --- with a registry -----------------------------------------------------------------------------
 
@@ -127,7 +129,7 @@ class CARotator:
             await self.begin_replacement()
         *old_ones, newest = authorities_of(self.registry.authority)
         if self.registry.authority.stage == TRUSTING and clock_range.latest < newest.not_valid_before_utc:
-            await self._set_authorities(old_ones)  # the clock of its creator was wrong
+            await self._set_authorities(old_ones)  # The clock of the new CA's creator was wrong.
             return
         await self._advance(clock_range)
         await self._forget_expired(clock_range.reached)
@@ -136,7 +138,7 @@ class CARotator:
         """Promote the learners that were added in place of voters, also if they have not used their invitation."""
         for member in self.membership.listed():
             if member.is_learner and member.name and is_to_vote(member.name, self.registry.all_issued()):
-                with suppress(KVError):  # it has not caught up yet
+                with suppress(KVError):  # The learner has not caught up yet.
                     await self.promote(member.id)
 
     async def begin_replacement(self) -> None:
@@ -152,7 +154,7 @@ class CARotator:
         last_created = self.files.authorities()[-1].not_valid_before_utc + BACKDATE
         name = f"{CA_NAME} {clock_range.now:%Y-%m-%d} {self.random.getrandbits(24):06x}"
         new = Issuer.create(name, clock_range.not_before(last_created + timedelta(seconds=1)))
-        self.files.add_keys([new.key])  # first, so that a crash does not leave a CA whose key nobody has
+        self.files.add_keys([new.key])  # Save the key first, so that a crash does not leave a CA whose key nobody has.
         await self._set_authorities([old, new.certificate])
         _log.info("replacing the CA by {name}", name=common_name(new.certificate))
 
@@ -162,7 +164,7 @@ class CARotator:
             records = next_stage(self.registry, self.membership.listed(), self.others.connected(), clock_range.reached)
         for record in records:
             begins_stage = record.HasField("authority") and record.authority.stage != self.registry.authority.stage
-            if begins_stage:  # with a date that is too early, the stage would not last as long as it has to
+            if begins_stage:  # With a date that is too early, the stage would not last as long as it has to.
                 record.authority.since = int(clock_range.latest.timestamp())
         if records:
             await self.writer.propose(records)
@@ -188,5 +190,9 @@ class CARotator:
 
 
 def _needs_replacement(authority: x509.Certificate, clock_range: ClockRange) -> bool:
-    """Whether a CA is due. Beginning somewhat early harms nobody, so the clock is believed further than elsewhere."""
+    """Whether a CA is due for replacement.
+
+    Beginning somewhat early is harmless, so this trusts the clock up to :data:`_MAX_EARLY` beyond the time that has
+    certainly been reached.
+    """
     return is_due(authority, min(clock_range.now, clock_range.reached + _MAX_EARLY))

@@ -136,7 +136,8 @@ class CertificateService:
                 [with_restarts(self.registry, self.membership.listed(), self.clock_range().reached)]
             )
         elif not request.finishes and not request.is_forced:
-            await self.others.check(self.others.outsiders())  # they would never trust the new CA
+            # Members that do not follow the registry would never trust the new CA.
+            await self.others.check(self.others.outsiders())
             await self.reconciler.rotate()
         elif self.registry.authority.stage != pb.STEADY:
             record = pb.Record(authority=self.registry.authority)
@@ -156,7 +157,7 @@ class CertificateService:
 
     def _check_administrator(self, call: Call) -> None:
         self.trust.check_manageable()
-        if key_id_in(call.peer.certificate) in self.registry.revoked:  # its connection is about to be closed
+        if key_id_in(call.peer.certificate) in self.registry.revoked:  # The caller's connection is about to be closed.
             raise RPCError(Code.PERMISSION_DENIED, "twistedkv: this certificate was revoked")
         if call.peer.user != ROOT and call.peer.common_name not in (CLIENT_NAME, ROOT):
             raise RPCError(

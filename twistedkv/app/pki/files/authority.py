@@ -84,7 +84,7 @@ def ensure_issuers(ca: KeyPairFiles, now: datetime | ClockRange) -> list[Issuer]
             because others may have certificates from it.
         OSError: a new CA cannot be written.
     """
-    if not ca.certificate.exists():  # a key without a certificate has not signed anything yet
+    if not ca.certificate.exists():  # A key without a certificate has not signed anything yet.
         created = Issuer.create(CA_NAME, now)
         replace_file(ca.key, key_pem(created.key))
         replace_file(ca.certificate, created.certificate.public_bytes(PEM))
@@ -130,7 +130,7 @@ def _read_issuers(ca: KeyPairFiles) -> list[Issuer]:
 
 
 def _may_sign(certificate: x509.Certificate) -> bool:
-    """Whether clients accept what it signs (RFC 5280 §4.2.1.9). Certificates of version 1 have no such field."""
+    """Whether clients accept this certificate as a CA (RFC 5280 §4.2.1.9). Version 1 has no field that says so."""
     if certificate.version is x509.Version.v1:
         return True
     try:

@@ -54,7 +54,7 @@ def with_own_certificates(config: Config, platform: Platform) -> Config:
 
 
 def renew_own_certificates(config: Config, platform: Platform) -> None:
-    """Replace those of a member's certificates that are due, missing or faulty, as far as they are its own.
+    """Replace the certificates that the member has created itself, if they are due, missing or faulty.
 
     Args:
         config: the options as they were given, and not the result of :func:`with_own_certificates`.
@@ -64,7 +64,7 @@ def renew_own_certificates(config: Config, platform: Platform) -> None:
     """
     if makes_certificates(config):
         with_own_certificates(config, platform)
-    elif not why_not_managed(config) and own_files(config).ca.key.exists():  # the options name the usual files
+    elif not why_not_managed(config) and own_files(config).ca.key.exists():  # The options name the member's own files.
         _ensure_certificates(config, [platform.host_name()], platform.wall_s())
 
 
@@ -76,7 +76,8 @@ def makes_certificates(config: Config) -> bool:
 def explain_certificates(config: Config) -> None:
     """Log how clients can connect, if the operator has set no certificates."""
     directory = config.own_certificates_directory.absolute()
-    if not own_files(config).client.certificate.exists():  # made by another tool, which has the client certificates
+    # Another tool has made the certificates, and has those of the clients.
+    if not own_files(config).client.certificate.exists():
         _log.info("clients need a certificate from the CA in {directory}", directory=str(directory))
         return
     _log.info(
@@ -92,11 +93,13 @@ def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) ->
     if not has_authority(directory):
         _check_authority_is_not_lost(config)
         make_home(directory)
-    remember_reading(config, wall_s)  # first, or the dates of new certificates would pass for earlier readings
+    # Record the reading first. Otherwise the dates of new certificates would be taken for earlier readings.
+    remember_reading(config, wall_s)
     clock_range = clock_range_at(config, wall_s)
     if has_authority(directory):
         last_end = max(ca.not_valid_after_utc for ca in trusted_authorities(own_files(config).ca))
-        if last_end <= clock_range.now:  # no certificate could be valid by this clock, so only the other time matters
+        # No certificate could be valid by this clock, so use only the time that has certainly been reached.
+        if last_end <= clock_range.now:
             clock_range = ClockRange.of(clock_range.reached)
     return ensure_certificates(directory, hosts, now=clock_range, days=validity_days(config))
 
@@ -175,5 +178,5 @@ def _link_fixtures(directory: Path, pair: KeyPairFiles) -> None:
         for link, target in ((directory / "cert.pem", pair.certificate), (directory / "key.pem", pair.key)):
             if not os.path.lexists(link):
                 link.symlink_to(os.path.relpath(target.parent.resolve() / target.name, directory.resolve()))
-    except OSError as error:  # some file systems have no links, and the member itself does not need them
+    except OSError as error:  # Some file systems have no links, and the member itself does not need them.
         _log.warn("cannot link the certificates into {directory}: {error}", directory=str(directory), error=error)

@@ -36,12 +36,13 @@ from twistedkv.files.private import replace_file
 from twistedkv.protocols.tls.issued import is_our_authority
 
 CONFIRMED_AFTER: Final = timedelta(days=3)
-MAX_STEP: Final = timedelta(days=550)  # a larger one confirms nothing: it may lead from one wrong time to another
+# A larger step of the clock confirms nothing, because it may lead from one wrong time to another.
+MAX_STEP: Final = timedelta(days=550)
 
-# A clock that is right is up to twice CONFIRMED_AFTER beyond the confirmed reading, and is believed for that long.
+# A correct clock is up to twice CONFIRMED_AFTER beyond the confirmed reading, so the clock is trusted that far.
 _TOLERANCE: Final = BACKDATE
 
-# All that is known at a first start, which has no earlier reading to compare the clock with.
+# These dates are all that is known at a first start, which has no earlier reading to compare the clock with.
 _LONG_AGO: Final = datetime(2025, 1, 1, tzinfo=UTC)
 _RELEASED: Final = datetime(2026, 12, 1, tzinfo=UTC)
 
@@ -52,10 +53,10 @@ _log = Logger()
 class _History:
     """The earlier readings of a member's clock."""
 
-    earliest: datetime  # the confirmed reading, or a lower one that came after it
-    latest: datetime  # the confirmed reading
-    candidate: datetime  # the next reading to be confirmed
-    is_confirmed: bool  # otherwise `earliest` and `latest` are estimates
+    earliest: datetime  # The confirmed reading, or a lower one that came after it.
+    latest: datetime  # The confirmed reading.
+    candidate: datetime  # The next reading to be confirmed.
+    is_confirmed: bool  # If this is False, `earliest` and `latest` are estimates.
 
     def after(self, now: datetime) -> _History:
         """The history with one more reading."""
@@ -72,7 +73,7 @@ class _History:
         is_believed = self.is_confirmed and now <= earliest + _TOLERANCE
         return ClockRange(
             now=now,
-            earliest=now if is_believed else earliest,  # BACKDATE covers the difference
+            earliest=now if is_believed else earliest,  # BACKDATE covers the difference.
             latest=max(now, self.latest),
             reached=min(now, self.earliest + _TOLERANCE),
         )
@@ -119,7 +120,7 @@ def remember_reading(config: Config, wall_s: float) -> None:
         return
     try:
         replace_file(file, history.encoded())
-    except OSError as error:  # the certificates may still be usable
+    except OSError as error:  # The certificates may still be usable.
         _log.warn("cannot save {file}, without which the CA is not renewed: {error}", file=str(file), error=error)
         return
     if saved is not None and abs(now - saved.candidate) > _TOLERANCE:
@@ -148,6 +149,6 @@ def _estimate(config: Config, now: datetime) -> _History:
 
 
 def _created(authority: x509.Certificate) -> datetime:
-    if is_our_authority(authority):  # it may begin long before its creation
+    if is_our_authority(authority):  # The validity of our CAs may begin long before their creation.
         return authority.not_valid_after_utc - timedelta(days=CA_DAYS)
     return authority.not_valid_before_utc

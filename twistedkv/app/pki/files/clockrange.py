@@ -10,14 +10,14 @@ from datetime import datetime, timedelta
 class ClockRange:
     """The range in which the true time lies. A new certificate is valid throughout it.
 
-    :mod:`twistedkv.app.pki.files.clock` says how a member finds them.
+    :mod:`twistedkv.app.pki.files.clock` says how a member finds the range.
     """
 
-    now: datetime  # what the clock shows
-    earliest: datetime  # <= now
-    latest: datetime  # >= now
-    reached: datetime  # <= now, and not much after the true time: for steps that cannot be undone
-    is_from_history: bool = True  # False if only the clock was asked
+    now: datetime  # What the clock shows.
+    earliest: datetime  # The earliest that the true time can be; earliest <= now.
+    latest: datetime  # The latest that the true time can be; latest >= now.
+    reached: datetime  # The time for steps that cannot be undone. It is <= now, and not much after the true time.
+    is_from_history: bool = True  # This is False if the range is based on the current reading of the clock alone.
 
     @classmethod
     def of(cls, time: datetime | ClockRange) -> ClockRange:

@@ -23,8 +23,9 @@ from cryptography import x509
 
 from twistedkv.app.pki.files.signing import is_signed_by
 
-LAST_CALL: Final = timedelta(days=45)  # before a CA expires, nothing uses it any more; the alerts begin at 30 days
-MAX_CHAIN: Final = 5  # cross-certificates that a member sends; by default, Java accepts no more
+# A CA is no longer used from this long before it expires. The alerts begin at 30 days.
+LAST_CALL: Final = timedelta(days=45)
+MAX_CHAIN: Final = 5  # The maximum number of cross-certificates that a member sends. By default, Java accepts no more.
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +48,7 @@ def allows_below(authority: x509.Certificate, count: int) -> bool:
     """Whether clients accept this many cross-certificates between a CA and a server's certificate."""
     try:
         limit = authority.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length
-    except x509.ExtensionNotFound:  # a certificate of version 1
+    except x509.ExtensionNotFound:  # A certificate of version 1 has no extensions.
         return True
     return limit is None or count <= limit
 
@@ -58,8 +59,8 @@ def trust_expiries(
     """The replaced CAs to which there is a path from a certificate, the latest one first.
 
     Args:
-        certificate: of a server, or of a CA for all that it signs.
-        links: the latest one first. Those that are not on the path are left out.
+        certificate: a server's certificate, or a CA's certificate, which stands for all that the CA signs.
+        links: the cross-certificates, the latest one first. Those that are not on the path are left out.
         now: leaves out the CAs whose time is over. A client may fail on an expired certificate that it does not need.
     """
     found: list[TrustExpiry] = []

@@ -91,7 +91,7 @@ def read_chain(pair: KeyPairFiles) -> list[x509.Certificate]:
 
 
 def read_keys(pair: KeyPairFiles) -> list[Key]:
-    """The private keys in the file. That of a CA has two while the CA is replaced.
+    """The private keys in the file. A CA's file has two keys while the CA is being replaced.
 
     Raises:
         OSError, ValueError: there is no key, or one that cannot be used.
@@ -108,7 +108,7 @@ def parse_keys(content: bytes, file: Path) -> list[Key]:
     Raises:
         ValueError: there is no key, or one that cannot be used.
     """
-    blocks = PEM_KEY.findall(content) or [content]  # without any key, the parser says what is wrong
+    blocks = PEM_KEY.findall(content) or [content]  # Without any key, the parser says what is wrong.
     try:
         return [_load_key(block) for block in blocks]
     except TypeError:
@@ -126,7 +126,7 @@ def own_key(pair: KeyPairFiles) -> Key:
     return key
 
 
-@lru_cache(maxsize=16)  # checking an RSA key takes 50 ms
+@lru_cache(maxsize=16)  # Checking an RSA key takes 50 ms.
 def _load_key(content: bytes) -> Key:
     key = serialization.load_pem_private_key(content, password=None)
     if not isinstance(key, _SupportedKey):

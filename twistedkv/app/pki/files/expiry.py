@@ -65,7 +65,7 @@ class CertificateDates(PeriodicTask, Collector):
         )
         in_use = self._in_use()
         for file in self._files:
-            with suppress(OSError, ValueError):  # the daily check logs it
+            with suppress(OSError, ValueError):  # The daily check logs the error.
                 family.add_metric([file], _end_s(file, in_use))
         yield family
         family = GaugeMetricFamily(
@@ -105,7 +105,7 @@ class CertificateDates(PeriodicTask, Collector):
         """The content of the files that a TLS context has loaded."""
         found: dict[str, bytes] = {}
         for context in self._contexts:
-            with suppress(CertificateError):  # nothing could be loaded yet
+            with suppress(CertificateError):  # Nothing could be loaded yet.
                 found.update(context.certificates())
         return found
 

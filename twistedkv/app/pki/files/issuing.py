@@ -64,9 +64,10 @@ from twistedkv.protocols.tls.issued import (
     new_key,
 )
 
-LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")  # in the certificates of all servers and peers
+LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")  # The certificates of all servers and peers include these hosts.
 
-_MAX_KEPT_HOSTS: Final = 64  # of a certificate that is replaced; a pod gets another address at each start
+# A renewed certificate keeps at most this many of its old hosts, because a pod gets another address at each start.
+_MAX_KEPT_HOSTS: Final = 64
 
 
 def ensure_certificates(
@@ -120,7 +121,7 @@ def issue_user_certificate(
     """Create a client certificate whose common name is a user of the cluster, unless a valid one exists.
 
     Args:
-        directory: for the certificate, which is named after the user.
+        directory: where to put the certificate, which is named after the user.
         authority: the CA's directory; None if its key is in ``directory``.
 
     Raises:
@@ -185,7 +186,8 @@ def reissue(
         certificate = issuer.issue(old.subject, own_key(pair).public_key(), clock_range, days, hosts_of(old))
     chain = [expiry.link.cross_certificate for expiry in trust_expiries(certificate, links, clock_range.reached)]
     if certificate != old or chain != read_chain(pair):
-        replace_file(pair.certificate, _pem([certificate, *chain]))  # at once, so that no client misses the chain
+        # Write both in one step, so that no client misses the chain.
+        replace_file(pair.certificate, _pem([certificate, *chain]))
 
 
 def given_certificates(directory: str | Path, hosts: Sequence[str], *, now: datetime) -> CertificateFiles:
@@ -255,7 +257,7 @@ def _needs_new_dates(
 
 
 def _is_needlessly_long(certificate: x509.Certificate, clock_range: ClockRange, days: int) -> bool:
-    """Whether a server's certificate is too long for macOS, because it has allowed for a clock that was behind."""
+    """Whether a server's certificate is valid too long for macOS, because it allowed for a clock that was behind."""
     life = certificate.not_valid_after_utc - certificate.not_valid_before_utc
     could_be_shorter = timedelta(days=days) + BACKDATE <= MAX_SERVER_LIFE < life
     has_caught_up = clock_range.is_from_history and clock_range.now >= clock_range.latest
@@ -308,5 +310,6 @@ def _fault(
     if is_peer and common_name(certificate) != PEER_NAME:
         return f"other members would refuse it, because its common name is not {PEER_NAME}"
     unlisted = [str(host.value) for host in hosts if host not in listed]
-    missing = [host for host in unlisted if not is_good_for(certificate, host)]  # a wildcard may cover them
+    # A wildcard may cover the hosts that are not listed.
+    missing = [host for host in unlisted if not is_good_for(certificate, host)]
     return f"it is not valid for {', '.join(missing)}" if missing else ""

@@ -34,7 +34,8 @@ def tls_for_clients(config: Config) -> TLSConfig:
 def tls_for_other_members(config: Config) -> TLSConfig:
     """The certificates with which this member connects to the client URLs of the others.
 
-    Like etcd, it uses its server certificate. Those that we create are for servers only, so there is another one.
+    Like etcd, the member uses its server certificate. But a server certificate that twistedkv has created is for
+    servers only, so the member then uses its client certificate.
     """
     own = own_files(config)
     if Path(config.cert_file) == own.server.certificate:

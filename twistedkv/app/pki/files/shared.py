@@ -42,8 +42,8 @@ class _Content:
 class _Generation:
     """Orders the CA files of a cluster that replaces its CA itself. Equal for all files with only a first CA."""
 
-    newest_begins_s: float = 0.0  # of the CAs that have replaced another one
-    has_dropped_old: bool = False  # the replacement by that CA has ended
+    newest_begins_s: float = 0.0  # When the newest CA became valid, among the CAs that have replaced another CA.
+    has_dropped_old: bool = False  # Whether the rotation to that CA has ended.
 
 
 @contextmanager
@@ -82,13 +82,14 @@ def shared_authority(
                 used = _Content(ca.certificate.read_bytes(), ca.key.read_bytes())
                 if used != stored:
                     _store(database, connection, keyring, used)
-    except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
+    except (ImportError, SQLAlchemyError) as error:  # An ImportError means that the driver is not installed.
         raise BackendError(database.explain(error)) from error
 
 
 def _load(database: LogDialect, connection: Connection, keyring: Keyring | None) -> _Content | None:
     """The CA in the database, if there is one. Creates its table."""
-    has_schema(connection)  # raises an error, so that nothing is created in the database of another program
+    # This raises an error for the database of another program, so that nothing is created there.
+    has_schema(connection)
     if not has_own_table(connection, authority.name, authority.c.keys()):
         database.create_tables(connection, [authority])
     row = connection.execute(select(authority)).fetchone()
@@ -96,14 +97,15 @@ def _load(database: LogDialect, connection: Connection, keyring: Keyring | None)
 
 
 def _store(database: LogDialect, connection: Connection, keyring: Keyring | None, content: _Content) -> None:
-    database.prepare_tables(connection)  # or, in PostgreSQL, a publication would prevent the deletion
+    database.prepare_tables(connection)  # Otherwise a publication in PostgreSQL would prevent the deletion.
     connection.execute(delete(authority))
     connection.execute(insert(authority).values((content.certificates, seal_authority(keyring, content.keys))))
 
 
 def _write_files(ca: KeyPairFiles, content: _Content) -> None:
     make_directory(ca.certificate.parent)
-    ca.certificate.unlink(missing_ok=True)  # so that a crash does not leave it beside another key
+    # Delete the certificate first, so that a crash does not leave it beside another key.
+    ca.certificate.unlink(missing_ok=True)
     replace_file(ca.key, content.keys)
     replace_file(ca.certificate, content.certificates)
 

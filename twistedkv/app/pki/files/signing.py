@@ -21,14 +21,15 @@ from twistedkv.protocols.tls.issued import INVITATION_NAME, PEER_NAME, SERVER_NA
 
 CA_DAYS: Final = 3650
 LEAF_DAYS: Final = 365
-BACKDATE: Final = timedelta(days=7)  # for machines whose clock is slow
-MAX_SERVER_LIFE: Final = timedelta(days=824)  # macOS refuses the certificate of a server for more than 825 days
+# A certificate is valid from this long before it is issued, for machines whose clock is slow.
+BACKDATE: Final = timedelta(days=7)
+MAX_SERVER_LIFE: Final = timedelta(days=824)  # macOS refuses a server certificate that is valid for more than 825 days.
 
 SERVER_AUTH: Final = ExtendedKeyUsageOID.SERVER_AUTH
 CLIENT_AUTH: Final = ExtendedKeyUsageOID.CLIENT_AUTH
 
-_RENEWED_AFTER: Final = 2 / 3  # share of a certificate's life after which it is due, at the earliest
-_SPREAD: Final = 0.05  # share of a certificate's life over which the renewals of a cluster are spread
+_RENEWED_AFTER: Final = 2 / 3  # The share of a certificate's lifetime after which it is due, at the earliest.
+_SPREAD: Final = 0.05  # The share of a certificate's lifetime over which the renewals of a cluster are spread.
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,13 +136,17 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     """Whether ``authority`` has issued ``certificate``. Dates are not checked."""
     try:
         certificate.verify_directly_issued_by(authority)
-    except (InvalidSignature, ValueError, TypeError):  # wrong key, name of the issuer, or type of key
+    # The key, the name of the issuer, or the type of the key is wrong.
+    except (InvalidSignature, ValueError, TypeError):
         return False
     return True
 
 
 def is_due(certificate: x509.Certificate, now: datetime, days: int = LEAF_DAYS) -> bool:
-    """Whether two thirds of its life are over, and a little more, so that not all are renewed at the same time."""
+    """Whether a certificate is due for renewal.
+
+    It is due after two thirds of its lifetime and a little more, so that not all certificates are renewed at once.
+    """
     end = certificate.not_valid_after_utc
     life = max(end - certificate.not_valid_before_utc - BACKDATE, timedelta())
     # A certificate that begins early, to allow for a wrong clock, would be due at once.
@@ -187,7 +192,7 @@ def _room_before(life: timedelta) -> timedelta:
     """How much earlier than usual a server's certificate may begin, to allow for a clock that is ahead."""
     year = timedelta(days=LEAF_DAYS)
     room = MAX_SERVER_LIFE - BACKDATE - life
-    return year if room < timedelta() else min(room, year)  # a life beyond the limit is the operator's choice
+    return year if room < timedelta() else min(room, year)  # A lifetime beyond the limit is the operator's choice.
 
 
 def _constrained(
