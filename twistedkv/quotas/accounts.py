@@ -14,8 +14,8 @@ from twistedkv.gocompat.words import quote
 from twistedkv.pb.quotas_pb2 import Quota, Use
 from twistedkv.state.cluster.quotas import limits_of
 
-AVERAGED_S: Final = 5  # whole seconds of which a rate is the average
-LOG_INTERVAL_S: Final = 60.0  # between two lines about one user
+AVERAGED_S: Final = 5  # A rate is the average over this many whole seconds.
+LOG_INTERVAL_S: Final = 60.0  # The minimum time between two log lines about one user.
 
 _NOUNS: Final = {
     "writes": ("write a second", "writes a second"),
@@ -43,7 +43,7 @@ class RateLimiter:
     """Counts a user's writes or reads, and limits them by a token bucket that holds the requests of one second.
 
     Attributes:
-        limit: requests in a second.
+        limit: the allowed requests per second; None for no limit.
     """
 
     __slots__ = ("_count", "_counts", "_end_s", "_filled_s", "_tokens", "limit")
@@ -52,12 +52,17 @@ class RateLimiter:
         self.limit: int | None = None
         self._tokens = 0.0
         self._filled_s = 0.0
-        self._count = 0  # in the second that ends at _end_s
+        self._count = 0  # The number of requests in the second that ends at _end_s.
         self._end_s = 0
-        self._counts: deque[int] = deque(maxlen=AVERAGED_S)  # of the seconds before it
+        # The numbers of requests in the seconds before the current one.
+        self._counts: deque[int] = deque(maxlen=AVERAGED_S)
 
     def set_limit(self, limit: int | None) -> None:
-        """A first limit begins with a full bucket. A later one keeps the tokens, so other changes give nobody any."""
+        """Set the allowed requests per second, or remove the limit.
+
+        The bucket starts full if there was no limit. Otherwise it keeps its tokens, so that a change of quotas does not
+        refill it.
+        """
         if self.limit is None and limit is not None:
             self._tokens = float(limit)
         self.limit = limit
@@ -67,7 +72,7 @@ class RateLimiter:
         if self.limit is not None:
             self._tokens = min(self._tokens + max(now_s - self._filled_s, 0) * self.limit, self.limit)
             self._filled_s = now_s
-            if self._tokens < 1 - 1e-6:  # rounding must not refuse a client that has waited as long as it was told
+            if self._tokens < 1 - 1e-6:  # Rounding must not refuse a client that has waited as long as it was told.
                 return False
             self._tokens -= 1
         if now_s >= self._end_s:
@@ -76,7 +81,7 @@ class RateLimiter:
         return True
 
     def count(self, now_s: float) -> None:
-        """Count a request that passes beyond the limit."""
+        """Count a request that is allowed although it exceeds the limit."""
         self._begin_second(now_s)
         self._count += 1
 
@@ -96,8 +101,8 @@ class UserAccount:
     """The use and the limits of one user at this member.
 
     Attributes:
-        watches: those that are open, and long polls that wait.
-        grants: of leases, in progress; only counted while leases are limited.
+        watches: the number of open watches and waiting long polls.
+        grants: the number of lease grants in progress; only counted while leases are limited.
     """
 
     __slots__ = ("_logged_s", "_now_s", "grants", "limits", "reads", "refused", "user", "warned", "watches", "writes")
@@ -133,7 +138,7 @@ class UserAccount:
         )
 
     def exceed(self, rate: RateLimiter) -> None:
-        """Raise the refusal of a request that ``rate`` has not taken, unless its limit only warns."""
+        """Handle a request for which ``rate`` had no token: raise a KVError, or count it if the limit only warns."""
         self._exceed("writes" if rate is self.writes else "reads")
         rate.count(self._now_s())
 
@@ -144,7 +149,10 @@ class UserAccount:
             self._exceed("watches")
 
     def check_lease(self, leases: int) -> None:
-        """Raise QuotaExceededError unless a user who has these leases, and a limit for them, may have another."""
+        """Raise QuotaExceededError unless the user may get another lease.
+
+        ``leases`` is the number of leases that the user has. The user must have a limit for leases.
+        """
         if leases + self.grants >= self.limits["leases"].allowed:
             self._exceed("leases")
 
@@ -167,7 +175,7 @@ class UserAccount:
 
     def _refusal(self, name: str) -> KVError:
         allowed = self.limits[name].allowed
-        if name in ("writes", "reads") and allowed:  # with a limit of 0, waiting would not help
+        if name in ("writes", "reads") and allowed:  # With a limit of 0, waiting would not help.
             return RateLimitedError(self._described(name), ceil(1e6 / allowed) / 1e6)
         return QuotaExceededError(self._described(name))
 
@@ -178,7 +186,7 @@ class UserAccount:
 
 
 class WatchCount:
-    """The open watches of one stream, or one long poll. They count for the user who has asked for the latest.
+    """Counts the open watches of one stream, or one long poll, for the user who has asked for the latest watch.
 
     Args:
         account_of: the account of a user; None if nobody is counted for that name.
@@ -194,7 +202,7 @@ class WatchCount:
     def check(self, user: str) -> None:
         """Raise QuotaExceededError unless ``user`` may open another watch."""
         account = self._account_of(user)
-        if account is not self._account:  # the first watch, or authentication was enabled since the last one
+        if account is not self._account:  # This is the first watch, or authentication was enabled since the last one.
             if self._account is not None:
                 self._account.watches -= self._open
             if account is not None:
@@ -204,7 +212,7 @@ class WatchCount:
             account.check_watch()
 
     def add(self, change: int) -> None:
-        """Watches were opened, or ended if ``change`` is negative."""
+        """Count ``change`` newly opened watches, or ended watches if it is negative."""
         self._open += change
         if self._account is not None:
             self._account.watches += change

@@ -22,15 +22,16 @@ from twistedkv.pb.quotas_pb2 import ListQuotasRequest, ListQuotasResponse, Quota
 from twistedkv.pb.rpc_pb2 import MemberListRequest
 from twistedkv.state.cluster.quotas import PREFIX_LIMITS, USER_LIMITS, key_of, limits_of
 
-if TYPE_CHECKING:  # slow to import
+if TYPE_CHECKING:  # This module is slow to import.
     from twistedkv.client.transport.channel import Channel
 
-HIGH: Final = 0.8  # of a limit; the alert in contrib/alerts.yml has the same mark
+# The share of a limit from which its use is high. The alert in contrib/alerts.yml has the same threshold.
+HIGH: Final = 0.8
 RATES: Final = ("writes", "reads")
 PER_MEMBER: Final = (*RATES, "watches")
 NO_QUOTAS: Final = "the members that respond run etcd or an earlier release of twistedkv, which have no quotas"
 
-_TIMEOUT_S: Final = 3.0  # for the other members; a list is of use without them
+_TIMEOUT_S: Final = 3.0  # The timeout for the other members. A list is useful even without their answers.
 
 
 class QuotaKind(Enum):
@@ -45,12 +46,13 @@ class QuotaKind(Enum):
 class QuotaUsage:
     """The use of one limit."""
 
-    name: str  # a field of Quota, such as "size_bytes"
-    used: float  # 0 for the default of users
+    name: str  # A field of Quota, such as "size_bytes".
+    used: float  # The current use; 0 for the default quota of users.
     limit: int | None
-    is_default: bool = False  # the limit comes from the default of users
+    is_default: bool = False  # Whether the limit comes from the default quota of users.
     only_warns: bool = False
-    member: str = ""  # where the use is highest, if the limit is for each member and several have answered
+    # The member with the highest use, if the limit applies per member and several members have answered.
+    member: str = ""
 
     @property
     def share(self) -> float:
@@ -64,7 +66,7 @@ class QuotaUsage:
 
     @property
     def is_over(self) -> bool:
-        """Whether the use exceeds the limit, which was set later, or only warns."""
+        """Whether the use exceeds the limit. That can happen if the limit was set afterwards, or if it only warns."""
         return self.limit is not None and self.used > self.limit
 
     @property
@@ -89,12 +91,13 @@ class QuotaSubject:
     """A prefix, a user or the default of users, with its limits and its use."""
 
     kind: QuotaKind
-    name: bytes  # empty for the default
-    meters: Sequence[QuotaUsage]  # all that its kind has, with or without a limit
-    has_quota: bool  # of its own
-    warn: bool  # all its limits only count and log
-    is_exempt: bool = False  # there are limits for this user, but it has the role root
-    refused: int = 0  # requests, at all members since each has started
+    name: bytes  # The prefix or the user's name; empty for the default quota of users.
+    # The use of everything that can be limited for this kind of subject, with or without a limit.
+    meters: Sequence[QuotaUsage]
+    has_quota: bool  # Whether the subject has a quota of its own.
+    warn: bool  # Whether all its limits only count and log.
+    is_exempt: bool = False  # Whether there are limits for this user that do not apply, because it has the role root.
+    refused: int = 0  # The number of refused requests, summed over all members since each of them started.
     warned: int = 0
 
     @property
@@ -118,7 +121,7 @@ class QuotaReport:
         subjects: prefixes in the order of their keys, the default, and users by name, also those without limits.
         notes: sentences on where the limits do not hold.
         unanswered: why the use at some members is missing, by their names.
-        members: the names of those that have answered.
+        members: the names of the members that have answered.
     """
 
     subjects: Sequence[QuotaSubject] = ()
@@ -147,7 +150,7 @@ async def read_quotas(channel: Channel, *, ask_others: bool = True, timeout_s: f
 
     Args:
         ask_others: False asks only the channel's server.
-        timeout_s: for the other members.
+        timeout_s: the timeout for the other members.
 
     Raises:
         KVError: no member has answered. The code is UNIMPLEMENTED if none of those that respond has quotas.
@@ -179,13 +182,13 @@ def _report(answers: Mapping[str, ListQuotasResponse], errors: Mapping[str, KVEr
     unanswered = {name: error.text for name, error in errors.items() if error.code is not Code.UNIMPLEMENTED}
     lacking = [name for name in errors if name not in unanswered]
     notes = list(report.notes)
-    if lacking and report.has_limits and not notes:  # the members that have answered may not know it yet
+    if lacking and report.has_limits and not notes:  # The members that have answered may not know it yet.
         notes.append(f"No limits hold at {', '.join(lacking)}: etcd and earlier releases of twistedkv have no quotas.")
     return QuotaReport(report.subjects, notes, unanswered, list(answers))
 
 
 def _refusal(errors: Mapping[str, KVError]) -> KVError:
-    """Why no member has answered. One that has failed may be the only one that has quotas."""
+    """The error to raise when no member has answered. A member that has failed may be the only one with quotas."""
     for name, error in errors.items():
         if error.code is not Code.UNIMPLEMENTED:
             return RPCError(error.code, f"{name}: {error.text}")
@@ -214,7 +217,7 @@ async def set_quota(channel: Channel, request: SetQuotaRequest) -> SetQuotaRespo
 def merge(answers: Mapping[str, ListQuotasResponse]) -> QuotaReport:
     """Combine the answers of members, by their names. The first one decides which quotas there are."""
     own = {key_of(row.quota): row.quota for row in next(iter(answers.values())).quotas}
-    applied: dict[bytes, Quota] = {}  # to users, according to a member that knows their roles
+    applied: dict[bytes, Quota] = {}  # The limits that apply to users, according to a member that knows their roles.
     uses: dict[bytes, dict[str, Use]] = defaultdict(dict)
     for member, answer in answers.items():
         for row in answer.quotas:
@@ -233,7 +236,7 @@ def merge(answers: Mapping[str, ListQuotasResponse]) -> QuotaReport:
 def _subject(
     own: Quota | None, applied: Quota | None, default: Quota | None, uses: Mapping[str, Use], *, names_member: bool
 ) -> QuotaSubject:
-    """At least one of ``own`` and ``applied`` is known."""
+    """Combine the quotas and the use of one subject. At least one of ``own`` and ``applied`` must be given."""
     expected = Quota()
     if default is not None and not (own is not None and own.HasField("prefix")):
         expected.MergeFrom(default)
@@ -250,7 +253,8 @@ def _subject(
             used = amounts.get(member, 0)
             is_named = names_member and name in PER_MEMBER and used > 0
             is_default = name in limits and name not in own_limits
-            source = (default if is_default else own) or quota  # each limit warns as the quota that it comes from
+            # A limit only warns if the quota that it comes from does.
+            source = (default if is_default else own) or quota
             yield QuotaUsage(name, used, limits.get(name), is_default, source.warn, member if is_named else "")
 
     found = list(meters())
@@ -270,9 +274,9 @@ def _subject(
 class _Others:
     """The results of the members that had not answered yet."""
 
-    names: Mapping[int, str] = field(default_factory=dict)  # of all members, by ID
+    names: Mapping[int, str] = field(default_factory=dict)  # The names of all members, by ID.
     answers: Mapping[int, tuple[Endpoint, ListQuotasResponse]] = field(default_factory=dict)
-    errors: Mapping[str, KVError] = field(default_factory=dict)  # by name
+    errors: Mapping[str, KVError] = field(default_factory=dict)  # The errors, by the member's name.
 
 
 async def _list(server: Channel) -> ListQuotasResponse:
@@ -280,7 +284,7 @@ async def _list(server: Channel) -> ListQuotasResponse:
 
 
 async def _ask_others(channel: Channel, answered: Mapping[int, object], timeout_s: float) -> _Others:
-    listed = await channel.unary(MEMBER_LIST, MemberListRequest())  # needs no quorum
+    listed = await channel.unary(MEMBER_LIST, MemberListRequest())  # This call needs no quorum.
     names = {member.ID: member.name or f"{member.ID:x}" for member in listed.members}
     urls = {
         member.ID: [Endpoint.parse(url) for url in member.clientURLs]

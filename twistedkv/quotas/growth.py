@@ -17,7 +17,9 @@ from twistedkv.state.operations import Operation, Transaction
 from twistedkv.storage.mvcc.chunks import VALUE_BYTES, WIDTH
 from twistedkv.storage.mvcc.index import KeyIndex
 
-MAX_MEASURED = 256  # pairs of a prefix and a deleted range in one write; each takes up to 50 µs. Others make no room.
+# At most this many pairs of a prefix and a deleted range are measured in one write, as each takes up to 50 µs. Further
+# deletions make no room.
+MAX_MEASURED = 256
 
 
 class PrefixSize(NamedTuple):
@@ -72,7 +74,7 @@ class GrowthEstimator:
     """Measures one write against the current keys. Use each object once.
 
     Args:
-        prefixes: those to measure.
+        prefixes: the prefixes to measure.
         prefixes_of: returns the prefixes with a quota that a key has.
         spent: keys whose room other writes in flight already count on.
         reserved_for: returns the room that is already reserved for a key, which need not be added again.
@@ -98,7 +100,10 @@ class GrowthEstimator:
         return self._of_branch(operations, [self.spent, KeySet()])
 
     def _of_branch(self, operations: Sequence[Operation], gone: list[KeySet]) -> dict[bytes, PrefixSize]:
-        """``gone`` has the keys that cannot make room again. Its last set receives those of this branch."""
+        """The most that one branch can add to each prefix.
+
+        ``gone`` has the keys that cannot make room again. Its last set receives such keys from this branch.
+        """
         total: dict[bytes, PrefixSize] = {}
         for operation in operations:
             if type(operation) is PutRequest:

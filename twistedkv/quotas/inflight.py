@@ -29,8 +29,8 @@ class WriteWaiter(Waiter[bytes], Protocol):
 
 @dataclass(eq=False, slots=True)
 class _Key:
-    value_bytes: list[int] = field(default_factory=list)  # of each put in flight
-    reserved: PrefixSize = NOTHING  # what the largest of them would add
+    value_bytes: list[int] = field(default_factory=list)  # The length of the value of each put in flight.
+    reserved: PrefixSize = NOTHING  # What the largest of these puts would add.
 
 
 class InFlight:
@@ -40,7 +40,7 @@ class InFlight:
         prefixes_of: returns the prefixes with a quota that a key has.
 
     Attributes:
-        reserved: by prefix; a prefix may be missing if nothing is reserved for it.
+        reserved: the reserved room by prefix; a prefix may be missing if nothing is reserved for it.
         spent: the keys whose deletion or shortening makes the room for one of these writes.
     """
 
@@ -104,9 +104,9 @@ class InFlight:
 
 @dataclass(eq=False, slots=True)
 class WriteReservation:
-    """Waits for a proposal in place of ``waiter``, and gives up the write's room when it passes the answer on.
+    """Holds a write's reserved room: it waits for the proposal in place of ``waiter``, and passes the answer on.
 
-    A write whose client has gone is applied all the same, so it keeps its room until then.
+    The answer releases the room. A write whose client has gone is still applied, so it keeps its room until then.
     """
 
     in_flight: InFlight

@@ -15,7 +15,7 @@ from twistedkv.server.parts import ClusterParts
 from twistedkv.state.cluster.levels import FIRST_LEVEL, QUOTAS
 from twistedkv.state.cluster.members import MemberInfo
 
-ASK_TIMEOUT_S: Final = 2.0  # below the default timeout of clients, so that they learn which member is down
+ASK_TIMEOUT_S: Final = 2.0  # This is below the default timeout of clients, so that they learn which member is down.
 
 
 @dataclass(frozen=True)
@@ -40,11 +40,11 @@ class QuotaPeers:
                 levels[member_id] = parse_versions(reply.body).feature_level
             except CancelledError:
                 raise
-            except Exception:  # any network error, or an invalid answer
+            except Exception:  # This is a network error, or an invalid answer.
                 return
 
         await all_of([Deferred.fromCoroutine(ask(member.id)) for member in self._listed()])
-        members = self._listed()  # again, because one may have been added meanwhile
+        members = self._listed()  # List the members again, because one may have been added meanwhile.
         older = [member for member in members if FIRST_LEVEL < levels.get(member.id, QUOTAS) < QUOTAS]
         silent = [member for member in members if member.id not in levels and not member.is_replica]
         if older:

@@ -24,10 +24,10 @@ from twistedkv.scheduling.turns import Slicer
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.quotas import LIMITS, limits_of
 
-MAX_NAMED = 100  # prefixes or users, for each kind of limit
+MAX_NAMED = 100  # For each kind of limit, at most this many prefixes or users are named.
 
 _SUBJECTS_PER_SLICE: Final = 20
-_OUTCOMES: Final = {  # fields of Use
+_OUTCOMES: Final = {  # The help texts of the counters, by the field of Use.
     "refused": "Requests rejected by a quota.",
     "warned": "Requests that exceeded a warn-only quota.",
 }
@@ -48,16 +48,16 @@ class _Ranking:
     """The fullest measures of one kind of limit."""
 
     heap: list[_Measure] = field(default_factory=list)
-    count: int = 0  # of all that were added
+    count: int = 0  # The number of all measures that were added.
 
     def add(self, kind: str, name: bytes, used: float, limit: int) -> None:
-        """Limits of 0 come last. They raise no alert, so they must not take the place of a limit that does."""
+        """Add a measure. Limits of 0 rank last: they raise no alert, so they must not displace a limit that does."""
         self.count += 1
         push = heappush if len(self.heap) < MAX_NAMED else heappushpop
         push(self.heap, _Measure(used / limit if limit else -1.0, kind, name, used, limit))
 
 
-_Rankings = dict[str, _Ranking]  # by the name of the limit
+_Rankings = dict[str, _Ranking]  # The rankings by the name of the limit.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -86,7 +86,7 @@ class QuotaMetrics:
         return [*_gauges(rankings, has_names=not self.applier.auth.enabled), *self._counters()]
 
     async def _ranked(self) -> _Rankings:
-        """Scrapes that overlap share the work, so that many of them take no more slices than one."""
+        """Rank the use of all limits. Scrapes that overlap share the work, so many take no more slices than one."""
         if not len(self.applier.quotas):
             return {}
         result = self._scrapes.add()
@@ -122,7 +122,10 @@ class QuotaMetrics:
             yield "user", user.encode(), row.limits, row.use
 
     def _counters(self) -> Iterator[Metric]:
-        """The counters have no names: a series must neither fall nor vanish when a quota is removed or left out."""
+        """The counters of refusals and warnings.
+
+        They name no prefix or user, because a series must neither fall nor vanish when a quota is removed or left out.
+        """
         totals = {"prefix": self.prefixes.totals, "user": self.users.totals()}
         for outcome, text in _OUTCOMES.items():
             counter = Metric(f"twistedkv_quota_{outcome}_total", text, "counter")

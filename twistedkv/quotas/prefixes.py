@@ -28,7 +28,7 @@ from twistedkv.state.apply import Applier
 from twistedkv.state.keyset import KeySet
 from twistedkv.state.operations import Transaction
 
-LOG_INTERVAL_S: Final = 60.0  # between two lines about one prefix
+LOG_INTERVAL_S: Final = 60.0  # The minimum time between two log lines about one prefix.
 
 _NO_LIMIT: Final = 1 << 64
 
@@ -42,10 +42,10 @@ class _Limit:
     prefix: bytes
     allowed: PrefixSize = NOTHING
     only_warns: bool = False
-    prefixes: tuple[bytes, ...] = ()  # this one, and the shorter ones with a quota that it begins with
+    prefixes: tuple[bytes, ...] = ()  # This prefix, and the shorter prefixes with a quota that it begins with.
     counted: PrefixSize = NOTHING
-    counted_revision: int = 0  # 0 until it is counted
-    put_before: PrefixSize = NOTHING  # all that this member had put by then
+    counted_revision: int = 0  # The revision at which the prefix was counted; 0 until then.
+    put_before: PrefixSize = NOTHING  # The total of this member's puts at that revision.
     refused: int = 0
     warned: int = 0
     logged_s: float | None = None
@@ -55,7 +55,7 @@ class _Excess(NamedTuple):
     """A limit that a write would exceed."""
 
     limit: _Limit
-    field: int  # of PrefixSize
+    field: int  # The index of the exceeded field in PrefixSize.
     reserved: int
     added: int
 
@@ -77,9 +77,9 @@ class PrefixLimits:
         self.has_quotas = False
         self.totals = Use()
         self._limits: dict[bytes, _Limit] = {}
-        self._sorted: list[bytes] = []  # their prefixes
+        self._sorted: list[bytes] = []  # The prefixes of the limits, in order.
         self._in_flight = InFlight(self.applier.store, self._prefixes_of)
-        self._deletes = 0  # that had been applied when the writes in flight were last measured
+        self._deletes = 0  # The number of deletions that had been applied when the writes in flight were last measured.
 
     def start(self) -> None:
         """Start following the quotas."""
@@ -135,7 +135,7 @@ class PrefixLimits:
             propose(WriteReservation(self._in_flight, puts, spent, waiter, call.client))
         elif is_current:
             self._refuse(call, refusal)
-        else:  # the client may have made room, or raised the limit, at a member that is ahead of this one
+        else:  # The client may have made room, or raised the limit, at a member that is ahead of this one.
             again = partial(self.admit, call, request, waiter, propose, is_current=True)
             decide = partial(self._refuse_or_retry, call, refusal, self.applier.applied_index, again)
             self.reads.when_readable(decide, call.fail)
@@ -143,7 +143,7 @@ class PrefixLimits:
     def _refuse_or_retry(self, call: Call, refusal: _Excess, checked_index: int, again: Callable[[], None]) -> None:
         if call.done:
             return
-        if self.applier.applied_index == checked_index:  # measuring a large transaction again would take long
+        if self.applier.applied_index == checked_index:  # Measuring a large transaction again would take long.
             self._refuse(call, refusal)
         else:
             again()
@@ -157,7 +157,7 @@ class PrefixLimits:
     # --- the prefixes --------------------------------------------------------------------------------
 
     def _quotas_changed(self) -> None:
-        """Also called after a snapshot has replaced the keys, so all counts are forgotten."""
+        """Load the quotas. This is also called after a snapshot has replaced the keys, so it forgets all counts."""
         before, self._limits = self._limits, {}
         outer: tuple[bytes, ...] = ()
         for quota in self.applier.quotas.all():
@@ -171,7 +171,10 @@ class PrefixLimits:
         self._in_flight.prefixes_changed()
 
     def _prefixes_of(self, key: bytes) -> tuple[bytes, ...]:
-        """The prefixes with a quota that ``key`` has, the longest first. The last one before the key has them all."""
+        """The prefixes of ``key`` that have a quota, the longest first.
+
+        All of them are also prefixes of the last limited prefix that does not sort after the key.
+        """
         at = bisect_right(self._sorted, key)
         prefixes = self._limits[self._sorted[at - 1]].prefixes if at else ()
         return prefixes if prefixes and key.startswith(prefixes[0]) else tuple(filter(key.startswith, prefixes))
@@ -196,7 +199,10 @@ class PrefixLimits:
         return {prefix for prefix, size in added.items() if not self._has_room(self._limits[prefix], size)}
 
     def _has_room(self, limit: _Limit, added: PrefixSize) -> bool:
-        """A prefix is only counted again if it would be full had it received every put since it was last counted."""
+        """Whether a prefix has room for ``added``.
+
+        The prefix is only counted again if it would be full had it received every put since it was last counted.
+        """
         counts, reserved = self.applier.executor.counts, self._in_flight.reserved.get(limit.prefix, NOTHING)
         spare_bytes = limit.allowed.size_bytes - reserved.size_bytes - added.size_bytes
         spare_keys = limit.allowed.keys - reserved.keys - added.keys
@@ -236,7 +242,7 @@ class PrefixLimits:
     # --- reporting -----------------------------------------------------------------------------------
 
     def _error_for(self, call: Call, excess: _Excess) -> KVError:
-        """Only a caller who may read all keys of a prefix learns its quota and its use, as in Quotas.List."""
+        """The error for a refused write. As in Quotas.List, only a reader of the whole prefix learns quota and use."""
         try:
             self.applier.auth.check_read(call.caller, *prefix_range(excess.limit.prefix))
         except KVError:

@@ -27,7 +27,7 @@ class UsageReporter:
     users: UserLimits
 
     def visible_to(self, caller: Caller) -> Steps[ListQuotasResponse]:
-        """What ``caller`` may know at the first step, without a header.
+        """List the quotas and users that ``caller`` may see when the first step runs. The response has no header.
 
         Raises:
             KVError: the caller is no longer valid.
@@ -62,7 +62,10 @@ class UsageReporter:
         return notes
 
     def _is_visible(self, quota: Quota, caller: Caller) -> bool:
-        """The use of a prefix is about all its keys, so a permission for some of them is not enough."""
+        """Whether ``caller`` may see a quota.
+
+        The use of a prefix covers all its keys, so it must be able to read all.
+        """
         if quota.HasField("prefix"):
             return self.applier.auth.permissions(caller).read.covers(*prefix_range(quota.prefix))
         return quota.every_user or quota.user == caller.user

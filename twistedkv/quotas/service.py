@@ -24,8 +24,8 @@ from twistedkv.state.auth.store import ROOT
 from twistedkv.state.cluster.levels import QUOTAS
 from twistedkv.state.cluster.quotas import LIMITS, PREFIX_LIMITS, USER_LIMITS, limits_of, quota_entry
 
-MAX_QUOTAS = 1_000  # of prefixes and users together
-MAX_SUBJECT_BYTES: Final = 512  # of a prefix or a user's name, which is part of a record's key
+MAX_QUOTAS = 1_000  # The limit for the quotas of prefixes and users together.
+MAX_SUBJECT_BYTES: Final = 512  # The maximum length of a prefix or a user's name, which becomes part of a record's key.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -43,7 +43,8 @@ class QuotaService:
     slicer: Slicer
 
     def __post_init__(self) -> None:
-        self._adding = 0  # new quotas in flight; without this count, calls that arrive together would all find room
+        # The number of new quotas in flight. Without this count, calls that arrive together would all find room.
+        self._adding = 0
 
     def methods(self) -> list[ServerMethod]:
         """The methods of this service, for the method table."""
@@ -51,7 +52,7 @@ class QuotaService:
 
     async def _set(self, call: Call) -> bytes:
         change = SetQuotaRequest.FromString(call.message)
-        change.DiscardUnknownFields()  # a limit of a later release would be stored, but not enforced
+        change.DiscardUnknownFields()  # A limit of a later release would be stored, but not enforced.
         check_change(change)
         await self.reads.until_readable()
         quota, quotas = change.quota, self.applier.quotas
@@ -61,7 +62,7 @@ class QuotaService:
             await self._add(change, call.caller)
         elif not change.lifted:
             raise _invalid("a new quota needs a limit")
-        elif self.applier.feature_level >= QUOTAS:  # another member may have missed the quota's removal
+        elif self.applier.feature_level >= QUOTAS:  # Another member may have missed the quota's removal.
             await self._propose(change, call.caller)
         notes = self.report.notes()
         if limits_of(quota) and self.applier.auth.has_role(quota.user, ROOT):
@@ -83,15 +84,16 @@ class QuotaService:
     async def _propose(self, change: SetQuotaRequest, caller: Caller) -> None:
         if self.applier.feature_level < QUOTAS:
             await self.members.check_support()
-        # Each time, for members that have joined under a leader of etcd, whose snapshot lacked the level.
+        # The level is proposed each time, for members that have joined under an etcd leader, whose snapshot lacked it.
         await propose_level(self.applier, self.proposer, QUOTAS, random=self.random)
         entry = quota_entry(change)
-        entry.MergeFromString(header_of(caller))  # so it is refused if users or roles change before it
+        # With this header, the entry is refused if users or roles change before it is applied.
+        entry.MergeFromString(header_of(caller))
         await self.proposer.propose_request(entry)
 
     async def _list(self, call: Call) -> bytes:
         ListQuotasRequest.FromString(call.message)
-        if self.has_leader():  # without one, this member's own view is all that there is
+        if self.has_leader():  # Without a leader, only this member's own view is available.
             await self.reads.until_readable()
         response = await self.slicer.run(self.report.visible_to(call.caller), call.client)
         return self.headers.now() + response.SerializeToString()

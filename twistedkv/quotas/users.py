@@ -44,7 +44,8 @@ _READS: Final = frozenset(
         methods.OBSERVE,
     )
 )
-_MAX_EXAMINED: Final = 1_000  # operations of a transaction; one that has more counts as a write
+# A transaction with more operations than this is not examined further, and counts as a write.
+_MAX_EXAMINED: Final = 1_000
 _FREE: Final = CallCost.NOTHING
 _WRITE: Final = CallCost.WRITE
 
@@ -57,11 +58,13 @@ class UserLimits:
     monotonic_s: Callable[[], float]
 
     def __post_init__(self) -> None:
-        self._accounts: dict[str, UserAccount] = {}  # only of users who exist, which limits their number
-        self._current: dict[str, UserAccount] = {}  # those whose limits were set since quotas or users last changed
+        # Only users who exist have an account, which limits the number of accounts.
+        self._accounts: dict[str, UserAccount] = {}
+        # The accounts whose limits have been set since the quotas or the users last changed.
+        self._current: dict[str, UserAccount] = {}
         # Certificates can have names that are not users. Those may only grant leases, and share the default limits.
         self._unknown_users = UserAccount("", self.monotonic_s)
-        self._deleted = Use()  # the refusals and warnings of users who no longer exist
+        self._deleted = Use()  # The refusals and warnings of users who no longer exist.
 
     def start(self) -> None:
         """Start following the quotas and the users."""
@@ -162,7 +165,10 @@ class UserLimits:
         return checked
 
     def _check_txn(self, handler: Handler) -> Handler:
-        """A transaction is a write if any of its branches has one, because it then goes through the log."""
+        """Limit the rate of transactions.
+
+        One with a write in any branch counts as a write, as it goes through the log.
+        """
 
         def checked(call: Call) -> None:
             if call.cost is _FREE:
@@ -170,7 +176,7 @@ class UserLimits:
                 return
             account = self._account_of(call.caller.user)
             if account.writes.limit is None and account.reads.limit is None:
-                handler(call)  # which finds out what it is, so that it is not decoded twice
+                handler(call)  # The handler finds out whether the transaction writes, so that it is not decoded twice.
                 (account.reads if call.readonly_txn else account.writes).take(self.monotonic_s())
                 return
             txn = TxnRequest.FromString(call.message)
@@ -182,11 +188,14 @@ class UserLimits:
         return checked
 
     def _unlocks(self, message: bytes) -> bool:
-        """etcd's clients release a lock by deleting its key, and do not try again. A refusal would leave it held."""
+        """Whether a deletion may be the release of a lock, which is never refused.
+
+        etcd's clients release a lock by deleting its key, and do not try again. A refusal would leave the lock held.
+        """
         return self._is_of_leased_key(DeleteRangeRequest.FromString(message))
 
     def _resigns(self, txn: TxnRequest) -> bool:
-        """etcd's clients resign a leadership as they release a lock (:meth:`_unlocks`), but in a transaction."""
+        """Whether a transaction may resign a leadership. etcd's clients do that like :meth:`_unlocks`, but in a Txn."""
         is_plain = len(txn.compare) <= 1 and len(txn.success) == 1 and not txn.failure
         return is_plain and self._is_of_leased_key(txn.success[0].request_delete_range)
 
