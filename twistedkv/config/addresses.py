@@ -13,7 +13,8 @@ from typing import Final
 
 from twistedkv.config.urls import MemberURL, is_address, parse_url
 
-_EXTERNAL: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  # for documentation: RFC 5737, 3849
+# These addresses are reserved for documentation (RFC 5737, RFC 3849).
+_EXTERNAL: Final = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 
 
 def is_wildcard(host: str) -> bool:
@@ -37,7 +38,7 @@ def own_addresses(host: str) -> list[str]:
     families = (socket.AF_INET, socket.AF_INET6)
     for family in families if ip_address(host).version == 4 else reversed(families):
         for find in (_outgoing, _assigned):
-            with suppress(OSError):  # no route, or a kernel without this address family
+            with suppress(OSError):  # There is no route, or the kernel lacks this address family.
                 found += find(family)
     addresses = (address for address in map(ip_address, found) if not address.is_loopback and not address.is_link_local)
     return list(dict.fromkeys(map(str, addresses)))
@@ -104,7 +105,7 @@ def _outgoing(family: socket.AddressFamily) -> Iterator[str]:
 
 def _assigned(family: socket.AddressFamily) -> Iterator[str]:
     """The addresses of all interfaces."""
-    from ifaddr import get_adapters  # only needed to listen on all interfaces
+    from ifaddr import get_adapters  # The import is deferred, because it is only needed to listen on all interfaces.
 
     for adapter in get_adapters():
         for found in adapter.ips:

@@ -56,14 +56,14 @@ _FORMER: Final = {
     "peer-transport-security.peer-client-cert-auth": "client-cert-auth",
 }
 _NO_EFFECT: Final = {
-    *(  # settings of etcd's client for --discovery-endpoints that ours does not have
+    *(  # These are settings of etcd's client for --discovery-endpoints that our client does not have.
         f"discovery-config.client.{key}"
         for key in ("max-request-bytes", "max-recv-bytes", "secure.server-name", "auth.token")
     ),
-    "client-transport-security.skip-client-san-verification",  # only the addresses of peers are verified
-    "grpc-additional-server-options",  # for Go programs that embed etcd
+    "client-transport-security.skip-client-san-verification",  # Only the addresses of peers are verified.
+    "grpc-additional-server-options",  # This is for Go programs that embed etcd.
 }
-_NUMBERS: Final = ("N", "S", "MS", "BYTES", "DURATION")  # the placeholders of options that are numbers in etcd's file
+_NUMBERS: Final = ("N", "S", "MS", "BYTES", "DURATION")  # The placeholders of options that are numbers in etcd's file.
 _GROUPS: Final = {key[: dot.start()] for key in _FLAGS for dot in re.finditer(r"\.", key)}
 
 _log = Logger()
@@ -73,7 +73,7 @@ def read_file(options: Options, file_name: str) -> dict[str, str]:
     """The values in a file, by the names of options.
 
     Args:
-        options: by all of their names.
+        options: the options by all of their names.
 
     Raises:
         ConfigError: the file cannot be read, or has an unknown key.
@@ -90,7 +90,7 @@ def read_file(options: Options, file_name: str) -> dict[str, str]:
         if key in _FORMER:
             former.append(f"{key} (now {_FORMER[key]})")
         elif name in options:
-            if value is None and name == "join":  # a command that was to print the token may have failed
+            if value is None and name == "join":  # A command that was to print the token may have failed.
                 texts[name] = ""
             elif value is not None:
                 texts[name] = _text_of(
@@ -122,7 +122,7 @@ def _read(file_name: str) -> str:
 
 def _typed(value: object, option: Option) -> object:
     """A value from YAML as the boolean or number that the option takes, if it is one."""
-    from twistedkv.config.goyaml import PlainScalar  # see _yaml
+    from twistedkv.config.goyaml import PlainScalar  # _yaml says why this import is deferred.
 
     if isinstance(value, PlainScalar) and option.kind is BOOL:
         return value.as_bool()
@@ -146,7 +146,7 @@ def _text_of(value: object, option: Option, unit: str, source: str) -> str:
 
 
 def _yaml(text: str, file_name: str, toml_error: Exception) -> dict[Any, Any]:
-    import yaml  # rarely needed, and slow to load
+    import yaml  # These modules are rarely needed, and slow to load.
 
     from twistedkv.config import goyaml
 
@@ -166,7 +166,7 @@ def _not_toml(text: str, file_name: str, error: Exception) -> ConfigError:
     problem = toml_problem(error, text)
     found = re.search(r"at line (\d+)", problem)
     line = text.split("\n")[int(found[1]) - 1].strip() if found else ""
-    bare = re.match(r"([\w.-]+)\s*=\s*[^\s\"'\[{#]", line)  # the value may be a password, so it is not shown
+    bare = re.match(r"([\w.-]+)\s*=\s*[^\s\"'\[{#]", line)  # The value may be a password, so it is not shown.
     advice = f'; text needs quotes: {bare[1]} = "…"' if bare else ""
     return ConfigError(f"the configuration file {file_name} is not TOML: {one_line(problem)}{advice}")
 
@@ -174,7 +174,7 @@ def _not_toml(text: str, file_name: str, error: Exception) -> ConfigError:
 def _fault_in_yaml(text: str, error: Exception) -> str:
     """Describe an error in YAML and its place, without the parser's name for the text."""
     problem, mark = getattr(error, "problem", None), getattr(error, "problem_mark", None)
-    if hasattr(error, "character"):  # a ReaderError, which counts characters or bytes
+    if hasattr(error, "character"):  # This is a ReaderError, which counts characters or bytes.
         return f"there is a control character (at line {control_character_line(text)})"
     if problem is None or mark is None:
         return one_line(error)

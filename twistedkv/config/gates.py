@@ -22,17 +22,18 @@ BETA: Final = "BETA"
 class FeatureGate(NamedTuple):
     """One of etcd's feature gates. It either sets an option, or has no effect."""
 
-    stage: str  # in etcd 3.7
+    stage: str  # The gate's stage in etcd 3.7.
     default: bool = False
-    flag: str = ""  # the option that it sets
-    explanation: str = ""  # why it has no effect
+    flag: str = ""  # The option that the gate sets.
+    explanation: str = ""  # Why the gate has no effect.
 
 
 def _no_effect(stage: str, reason: str, *, default: bool = False) -> FeatureGate:
     return FeatureGate(stage, default, explanation=f"has no effect: {reason}")
 
 
-_GROUPS: Final = {ALPHA: "AllAlpha", BETA: "AllBeta"}  # each sets all gates of a stage that are not set themselves
+# Each of these gates sets all gates of its stage that are not set explicitly.
+_GROUPS: Final = {ALPHA: "AllAlpha", BETA: "AllBeta"}
 GATES: Final[Mapping[str, FeatureGate]] = {
     "AllAlpha": FeatureGate(ALPHA),
     "AllBeta": FeatureGate(BETA),
@@ -74,7 +75,7 @@ def open_gates(given: Mapping[str, bool], source: str, settings: Mapping[str, Ra
 
     Args:
         given: the gates that are set.
-        source: where, for messages.
+        source: where the gates are set, for messages.
 
     Raises:
         ConfigError: the option of a gate is also set itself.
@@ -93,7 +94,7 @@ def open_gates(given: Mapping[str, bool], source: str, settings: Mapping[str, Ra
 
 
 def gate_states(given: Mapping[str, bool], options: Mapping[str, Any]) -> dict[str, bool]:
-    """Whether each gate is on. Setting one without effect does not change it.
+    """Whether each gate is on. Setting a gate that has no effect does not change its state.
 
     Args:
         given: the gates that are set.

@@ -50,7 +50,7 @@ def load(text: str, file_name: str) -> object:
     Raises:
         yaml.YAMLError: ``text`` is not YAML.
     """
-    events = yaml.parse(text, getattr(yaml, "CSafeLoader", yaml.SafeLoader))  # only libyaml takes tabs between tokens
+    events = yaml.parse(text, getattr(yaml, "CSafeLoader", yaml.SafeLoader))  # Only libyaml takes tabs between tokens.
     nodes = (event for event in events if isinstance(event, yaml.NodeEvent))
     first = next(nodes, None)
     document = first and _Reader(events, file_name).value(first)

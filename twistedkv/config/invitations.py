@@ -24,17 +24,17 @@ from twistedkv.config.urls import MemberURL, is_address, parse_url
 from twistedkv.files.home import expand_home
 from twistedkv.files.private import ownership_advice
 
-if TYPE_CHECKING:  # slow to import
+if TYPE_CHECKING:  # This module is slow to import.
     from twistedkv.pb.certificates_pb2 import Invitation
 
 CLIENT_PORT: Final = 2379
 PEER_PORT: Final = 2380
 
 _MAX_FILE_BYTES: Final = 65_536
-_MAX_TOKEN: Final = 4096  # characters
+_MAX_TOKEN: Final = 4096  # The maximum length of a token, in characters.
 _CHECKSUM_BYTES: Final = 4
-_START: Final = rf"(?<![\w/.-]){TOKEN_PREFIX}"  # of a token, and not the middle of a path
-_PIECE: Final = r"[\w-]{40}"  # hardly the name of a file, but perhaps a part of a token
+_START: Final = rf"(?<![\w/.-]){TOKEN_PREFIX}"  # Matches the start of a token, but not the middle of a path.
+_PIECE: Final = r"[\w-]{40}"  # Text that matches this is hardly the name of a file, but may be a part of a token.
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +42,8 @@ class InvitationToken:
     """The token of an invitation, which ``repr`` does not show."""
 
     invitation: Invitation = field(repr=False)
-    is_replica: bool = False  # the line that was read has --replica
-    wants_vote: bool = False  # the member's options have an explicit --replica=false
+    is_replica: bool = False  # Whether the line that was read has --replica.
+    wants_vote: bool = False  # Whether the member's options have an explicit --replica=false.
 
     @property
     def text(self) -> str:
@@ -77,9 +77,9 @@ class InvitationToken:
 class JoinRecord:
     """The record that a member keeps of its join, so that the same options start it again."""
 
-    invitation: str  # a hash of its certificate
+    invitation: str  # A hash of the invitation's certificate.
     address: str
-    peer_urls: list[str]  # of the other members at that time
+    peer_urls: list[str]  # The peer URLs of the other members at the time of the join.
     max_learners: int
 
     @staticmethod
@@ -112,7 +112,7 @@ def parse_address(text: str) -> str:
     if "/" in host or host.count(":") == 1:
         raise ValueError("it takes no scheme and no port; for other ports, use the options for URLs")
     if host:
-        parse_url(str(MemberURL("https", host, PEER_PORT)))  # raises an error if no URL can have this host
+        parse_url(str(MemberURL("https", host, PEER_PORT)))  # This raises an error if no URL can have this host.
     if is_wildcard(host):
         raise ValueError("other machines cannot connect to it")
     return host
@@ -123,7 +123,7 @@ def urls_at(address: str) -> dict[str, str]:
     listened = address if is_address(address) else "0.0.0.0"
     clients = [MemberURL("https", listened, CLIENT_PORT)]
     if is_address(address) and not ip_address(address).is_loopback:
-        clients.append(MemberURL("https", "127.0.0.1", CLIENT_PORT))  # where tkv looks for a member
+        clients.append(MemberURL("https", "127.0.0.1", CLIENT_PORT))  # tkv looks for a member at this address.
     return {
         "listen-client-urls": ",".join(map(str, clients)),
         "advertise-client-urls": str(MemberURL("https", address, CLIENT_PORT)),
@@ -153,7 +153,8 @@ def _checksum(content: bytes) -> bytes:
 def _read_file(name: str) -> str:
     try:
         with open(expand_home(name), "rb") as file:
-            return file.read(_MAX_FILE_BYTES).replace(b"\0", b"").decode("ascii", "ignore")  # also UTF-16
+            # Removing NUL bytes also makes UTF-16 readable.
+            return file.read(_MAX_FILE_BYTES).replace(b"\0", b"").decode("ascii", "ignore")
     except OSError as error:
         may_be_secret = re.search(_PIECE, name) is not None
         shown = "" if may_be_secret or not name.isprintable() else f" ({name}: {error.strerror})"

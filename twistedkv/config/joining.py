@@ -46,7 +46,7 @@ def start_settings(
 
     Args:
         members: all members, including the new one.
-        name: of the new member, which the cluster does not know yet.
+        name: the name of the new member, which the cluster does not know yet.
         replica: whether the new member, a learner, is to be a replica.
     """
     cluster = []

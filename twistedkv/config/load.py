@@ -71,7 +71,8 @@ def load_config(flags: Mapping[str, str], environment: Mapping[str, str]) -> Con
         settings = open_gates(_parse(_GATES.kind, gates), gates.source, settings)
     _explain_unused(settings)
     rotates = "enable-log-rotation" in settings and _parse(types.BOOL, settings["enable-log-rotation"])
-    if not rotates and (rotation := settings.pop("log-rotation-config-json", None)):  # etcd does not parse it then
+    # Without log rotation, etcd does not parse this option.
+    if not rotates and (rotation := settings.pop("log-rotation-config-json", None)):
         _log.warn("{source} has no effect without --enable-log-rotation", source=rotation.source)
     config = _resolve(_with_address(_with_invitation(settings)))
     if config.join and "replica" in settings and not config.replica:
@@ -95,7 +96,7 @@ def _check_empty_join(config: Config, gathered: Mapping[str, RawSetting], enviro
     is_chosen = any(flag in gathered and gathered[flag].text for flag in _CHOOSE_CLUSTER)
     if empty is None or is_chosen or os.path.exists(config.wal_directory):
         return
-    if empty.source == "--join" and not config.log_in_storage:  # whether the database has a WAL is not known yet
+    if empty.source == "--join" and not config.log_in_storage:  # Whether the database has a WAL is not known yet.
         raise ConfigError(
             "--join is empty: pass the token from `tkv member invite`, or add --initial-cluster-state=new to start a "
             "new cluster"
@@ -144,7 +145,7 @@ def _with_invitation(given: Mapping[str, RawSetting]) -> Mapping[str, RawSetting
         defaults = {"address": invitation.address}
     else:
         defaults = {"address": address_towards([*invitation.endpoints, *invitation.proxies])}
-    if token.is_replica:  # otherwise a replica whose line is in a file would become a voter
+    if token.is_replica:  # Otherwise a replica whose line is in a file would become a voter.
         defaults["replica"] = "true"
     if not defaults["address"] and "address" not in given:
         raise ConfigError(
@@ -163,7 +164,7 @@ def _with_address(given: Mapping[str, RawSetting]) -> Mapping[str, RawSetting]:
         ("listen-client-urls", "advertise-client-urls"),
         ("listen-peer-urls", "initial-advertise-peer-urls"),
     ):
-        if listened in given:  # it may have another port
+        if listened in given:  # The URL to listen on may have another port.
             urls = [url for url in _parse(KNOWN[listened].kind, given[listened]) if not url.is_socket]
             host = parse_url(defaults[advertised]).host
             defaults[advertised] = ",".join(
@@ -242,7 +243,7 @@ def _replace_unusable(values: dict[str, Any], settings: Mapping[str, RawSetting]
 
     if values["bcrypt_cost"] not in _BCRYPT_COSTS:
         use("bcrypt_cost", OPTIONS["bcrypt-cost"].default, "is not from 4 to 31")
-    if values["self_signed_cert_validity"] > _MAX_CERTIFICATE_YEARS:  # in etcd, a long period overflows
+    if values["self_signed_cert_validity"] > _MAX_CERTIFICATE_YEARS:  # In etcd, a long period overflows.
         use("self_signed_cert_validity", str(_MAX_CERTIFICATE_YEARS), "is too many years")
     if values["metrics"] not in ("basic", EXTENSIVE):
         use("metrics", "basic", f"is neither basic nor {EXTENSIVE}")
@@ -297,7 +298,7 @@ class _Checks:
         minimum = 5 * config.heartbeat_interval_ms  # etcd server/embed/config.go, Validate
         if config.election_timeout_ms < minimum:
             self._fail("election-timeout", f"must be at least {minimum}, five times the heartbeat interval")
-        if not config.compact_hash_check_time_s:  # as in etcd, also if nothing is checked
+        if not config.compact_hash_check_time_s:  # As in etcd, this is required even if the check is disabled.
             self._fail("compact-hash-check-time", "must be above 0")
         if config.backup_every_s < 1:
             self._fail("backup-every", "must be at least 1s")
@@ -330,7 +331,7 @@ class _Checks:
             self._fail("cipher-suites", "requires TLS 1.2, but --tls-min-version is TLS1.3")
 
     def _check_cert_auth(self, prefix: str, urls: Iterable[MemberURL], makes_own: bool) -> None:
-        """With TLS, a CA is required. etcd would trust those of the system, which sign certificates for anyone."""
+        """Require a CA for client certificates. etcd would trust the system's CAs, which sign for anyone."""
         flag = f"{prefix}client-cert-auth"
         if self._value(flag) and not any(url.secure for url in urls):
             self._warn(flag, "has no effect without https:// URLs: connections need no certificate")

@@ -211,7 +211,7 @@ class Config:
         alias="snapshot-catchup-entries",
         flag="experimental-snapshot-catchup-entries",
     )
-    feature_gates: Mapping[str, bool] = _member(  # whether each gate is on
+    feature_gates: Mapping[str, bool] = _member(  # Whether each gate is on.
         FEATURE_GATES, "Comma-separated feature gates of etcd. Some set an option; the others have no effect."
     )
     address: str = _clustering(
@@ -258,7 +258,7 @@ class Config:
         types.TEXT,
         "Token from which the cluster ID and member IDs are generated. Use a different token for each cluster.",
         default="etcd-cluster",
-        takes_empty=True,  # in etcd, a cluster without a token has other IDs
+        takes_empty=True,  # In etcd, a cluster without a token has other IDs.
     )
     discovery_srv: str = _clustering(
         types.DOMAIN,
@@ -387,7 +387,7 @@ class Config:
         "Unit of --auto-compaction-retention: a duration (`periodic`) or a number of revisions (`revision`).",
         default="periodic",
     )
-    # seconds, or revisions; 0 is off
+    # The retention in seconds or in revisions; 0 disables auto compaction.
     auto_compaction_retention: float = _limits(
         types.RETENTION,
         "How much history to keep: a duration such as 30m, a number of hours, or a number of revisions. Older values "
@@ -512,7 +512,7 @@ class Config:
         "Path to the audit log, or - for standard output. It contains one line of JSON for each change, login and "
         "denied request, and never contains values or passwords.",
     )
-    # a LogLevel, whose constants have no static type
+    # This is a LogLevel, whose constants have no static type.
     log_level: Any = _monitoring(_LOG_LEVEL, "Minimum log level.", default="info")
     log_outputs: tuple[str, ...] = _monitoring(
         types.PATHS,
@@ -574,7 +574,8 @@ class Config:
         "--log-in-storage.",
     )
 
-    config_file: str = field(default="", compare=False)  # no option; for commands in messages
+    # This is not an option. Messages use it in the commands that they suggest.
+    config_file: str = field(default="", compare=False)
 
     @property
     def all_client_urls(self) -> tuple[MemberURL, ...]:
@@ -601,7 +602,10 @@ class Config:
 
     @property
     def shares_peer_port(self) -> bool:
-        """Whether other processes may listen on the peer port. Replicas would receive each other's messages."""
+        """Whether other processes may listen on the peer port.
+
+        A replica never shares it, because replicas would receive each other's messages.
+        """
         return self.socket_reuse_port and not self.replica
 
     @property

@@ -17,9 +17,9 @@ from twistedkv.config.redaction import TOKEN_PREFIX, without_secrets
 from twistedkv.config.types import BOOL, PATH, PATHS, STORAGE_URL, ValueType
 from twistedkv.files.home import expand_home
 
-ENVIRONMENT_PREFIXES = ("TWISTEDKV_", "ETCD_")  # in order of precedence
-DEFAULT_PREFIX = "TWISTEDKV_DEFAULT_"  # for container images: all other sources override these variables
-FILE_FLAGS = ("config-file", "config")  # the first is etcd's
+ENVIRONMENT_PREFIXES = ("TWISTEDKV_", "ETCD_")  # The prefixes, in order of precedence.
+DEFAULT_PREFIX = "TWISTEDKV_DEFAULT_"  # These variables are for container images. All other sources override them.
+FILE_FLAGS = ("config-file", "config")  # The first of these flags is etcd's.
 
 _log = Logger()
 
@@ -39,10 +39,10 @@ class Option:
     flag: str
     kind: ValueType[Any]
     help: str
-    default: str = ""  # parsed like any other value
-    default_note: str = ""  # describes a default that depends on other options; ``default`` is then empty
-    alias: str = ""  # the flag's name in other releases of etcd
-    takes_empty: bool = False  # an empty value is a value; for other options it means the default
+    default: str = ""  # The default is parsed like any other value.
+    default_note: str = ""  # Describes a default that depends on other options; ``default`` is then empty.
+    alias: str = ""  # The flag's name in other releases of etcd.
+    takes_empty: bool = False  # Whether an empty value counts as a value. For other options, it means the default.
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -54,11 +54,11 @@ class RawSetting(NamedTuple):
     """The value of an option, before parsing."""
 
     text: str
-    source: str  # for error messages: "--name", "TWISTEDKV_NAME", "name in node.toml"
-    file: str = ""  # the configuration file, if it is the source
+    source: str  # Where the value was set, for error messages: "--name", "TWISTEDKV_NAME", "name in node.toml".
+    file: str = ""  # The configuration file, if it is the source.
 
 
-Options = Mapping[str, Option]  # by flag
+Options = Mapping[str, Option]  # Options by their flag.
 
 
 def gather(
@@ -115,7 +115,7 @@ def parse_flags(options: Options, arguments: Sequence[str]) -> dict[str, str]:
         if not argument.startswith("-") or not argument.strip("-"):
             if argument.startswith(TOKEN_PREFIX):
                 raise ConfigError("a token must follow --join")
-            if flags.get("join", "").startswith(TOKEN_PREFIX):  # it may be the rest of the token
+            if flags.get("join", "").startswith(TOKEN_PREFIX):  # The argument may be the rest of the token.
                 raise ConfigError("unexpected argument after --join: a token must be one word, on one line")
             raise ConfigError(f"unexpected argument {argument!r}: expected an option, such as --name=a")
         dashes = 2 if argument.startswith("--") else 1
@@ -144,7 +144,7 @@ def _by_flag(names: Options, layer: Mapping[str, RawSetting]) -> dict[str, RawSe
     found: dict[str, RawSetting] = {}
     for name, setting in layer.items():
         if name not in names:
-            continue  # names the configuration file
+            continue  # This setting names the configuration file.
         flag = names[name].flag
         if flag in found:
             both = f"{found[flag].source} and {setting.source}"
@@ -160,7 +160,7 @@ def _with_home(kind: ValueType[Any], text: str) -> str:
 
 
 def nearest(options: Iterable[str], name: str, dashes: str) -> str:
-    """The end of a message about an unknown ``name``: the most similar one, if there is one."""
+    """The end of a message about an unknown ``name``: a suggestion of the most similar option, if there is one."""
     found = get_close_matches(name, options, n=1)
     return f": did you mean {dashes}{found[0]}?" if found else ""
 

@@ -29,7 +29,8 @@ from twistedkv.gocompat.forms import parse_bool
 T = TypeVar("T")
 
 _INTEGER = re.compile(r"[+-]?([0-9](_?[0-9])*|0[xX](_?[0-9a-fA-F])+|0[oO](_?[0-7])+|0[bB](_?[01])+)")
-_OCTAL = re.compile(r"^([+-]?)0(?=[0-9_])")  # a leading zero, which means octal in Go but is an error in Python
+# Matches a leading zero, which means octal in Go but is an error in Python.
+_OCTAL = re.compile(r"^([+-]?)0(?=[0-9_])")
 _SIZE = re.compile(r"([0-9]{1,20})\s*(B|KiB|MiB|GiB|TiB)")
 _SIZE_UNIT = {"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 
@@ -59,14 +60,14 @@ FIXED_CIPHERS = {
 class ValueType(Generic[T]):
     """The type of an option's value."""
 
-    metavar: str  # the placeholder in --help
-    expected: str  # completes the sentence "expected ..."
-    parse: Callable[[str], T]  # raises ValueError with the reason, which may be empty
-    is_secret: bool = False  # error messages do not repeat the value
+    metavar: str  # The placeholder in --help.
+    expected: str  # This text completes the sentence "expected ...".
+    parse: Callable[[str], T]  # This raises ValueError with the reason, which may be empty.
+    is_secret: bool = False  # If this is set, error messages do not repeat the value.
 
 
 class RetentionPolicy(NamedTuple):
-    """Which backups are kept: the newest ones, and the last one of so many hours, days and weeks."""
+    """Which backups are kept: the newest ones, and the last backup of each of a number of hours, days and weeks."""
 
     newest: int = 1
     hours: int = 0
@@ -87,7 +88,7 @@ class LogRotation(NamedTuple):
     """When a log file is rotated automatically."""
 
     max_bytes: int
-    max_files: int | None  # rotated files to keep; None keeps all
+    max_files: int | None  # The number of rotated files to keep; None keeps all.
 
 
 def parse_rotation(text: str) -> LogRotation:
@@ -98,7 +99,7 @@ def parse_rotation(text: str) -> LogRotation:
     max_mb, max_files = (settings.get(key, 0) for key in ("maxsize", "maxbackups"))
     if not isinstance(max_mb, int) or not isinstance(max_files, int) or min(max_mb, max_files) < 0:
         raise ValueError("maxsize and maxbackups must be numbers")
-    return LogRotation((max_mb or 100) << 20, max_files or None)  # lumberjack's default
+    return LogRotation((max_mb or 100) << 20, max_files or None)  # 100 MB is lumberjack's default.
 
 
 def parse_size(text: str) -> int:

@@ -23,7 +23,7 @@ _SLOW_REQUESTS: Final = "slow requests are not logged; the metric etcd_server_sl
 def _unused(
     reason: str, *flags: str, kind: types.ValueType[Any] = types.TEXT, was_experimental: bool = False
 ) -> Iterator[Option]:
-    """Flags without effect. False for a boolean needs no explanation."""
+    """Declare flags that have no effect. Setting a boolean flag to false causes no warning."""
     default = "false" if kind is types.BOOL else ""
     for flag in flags:
         alias = f"experimental-{flag}" if was_experimental else ""
@@ -32,7 +32,7 @@ def _unused(
 
 def _only(value: str, expected: str, flag: str) -> Iterator[Option]:
     """A flag that must have this value, or be empty."""
-    written = {value, "false"} if value == "off" else {value}  # in YAML, off without quotes is a boolean
+    written = {value, "false"} if value == "off" else {value}  # In YAML, off without quotes is a boolean.
 
     def parse(text: str) -> str:
         if text not in written:
@@ -56,7 +56,7 @@ _TABLE: Final = (
     _unused("addresses can always be reused immediately", "socket-reuse-address", kind=types.BOOL),
     _experimental("lease checkpoints are always persisted", "enable-lease-checkpoint-persist", kind=types.BOOL),
     _experimental("the leader always checks every 5 s", "downgrade-check-time"),
-    _unused("OpenSSL chooses the curves", "listen-curve-preferences"),  # a key of etcd after 3.7
+    _unused("OpenSSL chooses the curves", "listen-curve-preferences"),  # This is a key of etcd after 3.7.
     _unused("the JSON gateway needs no certificate", "client-cert-file", "client-key-file"),
     _unused("the v2 API is available, and has its own keys", "v2-deprecation", "experimental-enable-v2v3"),
     _unused("pprof is for Go; use a profiler for Python, such as py-spy", "enable-pprof", kind=types.BOOL),

@@ -15,8 +15,8 @@ _HOST_NAME: Final = re.compile(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)(\.(?!-)[A-Za-z0-
 class MemberURL(NamedTuple):
     """A member's address: scheme, host and port, or the path of a socket."""
 
-    scheme: str  # http or https; unix or unixs for a socket
-    host: str  # without the brackets of an IPv6 address; the path of a socket
+    scheme: str  # The scheme is http or https, or unix or unixs for a socket.
+    host: str  # The host, without the brackets of an IPv6 address, or the path of a socket.
     port: int  # 0 for a socket
 
     def __str__(self) -> str:
@@ -61,7 +61,8 @@ def parse_url(text: str) -> MemberURL:
     if not host or not (is_address(host) or is_host_name(host)):
         raise ValueError("its host must be a name or an IP address")
     start = parts.netloc.lower().index(host)
-    host = parts.netloc[start : start + len(host)]  # with its upper case letters: member IDs are hashes of the URLs
+    # Keep the upper-case letters of the host, because member IDs are hashes of the URLs.
+    host = parts.netloc[start : start + len(host)]
     if port is None:
         raise ValueError("it has no port")
     if parts.path or parts.query or parts.fragment or parts.username is not None or parts.password is not None:

@@ -17,7 +17,7 @@ from twistedkv.config.options import OPTIONS, Config
 from twistedkv.config.sources import ConfigError, Option, parse_flags
 from twistedkv.config.version import described_version
 
-USAGE_STATUS = 2  # exit status for an invalid configuration
+USAGE_STATUS = 2  # The exit status for an invalid configuration.
 _HELP = {"--help", "-help", "-h"}
 _VERSION = {"--version", "-version"}
 
@@ -82,7 +82,7 @@ class MemberOptions(usage.Options):
                     columns,
                     initial_indent=" " * 8,
                     subsequent_indent=" " * 8,
-                    break_on_hyphens=False,  # keeps option names searchable
+                    break_on_hyphens=False,  # This keeps option names searchable.
                 )
         lines += [
             "",
@@ -110,7 +110,8 @@ def _settle_pid_file(twistd: usage.Options) -> None:
     ID, so after ``kill -9`` the member would mistake itself for another running one.
     """
     path = twistd["pidfile"]
-    if path is twistd.defaults["pidfile"]:  # identity: the same string on the command line is a different object
+    # Compare by identity, because the same string on the command line is a different object.
+    if path is twistd.defaults["pidfile"]:
         twistd["pidfile"] = ""
         return
     with suppress(OSError):  # twistd reports unreadable files itself

@@ -8,7 +8,8 @@ from typing import Final
 import twistedkv
 from twistedkv.pb import encode
 
-IS_COMPILED: Final = isinstance(encode.__spec__.loader, ExtensionFileLoader)  # all of the hot path is, or none of it
+# Either all of the hot path is compiled, or none of it.
+IS_COMPILED: Final = isinstance(encode.__spec__.loader, ExtensionFileLoader)
 
 
 def described_version() -> str:
