@@ -28,12 +28,13 @@ from twistedkv.setup.steps import InstallError
 from twistedkv.setup.templates import USER, USER_ID
 from twistedkv.storage.encryption.sources import keyring_of
 
-_HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")  # by the unit's ProtectHome and DynamicUser
+# The unit's ProtectHome and DynamicUser hide these directories.
+_HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 _INSTALL: Final = (
     "install twistedkv into /opt/twistedkv, with a Python that all users can run: see `tkv help production`"
 )
 _CONNECT_TIMEOUT_S: Final = 5
-_PROBE_TIMEOUT_S: Final = 300  # longer than the timeouts for S3 and databases, which have better messages
+_PROBE_TIMEOUT_S: Final = 300  # This is longer than the timeouts for S3 and databases, which have better messages.
 
 
 def program(name: str) -> Path:

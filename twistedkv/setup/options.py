@@ -39,9 +39,10 @@ _RESTART: Final = "edit that file, and then run `sudo tkv setup` and `sudo syste
 class MemberSetup:
     """The member as it will be after the setup."""
 
-    config: Config  # before the configuration file is written, only with those of its options that are checked
+    # Until the configuration file is written, this has only those of the file's options that are checked.
+    config: Config
     has_data: bool
-    cluster_options: str | None  # the new text of the configuration file; None keeps the file
+    cluster_options: str | None  # The new text of the configuration file; None keeps the file.
     member_variables: Mapping[str, str]
     s3_variables: Mapping[str, str]
 
@@ -52,7 +53,7 @@ class MemberSetup:
 
     @property
     def backup_directory(self) -> Path | None:
-        """None if the backups go to a bucket, or are disabled."""
+        """The directory for the backups; None if they go to a bucket, or are disabled."""
         where = self.config.backup_dir
         return Path(where) if where and not where.startswith(SCHEME) else None
 
@@ -82,7 +83,8 @@ def resolve(backup_dir: str, member_flags: Mapping[str, str], environment: Mappi
         flags["config-file"] = str(layout.CONFIG_FILE)
     else:
         flags |= {"backup-dir": backup_dir, "encryption-key-file": str(layout.KEY_FILE)}
-    config = load_config({**flags, **member_flags}, variables)  # as flags, so that errors name them
+    # The options are passed as flags, so that errors name the flags.
+    config = load_config({**flags, **member_flags}, variables)
     # Without these options, the variables in root's shell may have nothing to do with the backups.
     may_change = config.backup_dir.startswith(SCHEME) and (backup_dir or "join" in member_flags)
     return MemberSetup(config, has_data, text, variables, _s3_variables(environment if may_change else {}))
@@ -99,7 +101,7 @@ def variables_in(path: Path) -> dict[str, str]:
 
 
 def _has_data(directory: Path) -> bool:
-    """A member has the CA's certificate as soon as it has joined or bootstrapped a cluster."""
+    """Whether a directory has a member's data. The CA's certificate is there once it has joined or bootstrapped."""
     return WAL.exists(directory / "wal") or (directory / "pki" / "ca.crt").exists()
 
 
@@ -112,7 +114,7 @@ def _member_variables(flags: Mapping[str, str], has_data: bool) -> dict[str, str
             f"to discard its data, run `sudo systemctl stop twistedkv`, and delete {PRIVATE_DATA_DIRECTORY}",
         )
     if not (path.exists() and (has_data or is_edited(path))):
-        outdated = ("TWISTEDKV_NAME", "TWISTEDKV_REPLICA") if _JOIN in given else ()  # a new invitation has these
+        outdated = ("TWISTEDKV_NAME", "TWISTEDKV_REPLICA") if _JOIN in given else ()  # A new invitation has these.
         return _with_defaults({name: text for name, text in current.items() if name not in outdated} | given)
     wanted = given if has_data else _with_defaults(current | given)
     if changed := ", ".join(name for name in wanted if wanted[name] != current.get(name)):
@@ -124,7 +126,7 @@ def _member_variables(flags: Mapping[str, str], has_data: bool) -> dict[str, str
 
 
 def _with_defaults(variables: dict[str, str]) -> dict[str, str]:
-    if _JOIN in variables:  # the invitation has the name, and the member chooses its address
+    if _JOIN in variables:  # The invitation has the name, and the member chooses its address.
         return variables
     address = variables.get("TWISTEDKV_ADDRESS") or next(iter(own_addresses("0.0.0.0")), "")
     if not address:
@@ -133,7 +135,7 @@ def _with_defaults(variables: dict[str, str]) -> dict[str, str]:
 
 
 def _as_variables(flags: Mapping[str, str]) -> dict[str, str]:
-    if "join" in flags:  # the service could not read a file with the token
+    if "join" in flags:  # The service could not read a file with the token.
         try:
             token = InvitationToken.read(flags["join"])
         except ValueError as error:
@@ -150,7 +152,7 @@ def _checked(variables: dict[str, str]) -> dict[str, str]:
 
 
 def _check_shared_files(*, is_joining: bool, has_data: bool, has_backup_dir: bool) -> None:
-    """Never create a second key for existing data, or a second cluster from the files of the first one."""
+    """Refuse to create a second key for existing data, or a second cluster from the files of the first one."""
     copy = f"copy the directory {layout.SHARED_DIRECTORY} from a member to this machine, and run the command again"
     for path in (layout.CONFIG_FILE, layout.KEY_FILE) if is_joining else ():
         if not path.exists():

@@ -24,7 +24,7 @@ DROP_IN_FILE: Final = Path("/etc/systemd/system/twistedkv.service.d/10-setup.con
 SYSTEM_USER_FILE: Final = Path("/etc/sysusers.d/twistedkv.conf")
 
 _SHARED_MODES: Final = {layout.SHARED_DIRECTORY: 0o750, layout.CONFIG_FILE: 0o640, layout.KEY_FILE: 0o640}
-_FAILURE_PREFIX: Final = "twistedkv: "  # of the line with which the server exits
+_FAILURE_PREFIX: Final = "twistedkv: "  # The prefix of the line that the server prints when it exits.
 
 
 def steps_for(setup: MemberSetup) -> list[Step]:
@@ -72,7 +72,7 @@ def _options(setup: MemberSetup) -> Iterator[Step]:
         comment = "The credentials and the address of the bucket for the backups."
         yield writing(layout.S3_VARIABLES_FILE, templates.variables(comment, setup.s3_variables), 0o600)
 
-    key = layout.KEY_FILE  # unlike mv, ln fails if the file exists
+    key = layout.KEY_FILE  # Unlike mv, ln fails if the file exists.
     script = f"head -c 32 /dev/urandom | base64 > {key}.new\nsync {key}.new\nln {key}.new {key}\nrm {key}.new"
     yield Step(f"Create the encryption key {key}", f"{script}\nsync {key.parent}", key.exists)
 
@@ -96,7 +96,7 @@ def _link() -> Step:
 
 
 def _link_path() -> Path:
-    """The ``secure_path`` of sudo lacks /usr/local/bin on some distributions."""
+    """Where to put the link to ``tkv``. The ``secure_path`` of sudo lacks /usr/local/bin on some distributions."""
     usual = Path("/usr/local/bin/tkv")
     return usual if str(usual.parent) in os.get_exec_path() or usual.exists() else Path("/usr/bin/tkv")
 

@@ -23,7 +23,8 @@ def probe(backup_dir: str, is_new_cluster: bool, storage: str, password_command:
     """Write and delete a file in the backup location, and check that the database is empty. Skips empty locations."""
     if backup_dir:
         store, name = open_store(backup_dir), f"setup-check-{secrets.token_hex(8)}"
-        if BackupArchive(store, keyring=None).backups() and is_new_cluster:  # a restore could no longer tell them apart
+        # A restore could no longer tell the backups of the two clusters apart.
+        if BackupArchive(store, keyring=None).backups() and is_new_cluster:
             sys.exit(f"a cluster already has backups in {store}; join or restore it, or choose another --backup-dir")
         store.write(name, [name.encode()])
         store.delete(name)

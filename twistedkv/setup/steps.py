@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-PREAMBLE: Final = "set -e\numask 077\n"  # of every script
+PREAMBLE: Final = "set -e\numask 077\n"  # Every script begins with these lines.
 
 _CHECKSUM: Final = "# `tkv setup` does not replace this file once you have edited it. Checksum:"
-_CLIENT_PREFIXES: Final = ("TWISTEDKVCTL_", "ETCDCTL_")  # these variables could send a command to another cluster
+_CLIENT_PREFIXES: Final = ("TWISTEDKVCTL_", "ETCDCTL_")  # These variables could send a command to another cluster.
 
 
 class InstallError(Exception):
@@ -33,7 +33,7 @@ class Step:
     title: str
     script: str
     is_done: Callable[[], bool]
-    on_failure: Callable[[], str] = lambda: ""  # may return a better message than the script's output
+    on_failure: Callable[[], str] = lambda: ""  # This may return a better message than the script's output.
 
     def run(self) -> None:
         """Run the script.

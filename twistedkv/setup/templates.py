@@ -11,7 +11,7 @@ from typing import Final
 from twistedkv.files import layout
 
 USER: Final = "twistedkv"
-# The same on all machines, so that they can share a backup directory. Neither useradd nor systemd assigns this ID.
+# The ID is the same on all machines, so that they can share a backup directory. Neither useradd nor systemd assigns it.
 USER_ID: Final = 61000
 
 SYSTEM_USER: Final = f'u {USER} {USER_ID} "twistedkv member" {layout.DATA_DIRECTORY}\n'
@@ -32,7 +32,7 @@ def drop_in(program: Path, backup_directory: Path | None) -> str:
         "ExecStart=",
         f"ExecStart={_unit_word(str(program))} --data-dir={layout.DATA_DIRECTORY} --config-file={layout.CONFIG_FILE}",
     ]
-    if backup_directory is not None:  # with the minus sign, the member also starts while the directory is unavailable
+    if backup_directory is not None:  # With the minus sign, the member also starts while the directory is unavailable.
         lines.append(f"ReadWritePaths={_unit_word(f'-{backup_directory}')}")
     return "\n".join([*lines, ""])
 
