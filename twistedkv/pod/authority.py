@@ -27,7 +27,8 @@ class FirstAuthority:
         self.directory = directory
         self._config = config
         self._own = own_files(config)
-        self._provisional = config.own_certificates_directory / "provisional"  # exists until a member uses the copy
+        # This file exists until a member uses the copy.
+        self._provisional = config.own_certificates_directory / "provisional"
 
     def install(self) -> None:
         """Copy the CA to a volume that has none, and keep it. Nothing is overwritten, because members replace it."""
@@ -40,7 +41,8 @@ class FirstAuthority:
         """Make room for another CA on a volume without data. A CA that is not from the Secret may be the last copy."""
         if not (self._provisional.exists() or self._has_given_key()):
             return
-        for pair in (*self._own.leaves.values(), self._own.ca):  # the CA's key last, so that this can be repeated
+        # Delete the CA's key last, so that this can be repeated.
+        for pair in (*self._own.leaves.values(), self._own.ca):
             pair.certificate.unlink(missing_ok=True)
             pair.key.unlink(missing_ok=True)
         self._provisional.unlink(missing_ok=True)
@@ -51,7 +53,7 @@ class FirstAuthority:
             return None
         try:
             return read_certificate(CertificateFiles.at(self.directory).ca).not_valid_before_utc
-        except ValueError:  # reported when the certificate is used
+        except ValueError:  # The error is reported when the certificate is used.
             return None
 
     def peer_files(self) -> TLSConfig:
@@ -60,7 +62,7 @@ class FirstAuthority:
         if not config.makes_peer_certificates:
             return tls_for_peers(config)
         if not self._has_given_key():
-            self.uninstall()  # the Secret may have been corrected while the pod has waited
+            self.uninstall()  # The Secret may have been corrected while the pod has waited.
         if not (own.ca.certificate.exists() or own.ca.key.exists()):
             make_directory(self._provisional.parent)
             replace_file(self._provisional, b"")
@@ -88,7 +90,7 @@ class FirstAuthority:
 def created_s(directory: Path) -> float:
     """When the CA in a directory was created, in seconds since 1970."""
     certificate = read_certificate(CertificateFiles.at(directory).ca)
-    is_from_helm = isinstance(certificate.public_key(), RSAPublicKey)  # unlike tkv, Helm does not backdate a CA
+    is_from_helm = isinstance(certificate.public_key(), RSAPublicKey)  # Unlike tkv, Helm does not backdate a CA.
     begins = certificate.not_valid_before_utc
     return (begins if is_from_helm else begins + BACKDATE).timestamp()
 

@@ -23,7 +23,7 @@ class EmptyPod:
 class UnknownPod:
     """Stands for the answer of a pod that may have data."""
 
-    reason: str  # continues a sentence that begins with the pod's name
+    reason: str  # This text continues a sentence that begins with the pod's name.
 
 
 Answer = EmptyPod | UnknownPod | RunningCluster
@@ -38,7 +38,7 @@ class Bootstrap:
 class JoinCluster:
     """The decision to start as a member that ``tkv member add`` has added to a running cluster."""
 
-    members: str  # for --initial-cluster
+    members: str  # The value for --initial-cluster.
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,8 +54,8 @@ def decide(
     """Decide what the pod ``name`` may do.
 
     Args:
-        cluster, token: describe the cluster that the pods would found.
-        answers: of all other pods, by their names.
+        cluster, token: describe the cluster that the pods would bootstrap.
+        answers: the answers of all other pods, by their names.
     """
     own_urls = set(map(str, cluster[name]))
     running = {pod: answer for pod, answer in answers.items() if isinstance(answer, RunningCluster)}
@@ -65,7 +65,8 @@ def decide(
             return KeepWaiting(
                 f"{pod} runs a cluster that does not have this member; add it: see tkv help helm lost volume"
             )
-        if me.client_urls:  # it could vote twice, and forget changes that it has acknowledged
+        # Without its data, the member could vote twice, and forget changes that it has acknowledged.
+        if me.client_urls:
             return KeepWaiting(f"{pod} knows that this member had data; see tkv help helm lost volume")
 
     plan = new_cluster(cluster, name, token)

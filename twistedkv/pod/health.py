@@ -38,9 +38,10 @@ def run() -> None:
 def _running_config() -> Config:
     """The options of the member. Also changes to its working directory, because paths may be relative."""
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError, ValueError):  # the process has ended, belongs to another user, or has no arguments
+        with suppress(OSError, ValueError):  # The process has ended, belongs to another user, or has no arguments.
             _, script, *arguments = _words(process / "cmdline")
-            if Path(script).name == "twistedkv" and (process / "root").samefile("/"):  # not in another container
+            # Ignore members in other containers.
+            if Path(script).name == "twistedkv" and (process / "root").samefile("/"):
                 variables = dict(word.partition("=")[::2] for word in _words(process / "environ"))
                 os.chdir(process / "cwd")
                 break

@@ -24,7 +24,7 @@ from twistedkv.server.bootstrap.plan import RunningCluster, parse_members
 
 _PATH: Final = "/without-data"
 _TIMEOUT_S: Final = 5.0
-_PAUSE_S: Final = 0.5  # before a pod asks again
+_PAUSE_S: Final = 0.5  # The pause before a pod asks again.
 _MAX_ANSWER_BYTES: Final = 1 << 20
 _WRONG_DATES: Final = (9, 10)  # OpenSSL x509_vfy.h: X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
 
@@ -87,7 +87,7 @@ class PeerPods:
                         EmptyPod() if is_same else UnknownPod("runs with other values; delete it if they are outdated")
                     )
         except (OSError, HTTPException):
-            pass  # a member opens that port only when it has a quorum, or has waited for one in vain
+            pass  # A member opens that port only when it has a quorum, or has waited for one in vain.
         try:
             return _running_cluster(peer_url, tls)
         except ssl.SSLCertVerificationError as error:
@@ -123,7 +123,7 @@ class PeerPods:
                 self.wfile.write(text.encode())
 
             def log_message(self, format: str, *args: Any) -> None:
-                """Probes are not worth a line."""
+                """Log nothing, because probes are not worth a line."""
 
         server = _Server((self._metrics_url.host, self._metrics_url.port), Request)
         Thread(target=server.serve_forever, daemon=True).start()

@@ -34,8 +34,9 @@ from twistedkv.server.backup.store import BackupError
 from twistedkv.server.backup.windows import RestoreTarget
 from twistedkv.storage.encryption.sources import keyring_of
 
-_MARKER_NAME: Final = "restore-id"  # in the data directory; saves a member with data a read of the restore records
-_RECORDS_TIMEOUT_S: Final = 10.0  # a member with data does not wait longer for its backups
+# This file is in the data directory. It saves a member with data from reading the restore records.
+_MARKER_NAME: Final = "restore-id"
+_RECORDS_TIMEOUT_S: Final = 10.0  # A member with data does not wait longer for its backups.
 _CA_ADVICE: Final = (
     "this backup has no CA, so certificates.caSecret has to name a Secret with the cluster's current one; if that is "
     "lost, set restore.newCA=true, and invite all clients again"
@@ -49,10 +50,10 @@ class RestoreValues:
     id: str
     place: str
     at: str
-    index: int  # 0 for none
+    index: int  # The log index to restore; 0 for none.
     series: str
     bump_revision: int
-    accepts_new_ca: bool  # if the backup has no CA
+    accepts_new_ca: bool  # Whether a new CA may be created if the backup has none.
 
 
 class PodRestore:
@@ -101,7 +102,7 @@ class PodRestore:
         if self._pod not in self._restoring:
             return f"{self._first} has to restore the database; see its log"
         if plan is not None and plan.values != self._values:
-            plan = None  # if no pod has been restored by it, the values may still be corrected
+            plan = None  # If no pod has been restored with this plan, the values may still be corrected.
         if plan is None and is_unused:
             if self._pod != self._first:
                 return f"{self._first} has to choose the point in time to restore; see its log"
@@ -120,7 +121,7 @@ class PodRestore:
 
         A member that started earlier would write backups of its own, among which the others might choose.
         """
-        self._peers.declare_empty()  # the others still need that to begin
+        self._peers.declare_empty()  # The other pods still need this answer to begin.
         while True:
             try:
                 if self._pod in self._restoring:
@@ -135,7 +136,10 @@ class PodRestore:
         self._save_marker()
 
     def settle(self) -> None:
-        """For a pod that starts with data: finish its restore, or else see to it that it never makes this one."""
+        """Handle the restore request on a pod that starts with data.
+
+        If the pod's restore is in progress, finish it. Otherwise make sure that the pod never runs this restore.
+        """
         if self._marker.exists() and self._marker.read_text() == self._request.id:
             return
         is_in_progress = self._ask_records()
@@ -209,7 +213,8 @@ class PodRestore:
             source = BackupSource(
                 name=request.place, location=location, target=target, series=series, keyring=keyring, ca=given_ca
             )
-            wanted = RestoreRequest(source, options, request.bump_revision, has_none_started=True)  # see finish()
+            # finish() makes sure that no member starts before all are restored.
+            wanted = RestoreRequest(source, options, request.bump_revision, has_none_started=True)
             result = restore(wanted)
         except (OSError, *DATA_ERRORS) as error:
             text = file_error(error) if isinstance(error, OSError) else str(error)

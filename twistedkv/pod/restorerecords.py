@@ -1,4 +1,4 @@
-"""Records beside the backups which restores were made, because a record on a volume would be lost with that volume.
+"""Keeps a record of each restore beside the backups, because a record on a volume would be lost with that volume.
 
 Each restore has a *plan*, which names the restore point for all pods, and an empty object for each pod that has got its
 data.
@@ -14,17 +14,17 @@ from typing import Final
 from twistedkv.server.backup.store import BackupError, BackupStore
 
 _FOLDER: Final = "restores/"
-_PLAN: Final = "plan"  # no pod has this name, because theirs end in a number
+_PLAN: Final = "plan"  # No pod has this name, because theirs end in a number.
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreDecision:
     """The restore point that the first pod has chosen for all pods."""
 
-    values: str  # the pods and the request for which it was made
-    moment: list[str]  # the options of `tkv snapshot restore` that name it exactly
-    time_ms: int  # of that restore point
-    has_authority: bool  # whether the backup has the CA
+    values: str  # The pods and the request for which the decision was made.
+    moment: list[str]  # The options of `tkv snapshot restore` that name the restore point exactly.
+    time_ms: int  # The time of the restore point.
+    has_authority: bool  # Whether the backup has the CA.
 
 
 class RestoreRecords:

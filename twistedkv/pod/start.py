@@ -27,13 +27,14 @@ from twistedkv.storage.wal.directory import WALDirectory
 from twistedkv.storage.wal.disk import Disk
 from twistedkv.storage.wal.files import WAL
 
-if TYPE_CHECKING:  # slow to import
+if TYPE_CHECKING:  # This module is slow to import.
     from twistedkv.pod.restore import PodRestore
 
 
 def run() -> NoReturn:
     """Run ``python -m twistedkv.pod OPTIONS -- OPTIONS OF THE MEMBER``."""
-    for number in (signal.SIGTERM, signal.SIGINT):  # the first process of a container ignores signals without a handler
+    # The first process of a container ignores signals without a handler.
+    for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda received, frame: sys.exit(128 + received))
     given = _parser().parse_args()
     try:
@@ -76,7 +77,7 @@ class PodStartup:
                     if not has_data:
                         self._authority.uninstall()
                     return [f"--join={self._invitation}"]
-                if not has_data:  # the member would exit, and be restarted after ever longer pauses
+                if not has_data:  # The member would exit, and be restarted after ever longer pauses.
                     self._peers.pause(f"replace {self._invitation} with the output of `tkv member invite`: {fault}")
                     continue
             if has_data:
@@ -100,7 +101,7 @@ class PodStartup:
         """Ask the other pods, and restore this one if that is due."""
         config = self._config
         begins = self._authority.valid_from()
-        if begins is not None and datetime.now(UTC) < begins:  # this pod would reject all certificates
+        if begins is not None and datetime.now(UTC) < begins:  # This pod would reject all certificates.
             return KeepWaiting(
                 f"the CA is not valid until {begins:%Y-%m-%d %H:%M:%S} UTC; this machine's clock is behind that of the "
                 "machine that created the CA"
