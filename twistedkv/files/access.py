@@ -14,8 +14,10 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 _ACL: Final = "system.posix_acl_access"
-_OF_CONTENT: Final = ("security.capability", "security.ima", "security.evm")  # not valid for another content
-_RULES: Final = ("security.", "system.")  # prefixes of attributes that restrict access: SELinux, Smack, ACLs of NFS
+# These attributes are not valid for a file with other content.
+_OF_CONTENT: Final = ("security.capability", "security.ima", "security.evm")
+# The prefixes of attributes that restrict access: SELinux, Smack, and the ACLs of NFS.
+_RULES: Final = ("security.", "system.")
 
 # An ACL is a version and then entries of tag, permissions and ID. Source: linux/posix_acl_xattr.h
 _ACL_HEADER_BYTES: Final = 4
@@ -24,7 +26,7 @@ _ACL_OWNER: Final = 0x01
 _ACL_MASK: Final = 0x10
 _ACL_OTHERS: Final = 0x20
 
-_ALL_IDS: Final = ["0", "0", "4294967295"]  # the map of a process outside of any user namespace
+_ALL_IDS: Final = ["0", "0", "4294967295"]  # The map of a process outside of any user namespace.
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +44,7 @@ class FilePermissions:
 
     @classmethod
     def of(cls, file: Path | int) -> FilePermissions:
-        """The rules of a path or a descriptor. Raises OSError if they cannot be read."""
+        """The permissions of a path or a descriptor. Raises OSError if they cannot be read."""
         found = os.stat(file)
         return cls(
             mode=stat.S_IMODE(found.st_mode),
@@ -52,7 +54,7 @@ class FilePermissions:
         )
 
     def with_mode(self, mode: int) -> FilePermissions:
-        """The rules after ``chmod``. With an ACL, the bits of the group are the most that any of its entries gives."""
+        """The permissions after ``chmod``. With an ACL, the group's bits are the most that any of its entries gives."""
         attributes = dict(self.attributes)
         if _ACL in attributes:
             changed = {_ACL_OWNER: mode >> 6 & 7, _ACL_MASK: mode >> 3 & 7, _ACL_OTHERS: mode & 7}
@@ -65,18 +67,19 @@ class FilePermissions:
         return self.user is not None and self.group is not None and self.with_mode(other.mode) == other
 
     def give_to(self, file: BinaryIO) -> None:
-        """Set the rules of a new private file, as far as this process may. At no step does anybody gain access.
+        """Set these permissions on a new private file, as far as this process may. At no step does anybody gain access.
 
         If the group or the ACL cannot be set, others get only what all of them had. If a label cannot be set, they get
         nothing. It takes no name, because if root does this in a user's directory, that user could put a link there.
         """
-        file.flush()  # a later write would clear the bits for setuid and setgid
-        if not hasattr(os, "fchown"):  # on Windows, a new file gets the permissions of its directory
+        file.flush()  # A later write would clear the bits for setuid and setgid.
+        if not hasattr(os, "fchown"):  # On Windows, a new file gets the permissions of its directory.
             return
         descriptor, mode = file.fileno(), self.mode
         inherited = _attributes(descriptor)
         if sys.platform == "linux" and _ACL in inherited:
-            os.removexattr(descriptor, _ACL)  # it is from the directory; the mode would bring its entries into force
+            # The ACL is inherited from the directory, and the mode would bring its entries into force.
+            os.removexattr(descriptor, _ACL)
         has_group = self.group is not None and _change_owner(descriptor, -1, self.group)
         lost = [
             name
@@ -88,7 +91,8 @@ class FilePermissions:
         elif not has_group or not self._give_acl(descriptor):
             mode = self._common_mode()
         os.fchmod(descriptor, mode & ~(stat.S_ISUID | stat.S_ISGID))
-        has_user = self.user is not None and _change_owner(descriptor, self.user, -1)  # last: it ends our own rights
+        # Change the owner last, because that ends our own rights.
+        has_user = self.user is not None and _change_owner(descriptor, self.user, -1)
         if has_user and mode & (stat.S_ISUID | stat.S_ISGID):
             os.fchmod(descriptor, mode)
 
@@ -109,7 +113,7 @@ class FilePermissions:
 
 def _known_id(number: int, kind: str) -> int | None:
     """Treat the ID of ``nobody`` as unknown: a user namespace shows it for each ID that it lacks."""
-    with suppress(OSError):  # there is no /proc
+    with suppress(OSError):  # There is no /proc.
         is_nobody = number == int(Path(f"/proc/sys/kernel/overflow{kind}").read_text())
         if is_nobody and Path(f"/proc/self/{kind}_map").read_text().split() != _ALL_IDS:
             return None
@@ -140,7 +144,7 @@ def _set_attribute(descriptor: int, name: str, value: bytes) -> bool:
 
 def _change_owner(descriptor: int, user: int, group: int) -> bool:
     found = os.fstat(descriptor)
-    if user == found.st_uid or group == found.st_gid:  # some file systems refuse even this
+    if user == found.st_uid or group == found.st_gid:  # Some file systems refuse even a change to the current owner.
         return True
     try:
         os.fchown(descriptor, user, group)

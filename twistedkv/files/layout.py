@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-SHARED_DIRECTORY: Final = Path("/etc/twistedkv.d")  # the same on all members; /etc/twistedkv may have other files
+# This directory is the same on all members. /etc/twistedkv may have other files.
+SHARED_DIRECTORY: Final = Path("/etc/twistedkv.d")
 CONFIG_FILE: Final = SHARED_DIRECTORY / "cluster.toml"
 KEY_FILE: Final = SHARED_DIRECTORY / "encryption.key"
 S3_VARIABLES_FILE: Final = SHARED_DIRECTORY / "s3.env"

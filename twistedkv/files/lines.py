@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-CONTROL_CHARACTER = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\uffff]")  # not allowed in YAML
+# These characters are not allowed in YAML.
+CONTROL_CHARACTER = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\uffff]")
 
 
 def undecodable_line(error: UnicodeDecodeError) -> int:

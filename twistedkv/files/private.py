@@ -85,9 +85,9 @@ def replacing(path: Path, temporary: Path) -> Iterator[BinaryIO]:
 
 
 def replace_file(path: Path, content: bytes, mode: int = 0o600, access: FilePermissions | None = None) -> None:
-    """Replace a file atomically and durably. With ``access``, it gets those rules instead of ``mode``."""
+    """Replace a file atomically and durably. If ``access`` is given, the file gets those instead of ``mode``."""
     temporary = path.with_name(path.name + ".new")
-    temporary.unlink(missing_ok=True)  # left by a crash
+    temporary.unlink(missing_ok=True)  # A crash may have left this file.
     with replacing(path, temporary) as file:
         file.write(content)
         if access is not None:
@@ -108,7 +108,7 @@ def overwrite_file(path: Path, content: bytes, mode: int | None = None) -> None:
             before = stat.S_IMODE(os.fstat(descriptor).st_mode)
             after = before if mode is None else mode
             if before & after != before:
-                os.fchmod(descriptor, before & after)  # before the new content can be read
+                os.fchmod(descriptor, before & after)  # Remove permissions before the new content can be read.
             file.write(content)
             file.truncate()
             if stat.S_IMODE(os.fstat(descriptor).st_mode) != after:
@@ -139,7 +139,7 @@ def keep_private(path: Path) -> None:
 
     Ignores missing files, and symbolic links in the directory. Logs a warning for files that belong to another user.
     """
-    from twisted.logger import Logger  # slow to import, and short commands use only the other functions
+    from twisted.logger import Logger  # This is slow to import, and short commands use only the other functions.
 
     log = Logger(__name__)
     try:
