@@ -58,14 +58,14 @@ class Server:
 
     def client(self, **options: Any) -> BlockingClient:
         """Return a new client, which is closed after the test or the block. ``options`` are its arguments."""
-        from twistedkv.client import BlockingClient  # see _call
+        from twistedkv.client import BlockingClient  # _call says why this import is deferred.
 
         self._clients.append(BlockingClient(self.url, **self._files() | options))
         return self._clients[-1]
 
     def async_client(self, **options: Any) -> Client:
         """Return a new client for asyncio or Twisted. Use it in an ``async with`` block."""
-        from twistedkv.client import Client  # see _call
+        from twistedkv.client import Client  # _call says why this import is deferred.
 
         return Client(self.url, **self._files() | options)
 
@@ -75,7 +75,8 @@ class Server:
         Clients without URLs then use this server, even if they exist already, and so does ``tkv`` in a subprocess. The
         variables ``TWISTEDKVCTL_*`` and ``ETCDCTL_*`` are replaced until the end of the block.
         """
-        from twistedkv.client.config.redirection import Redirection, redirected  # see _call
+        # _call says why this import is deferred.
+        from twistedkv.client.config.redirection import Redirection, redirected
 
         return redirected(Redirection(self.url, *map(str, (self.ca_file, self.cert_file, self.key_file))))
 
@@ -167,7 +168,7 @@ class ServerProcess(Server):
         self.resume()
         with self._process as process:
             process.terminate()
-            process.wait()  # the end of the block closes standard input, which would end the process at once
+            process.wait()  # The end of the block closes standard input, which would end the process at once.
 
     def kill(self) -> None:
         """Kill the server immediately, as ``kill -9`` does."""
@@ -181,7 +182,7 @@ class ServerProcess(Server):
             password: the password of root, if authentication is enabled. Without the password, such a server is
                 restarted with no data, unless an option specifies the data's location.
         """
-        from urllib.error import HTTPError  # see Server._call
+        from urllib.error import HTTPError  # Server._call says why this import is deferred.
 
         try:
             super().clear(password)
@@ -206,7 +207,7 @@ class ServerProcess(Server):
         with (self._directory / "log").open("wb") as log:
             process = subprocess.Popen(
                 [sys.executable, "-c", _PROCESS, json.dumps(arguments, default=_plain)],
-                stdin=subprocess.PIPE,  # closed when this process exits, which stops the server
+                stdin=subprocess.PIPE,  # The pipe is closed when this process exits, which stops the server.
                 stdout=subprocess.PIPE,
                 stderr=log,
             )

@@ -48,19 +48,19 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
         item.fixturenames.sort(key=lambda name: name != "etcd_server")  # type: ignore[attr-defined]
         _switch.turn_on()
     yield
-    if not _uses_server(nextitem):  # otherwise the application's threads could reach its cluster between two tests
+    if not _uses_server(nextitem):  # Otherwise the application's threads could reach its cluster between two tests.
         _switch.turn_off()
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(request: pytest.FixtureRequest) -> Iterator[None]:
     yield
-    if _switch.is_on:  # a module's fixture may clean up after a test that does not use the server
+    if _switch.is_on:  # A module's fixture may clean up after a test that does not use the server.
         request.addfinalizer(_switch.turn_on)
 
 
 def pytest_unconfigure() -> None:
-    _switch.turn_off()  # the run may have been interrupted
+    _switch.turn_off()  # The run may have been interrupted.
     _switch.server = None
 
 
@@ -83,6 +83,6 @@ def etcd(etcd_server: ServerProcess) -> Iterator[ServerProcess]:
     """The server, without any keys. It runs, even if the last test has stopped it."""
     etcd_server.start()
     etcd_server.clear()
-    with etcd_server.as_default():  # again, so that mirrors forget the keys of the previous test
+    with etcd_server.as_default():  # Make it the default again, so that mirrors forget the keys of the previous test.
         yield etcd_server
     etcd_server.close_clients()

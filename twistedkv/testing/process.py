@@ -26,14 +26,14 @@ from twistedkv import embed
 
 # From 32768 on, Linux assigns ports to outgoing connections, which could take that of a stopped server.
 _PORTS: Final = range(10_000, 32_000)
-_ALL_ENTRIES: Final = 10**9  # so that the log stays complete
+_ALL_ENTRIES: Final = 10**9  # The log is never compacted, so that it stays complete.
 
 
 class ExitWithParent(Protocol):
     """Reads standard input, and exits when the process that started this one does."""
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        os._exit(0)  # there is nothing to save
+        os._exit(0)  # There is nothing to save.
 
 
 async def serve(data_dir: str, tls: bool, options: dict[str, Any]) -> str:
@@ -41,7 +41,7 @@ async def serve(data_dir: str, tls: bool, options: dict[str, Any]) -> str:
     while True:
         defaults: dict[str, Any] = {
             "data_dir": data_dir,
-            "storage": "memory:",  # filled from the log when the server is started again
+            "storage": "memory:",  # The database is filled from the log when the server is started again.
             "snapshot_count": _ALL_ENTRIES,
             "unsafe_no_fsync": True,
             "allow_plaintext": True,
@@ -52,13 +52,13 @@ async def serve(data_dir: str, tls: bool, options: dict[str, Any]) -> str:
         member.startService()
         try:
             await member.when_ready()
-        except CannotListenError:  # another process has taken a port meanwhile
+        except CannotListenError:  # Another process has taken a port meanwhile.
             await member.stopService()
             if not options.keys().isdisjoint(("listen_client_urls", "listen_peer_urls")):
-                raise  # these options choose the port, so another attempt would fail, too
+                raise  # These options choose the port, so another attempt would fail, too.
         else:
             reactor.addSystemEventTrigger("before", "shutdown", member.stopService)
-            gc.enable()  # it was disabled for a faster start
+            gc.enable()  # The collector was disabled for a faster start.
             return str(member.config.listen_client_urls[0])
 
 
