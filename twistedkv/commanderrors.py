@@ -16,8 +16,8 @@ class ExitStatus(IntEnum):
     BAD_FEATURE = 4
     INTERRUPTED = 5
     IO = 6
-    LOCKED = 75  # lock --no-wait: EX_TEMPFAIL of sysexits.h, because few programs use it
-    LOCK_LOST = 76  # lock: while the program was running
+    LOCKED = 75  # For lock --no-wait. It is EX_TEMPFAIL of sysexits.h, because few programs use that.
+    LOCK_LOST = 76  # For lock: the lock was lost while the program was running.
     BAD_ARGUMENTS = 128
 
 

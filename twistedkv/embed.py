@@ -81,7 +81,8 @@ def _text(value: Value, flag: str) -> str:
     return str(value)
 
 
-member.__signature__ = Signature(  # type: ignore[attr-defined]  # what help() and editors show
+# help() and editors show this signature.
+member.__signature__ = Signature(  # type: ignore[attr-defined]
     [
         Parameter("reactor", Parameter.POSITIONAL_OR_KEYWORD, default=None),
         *(

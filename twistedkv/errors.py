@@ -49,19 +49,19 @@ class KVError(Exception):
 
 
 DATABASE_FAILS: Final = "twistedkv: the database accepts no changes"
-"""How the error in Maintenance.Status begins while a member works without its database."""
+"""The prefix of the error in Maintenance.Status while a member works without its database."""
 
 LOG_FAILS: Final = "twistedkv: the write-ahead log cannot be written"
-"""How the error in Maintenance.Status begins while the log's disk is full, or its disk or database does not answer."""
+"""The prefix of the error in Maintenance.Status while the log's disk is full, or its disk or database hangs."""
 
 APPLY_WAITS: Final = "twistedkv: the member cannot apply changes"
-"""How the error in Maintenance.Status begins while committed changes wait, usually for the database."""
+"""The prefix of the error in Maintenance.Status while committed changes wait, usually for the database."""
 
 INSTALLS_SNAPSHOT: Final = "it is installing a snapshot"
 """The reason after :data:`APPLY_WAITS` that needs no repair."""
 
 MEMBER_WAITS: Final = "twistedkv: a new member gets no data until the v2 keys are deleted"
-"""How the error in Maintenance.Status begins while a member of etcd 3.6 or later waits."""
+"""The prefix of the error in Maintenance.Status while a member of etcd 3.6 or later waits."""
 
 
 class InvariantError(Exception):
@@ -174,7 +174,7 @@ class NoSpaceError(KVError):
 
 
 class TooManyRequestsError(KVError):
-    # The wire code is UNKNOWN, not RESOURCE_EXHAUSTED: etcd maps this one to a client-side error object.
+    # The wire code is UNKNOWN, not RESOURCE_EXHAUSTED: etcd maps this error to a client-side error object.
     code, text = Code.UNKNOWN, "etcdserver: too many requests"
 
 
