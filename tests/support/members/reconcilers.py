@@ -183,8 +183,8 @@ class ReconcilerCase(WiredCase):
             share=lambda: self.share(),  # noqa: PLW0108 - a test may replace it later
         )
         self.sites[me] = PeerSite()
-        managed.others.serve(self.sites[me])
-        managed.confirmations.serve(self.sites[me])
+        managed.certificate_peers.serve(self.sites[me])
+        managed.confirmer.serve(self.sites[me])
         self.deleters[me] = managed.delete_user
         self.methods[me] = {each.path.rpartition("/")[2]: each for each in managed.methods}
         reconciler = self.reconcilers[me] = managed.reconciler

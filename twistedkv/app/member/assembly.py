@@ -227,8 +227,8 @@ class _Assembly:
         address = PeerAddress(member, self._reconfiguration, self._peers.is_dialled)
         await address.check_not_cloned(partial(self._platform.responder_at, client_tls=self._peer_client_tls))
         site = peer_site(member, self._reconfiguration)
-        self._managed.others.serve(site)
-        self._managed.confirmations.serve(site)
+        self._managed.certificate_peers.serve(site)
+        self._managed.confirmer.serve(site)
         tree.add("peer-port", PeerPortService(config, self._peers, site.answer, storage.remotes))
         if config.log_in_storage:
             last_index = LastIndex(config.data_dir, lambda: applier.applied_index, storage.worker, self._reactor)

@@ -63,7 +63,7 @@ class CertificatesService(PeriodicTask):
         self.config = config
         self._given = config  # The options without the files that this service sets.
         self._platform = platform
-        self._checked_in: _Period | None = None
+        self._last_period: _Period | None = None
         self._is_prepared = False
         self._threads_at_files = 0  # The number of calls that are replacing the CA's files on another thread.
 
@@ -81,9 +81,9 @@ class CertificatesService(PeriodicTask):
         if not self._is_prepared or self._threads_at_files:
             return
         period = self._period()
-        if period != self._checked_in:
+        if period != self._last_period:
             self.renew()
-            self._checked_in = period
+            self._last_period = period
 
     def report(self, error: BaseException) -> None:
         """Log why a renewal has failed."""
@@ -113,7 +113,7 @@ class CertificatesService(PeriodicTask):
         if self._given.join:
             self._given = await join(self._given, self._platform)
         if makes_certificates(self._given):
-            self._checked_in = self._period()
+            self._last_period = self._period()
             database = self._wal_database()
             self.config = self._create() if database is None else await self._create_when_reachable(database)
         else:

@@ -38,8 +38,8 @@ class ManagedCertificates:
     """The parts of a member's certificate management that the caller has to start, serve and call."""
 
     reconciler: CertificateReconciler  # Start the reconciler when the member has caught up with the log.
-    others: CertificatePeers  # This answers requests on the peer port.
-    confirmations: RevocationConfirmer  # This also answers requests on the peer port.
+    certificate_peers: CertificatePeers  # This answers requests on the peer port.
+    confirmer: RevocationConfirmer  # This also answers requests on the peer port.
     methods: list[ServerMethod]  # The methods that the client ports serve.
     delete_user: DeleteUser  # The Auth service deletes users with this.
     become_voter: Callable[[], Awaitable[None]]  # A member that has joined by invitation calls this.
@@ -84,7 +84,7 @@ def build_certificates(
     files = OwnFiles(config)
     writer = RegistryWriter(applier=member.state.applier, proposer=member.requests.proposer, random=random)
     trust = TrustedAuthorities(registry=registry, files=files, excluded_because=why_not_managed(config))
-    others = CertificatePeers(
+    certificate_peers = CertificatePeers(
         member_id=member_id,
         membership=membership,
         peers=member.cluster.peers,
@@ -96,7 +96,7 @@ def build_certificates(
         registry=registry,
         files=files,
         trust=trust,
-        others=others,
+        certificate_peers=certificate_peers,
         contexts=contexts,
         is_member=lambda: member_id in membership.members,
         renew=renew,
@@ -110,7 +110,7 @@ def build_certificates(
         writer=writer,
         files=files,
         trust=trust,
-        others=others,
+        certificate_peers=certificate_peers,
         seen=seen,
         connected_clients=connected_clients,
         go_clients=go_clients,
@@ -122,7 +122,7 @@ def build_certificates(
         writer=writer,
         files=files,
         trust=trust,
-        others=others,
+        certificate_peers=certificate_peers,
         random=random,
         clock_range=clock_range,
         promote=reconfiguration.promote_here,
@@ -135,7 +135,7 @@ def build_certificates(
         registry=registry,
         files=files,
         trust=trust,
-        others=others,
+        certificate_peers=certificate_peers,
         own=own,
         reporter=reporter,
         rotator=rotator,
@@ -150,21 +150,21 @@ def build_certificates(
         registry=registry,
         writer=writer,
         trust=trust,
-        others=others,
+        certificate_peers=certificate_peers,
         reconciler=reconciler,
         clock_range=clock_range,
     )
-    enforcements = [context.enforcement for context in contexts if isinstance(context, ServerContext)]
-    revocations = KeyRevoker(
+    enforcers = [context.enforcement for context in contexts if isinstance(context, ServerContext)]
+    revoker = KeyRevoker(
         membership=membership,
         registry=registry,
         writer=writer,
         trust=trust,
         reporter=reporter,
-        enforcements=enforcements,
+        enforcers=enforcers,
         until_readable=until_readable,
     )
-    confirmations = RevocationConfirmer(
+    confirmer = RevocationConfirmer(
         clock=member.reactor,
         member_id=member_id,
         applier=member.state.applier,
@@ -172,7 +172,7 @@ def build_certificates(
         peers=member.cluster.peers,
         trust=trust,
         own=own,
-        enforcements=enforcements,
+        enforcers=enforcers,
         is_stopped=lambda: member.stopped,
         pause=reconciler.pause,
     )
@@ -183,12 +183,12 @@ def build_certificates(
         registry=registry,
         writer=writer,
         trust=trust,
-        others=others,
+        certificate_peers=certificate_peers,
         reporter=reporter,
         reconciler=reconciler,
         invitations=invitations,
-        revocations=revocations,
-        confirmations=confirmations,
+        revoker=revoker,
+        confirmer=confirmer,
         now=now,
         clock_range=clock_range,
     )
@@ -201,9 +201,9 @@ def build_certificates(
     )
     return ManagedCertificates(
         reconciler=reconciler,
-        others=others,
-        confirmations=confirmations,
+        certificate_peers=certificate_peers,
+        confirmer=confirmer,
         methods=service.methods(),
-        delete_user=revocations.delete_user,
+        delete_user=revoker.delete_user,
         become_voter=promotion,
     )

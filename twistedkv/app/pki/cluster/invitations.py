@@ -70,7 +70,7 @@ class InvitationIssuer:
         registry: CertificateRegistry,
         writer: RegistryWriter,
         trust: TrustedAuthorities,
-        others: CertificatePeers,
+        certificate_peers: CertificatePeers,
         reconciler: CertificateReconciler,
         clock_range: Callable[[], ClockRange],
     ) -> None:
@@ -83,7 +83,7 @@ class InvitationIssuer:
         self._registry = registry
         self._writer = writer
         self._trust = trust
-        self._others = others
+        self._certificate_peers = certificate_peers
         self._reconciler = reconciler
         self._clock_range = clock_range
         self._names = InvitedNames(membership=membership, registry=registry)
@@ -99,7 +99,7 @@ class InvitationIssuer:
             await self._prepare_for_member(request)
         await self._reconciler.begin()
         # An etcd member would accept the invitation as a client's certificate.
-        await self._others.check(self._others.outsiders())
+        await self._certificate_peers.check(self._certificate_peers.outsiders())
 
         public_key = Ed25519PublicKey.from_public_bytes(request.public_key)
         # Only the clock counts here: an invitation that allowed for a wrong clock could be a valid secret for years.

@@ -81,14 +81,14 @@ async def join(config: Config, platform: Platform) -> Config:
     for pair, certificate in zip(pairs, response.certificates, strict=True):
         replace_file(pair.certificate, certificate)
     replace_file(files.ca.certificate, response.authorities)
-    joined = JoinRecord(
+    record = JoinRecord(
         invitation=name_of(invitation),
         address=config.address,
         peer_urls=list(response.peer_urls),
         max_learners=response.max_learners,
     )
     remember_replica(config, None)
-    replace_file(JoinRecord.file(config.data_dir), joined.encoded())
+    replace_file(JoinRecord.file(config.data_dir), record.encoded())
     _log.info("got certificates from the cluster, which has added this member as a learner")
     return replace(config, max_learners=response.max_learners)
 
@@ -106,9 +106,9 @@ def remember_replica(config: Config, me: MemberInfo | None) -> None:
 
 def remember_address(config: Config) -> None:
     """Make the address of an invited member the default of its next start. Call it when the cluster has accepted it."""
-    joined = JoinRecord.read(config.data_dir) if config.join else None
-    if joined is not None and joined.address != config.address:
-        replace_file(JoinRecord.file(config.data_dir), replace(joined, address=config.address).encoded())
+    record = JoinRecord.read(config.data_dir) if config.join else None
+    if record is not None and record.address != config.address:
+        replace_file(JoinRecord.file(config.data_dir), replace(record, address=config.address).encoded())
 
 
 def asks_for_vote(config: Config) -> bool:

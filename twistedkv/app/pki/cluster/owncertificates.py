@@ -54,7 +54,7 @@ class OwnCertificates:
         registry: CertificateRegistry,
         files: OwnFiles,
         trust: TrustedAuthorities,
-        others: CertificatePeers,
+        certificate_peers: CertificatePeers,
         contexts: Sequence[ReloadingContext[Any]],
         is_member: Callable[[], bool],
         renew: Callable[[], None],
@@ -64,7 +64,7 @@ class OwnCertificates:
         self._registry = registry
         self._files = files
         self._trust = trust
-        self._others = others
+        self._certificate_peers = certificate_peers
         self._contexts = contexts
         self._is_member = is_member
         self._renew = renew
@@ -107,7 +107,7 @@ class OwnCertificates:
             RegistryChangedError: the registry's CAs or its stage have changed while the keys were fetched.
         """
         authorities = authorities_of(authority)
-        all_answered = await self._others.fetch_keys(authorities)
+        all_answered = await self._certificate_peers.fetch_keys(authorities)
         current = self._registry.authority
         if current.certificates != authority.certificates or current.stage != authority.stage:
             raise RegistryChangedError  # Following the outdated record could delete the key of a newer CA.
@@ -116,10 +116,10 @@ class OwnCertificates:
             self._renew()  # The key may have just arrived, and the report that follows should have the new dates.
         for context in self._contexts:
             context.refresh()
-        keys = self._keys(authorities, all_answered=all_answered)
-        if keys is CAKeyStatus.COMPLETE:
+        key_status = self._key_status(authorities, all_answered=all_answered)
+        if key_status is CAKeyStatus.COMPLETE:
             self._replace_revoked_client_key()
-        return keys
+        return key_status
 
     async def share(self, authority: Authority) -> None:
         """Give a standby the CAs that :meth:`update` has saved, unless it has them. It needs them to take over."""
@@ -128,7 +128,7 @@ class OwnCertificates:
             await self._share()
             self._shared = authorities
 
-    def _keys(self, authorities: Sequence[x509.Certificate], *, all_answered: bool) -> CAKeyStatus:
+    def _key_status(self, authorities: Sequence[x509.Certificate], *, all_answered: bool) -> CAKeyStatus:
         if self._files.has_keys_of(authorities):
             return CAKeyStatus.COMPLETE
         if self._files.issuer(authorities[0]) is None:
@@ -155,7 +155,7 @@ class ProgressReporter:
     writer: RegistryWriter
     files: OwnFiles
     trust: TrustedAuthorities
-    others: CertificatePeers
+    certificate_peers: CertificatePeers
     seen: SeenClients
     connected_clients: Callable[[], Iterable[bytes]]
     go_clients: Callable[[], Iterable[bytes]]
@@ -197,7 +197,7 @@ class ProgressReporter:
         if known is None:
             return True
         # Members with copies of one key would overwrite each other's record forever.
-        return known != own and not known.is_revoked and not self.others.use_key_of(known)
+        return known != own and not known.is_revoked and not self.certificate_peers.use_key_of(known)
 
     def _progress(self, authority: Authority) -> Progress:
         newest = authorities_of(authority)[-1]

@@ -86,7 +86,7 @@ class CertificateReconciler(PeriodicTask, Collector):
         registry: CertificateRegistry,
         files: OwnFiles,
         trust: TrustedAuthorities,
-        others: CertificatePeers,
+        certificate_peers: CertificatePeers,
         own: OwnCertificates,
         reporter: ProgressReporter,
         rotator: CARotator,
@@ -99,11 +99,11 @@ class CertificateReconciler(PeriodicTask, Collector):
         self._registry = registry
         self._files = files
         self._trust = trust
-        self._others = others
+        self._certificate_peers = certificate_peers
         self._own = own
         self._reporter = reporter
         self._rotator = rotator
-        self._stepped_in: _Situation | None = None  # The situation in which the last step began.
+        self._last_situation: _Situation | None = None  # The situation in which the last step began.
         # Steps and commands hold this lock. A step would delete the key of a new CA that is not in the registry yet.
         self._lock = DeferredLock()
         self._until_stopped = DeferredGroup[None]()  # The commands that are waiting.
@@ -171,8 +171,8 @@ class CertificateReconciler(PeriodicTask, Collector):
     async def _wait_for_reports(self) -> None:
         """Wait briefly for the running members to record the certificates that they have seen."""
         for _ in range(_REPORT_INTERVALS):
-            unreported = {member.id for member in self._others.outsiders()}
-            if unreported.isdisjoint(self._others.connected()):
+            unreported = {member.id for member in self._certificate_peers.outsiders()}
+            if unreported.isdisjoint(self._certificate_peers.connected()):
                 return
             await self.pause(INTERVAL_S)
 
@@ -193,13 +193,13 @@ class CertificateReconciler(PeriodicTask, Collector):
         if self.state is ReconcilerState.EXCLUDED:
             return
         has_new_clients = self.state is ReconcilerState.CURRENT and self._reporter.has_new_clients
-        if self.state is ReconcilerState.OUTDATED or has_new_clients or self._situation() != self._stepped_in:
+        if self.state is ReconcilerState.OUTDATED or has_new_clients or self._situation() != self._last_situation:
             await self._step()
 
     async def _step(self) -> None:
         self.state = ReconcilerState.OUTDATED
         # Note the situation before the step, so that a change during the step causes another step.
-        self._stepped_in = self._situation()
+        self._last_situation = self._situation()
         if not self._trust.is_managed:
             if self._is_leader():
                 await self._rotator.begin_if_due()
@@ -207,11 +207,11 @@ class CertificateReconciler(PeriodicTask, Collector):
             return
 
         authority = self._registry.authority  # The registry may get another record while this step waits.
-        keys = await self._own.update(authority)
-        if keys is CAKeyStatus.NEW_ONE_LOST and self._is_leader():
+        key_status = await self._own.update(authority)
+        if key_status is CAKeyStatus.NEW_ONE_LOST and self._is_leader():
             await self._rotator.create_authority()
             return
-        if keys is not CAKeyStatus.COMPLETE:
+        if key_status is not CAKeyStatus.COMPLETE:
             raise refusal(
                 "no other member has sent the CA's key yet; if none has it, run `tkv certs adopt DIRECTORY`, or, if it "
                 "is lost, `tkv certs rotate-ca --force`"

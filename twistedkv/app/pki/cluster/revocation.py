@@ -57,7 +57,7 @@ class KeyRevoker:
     """Decides which keys a request means, and revokes them in the registry.
 
     Args:
-        enforcements: close the connections with revoked keys on the member's ports.
+        enforcers: close the connections with revoked keys on the member's ports.
         until_readable: waits until this member has applied all changes that were acknowledged before.
     """
 
@@ -66,7 +66,7 @@ class KeyRevoker:
     writer: RegistryWriter
     trust: TrustedAuthorities
     reporter: ProgressReporter
-    enforcements: Sequence[RevocationEnforcer]
+    enforcers: Sequence[RevocationEnforcer]
     until_readable: Callable[[], Awaitable[object]]
 
     async def revoke(self, request: RevokeRequest) -> list[Issued]:
@@ -100,9 +100,9 @@ class KeyRevoker:
         own_key = key_id_in(caller.certificate)
         with ExitStack() as stack:
             if any(record.key == own_key and not record.is_revoked for record in issued):
-                for enforcement in self.enforcements:
+                for enforcer in self.enforcers:
                     stack.enter_context(
-                        enforcement.sparing(ConnectionOrigin(caller.host, caller.port, caller.certificate))
+                        enforcer.sparing(ConnectionOrigin(caller.host, caller.port, caller.certificate))
                     )
             yield
 
@@ -211,7 +211,7 @@ class RevocationConfirmer:
     """Asks all members to enforce the revocations at once, and does so when another member asks.
 
     Args:
-        enforcements: close the connections with revoked keys on the member's ports.
+        enforcers: close the connections with revoked keys on the member's ports.
         is_stopped: whether the member has stopped.
         pause: waits for the given number of seconds, and fails as soon as the member stops.
     """
@@ -223,7 +223,7 @@ class RevocationConfirmer:
     peers: PeerTransport
     trust: TrustedAuthorities
     own: OwnCertificates
-    enforcements: Sequence[RevocationEnforcer]
+    enforcers: Sequence[RevocationEnforcer]
     is_stopped: Callable[[], bool]
     pause: Callable[[float], Awaitable[None]]
 
@@ -284,7 +284,7 @@ class RevocationConfirmer:
 
     async def _enforce(self) -> None:
         self.own.refuse_revoked()
-        for enforcement in self.enforcements:
-            await enforcement.run()
+        for enforcer in self.enforcers:
+            await enforcer.run()
         if self.is_stopped():  # Stopping has interrupted the check, and open calls may still be answered.
             raise StoppedError

@@ -213,13 +213,13 @@ def notes_on_old_programs(registry: CertificateRegistry, members: Sequence[Membe
     authority = registry.authority
     if authority.stage == TRUSTING:  # The old CA may be about to cross-sign.
         return []
-    reach = trust_expiries(authorities_of(authority)[-1], links_of(authority), now)
+    expiries = trust_expiries(authorities_of(authority)[-1], links_of(authority), now)
     notes = [
         f'Programs that trust only the old CA "{common_name(old.link.authority)}" ({id_of(old.link.authority)[:8]}) '
         f"can verify the members until {old.until:%Y-%m-%d}; restart them before then."
-        for old in reach
+        for old in expiries
     ]
-    if reach:
+    if expiries:
         notes += [
             f"They cannot verify {name_of(member)} until it is upgraded, because it runs an earlier release."
             for member in _of_earlier_releases(registry, members)

@@ -58,7 +58,7 @@ class CARotator:
     writer: RegistryWriter
     files: OwnFiles
     trust: TrustedAuthorities
-    others: CertificatePeers
+    certificate_peers: CertificatePeers
     random: Random
     clock_range: Callable[[], ClockRange]
     promote: Callable[[int], Awaitable[object]]
@@ -76,7 +76,7 @@ class CARotator:
         if has_expired or not _needs_replacement(authority, clock_range) or self.files.issuer(authority) is None:
             return
         try:
-            all_have_key = await self.others.check(self.membership.listed())
+            all_have_key = await self.certificate_peers.check(self.membership.listed())
             if all_have_key:
                 await self.begin(b"")
         except KVError as error:  # The next attempt is in an hour.
@@ -97,7 +97,7 @@ class CARotator:
         if private_key and not given_keys:
             raise refusal("this is not the key of the cluster's CA")
         if not self.trust.is_managed:
-            await self.others.check(self.membership.listed())
+            await self.certificate_peers.check(self.membership.listed())
         if given_keys:
             self.files.add_keys(given_keys)
         if self.trust.is_managed:  # Another member may have created the registry meanwhile.
@@ -161,7 +161,9 @@ class CARotator:
     async def _advance(self, clock_range: ClockRange) -> None:
         records = cross_signing(self.registry.authority, self.files.keys())
         if not records:
-            records = next_stage(self.registry, self.membership.listed(), self.others.connected(), clock_range.reached)
+            records = next_stage(
+                self.registry, self.membership.listed(), self.certificate_peers.connected(), clock_range.reached
+            )
         for record in records:
             begins_stage = record.HasField("authority") and record.authority.stage != self.registry.authority.stage
             if begins_stage:  # With a date that is too early, the stage would not last as long as it has to.
@@ -177,7 +179,7 @@ class CARotator:
         expired = [
             issued for issued in self.registry.all_issued() if issued.expires < limit_s and not issued.is_revoked
         ]
-        await self.writer.forget([issued for issued in expired if not self.others.use_key_of(issued)])
+        await self.writer.forget([issued for issued in expired if not self.certificate_peers.use_key_of(issued)])
 
     async def _set_authorities(self, authorities: Sequence[x509.Certificate]) -> None:
         authority = Authority(

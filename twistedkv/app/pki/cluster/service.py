@@ -50,12 +50,12 @@ class CertificateService:
     registry: CertificateRegistry
     writer: RegistryWriter
     trust: TrustedAuthorities
-    others: CertificatePeers
+    certificate_peers: CertificatePeers
     reporter: ProgressReporter
     reconciler: CertificateReconciler
     invitations: InvitationIssuer
-    revocations: KeyRevoker
-    confirmations: RevocationConfirmer
+    revoker: KeyRevoker
+    confirmer: RevocationConfirmer
     now: Callable[[], datetime]
     clock_range: Callable[[], ClockRange]
 
@@ -121,9 +121,9 @@ class CertificateService:
         await self.until_readable()
         if not self.trust.is_managed:
             await self.reconciler.begin()
-        with self.revocations.sparing(call.peer, self.revocations.selected(request)):
-            revoked = await self.revocations.revoke(request)
-            return self._status(revoked, await self.confirmations.collect())
+        with self.revoker.sparing(call.peer, self.revoker.selected(request)):
+            revoked = await self.revoker.revoke(request)
+            return self._status(revoked, await self.confirmer.collect())
 
     async def _rotate(self, call: Call) -> bytes:
         request = pb.RotateRequest.FromString(call.message)
@@ -137,7 +137,7 @@ class CertificateService:
             )
         elif not request.finishes and not request.is_forced:
             # Members that do not follow the registry would never trust the new CA.
-            await self.others.check(self.others.outsiders())
+            await self.certificate_peers.check(self.certificate_peers.outsiders())
             await self.reconciler.rotate()
         elif self.registry.authority.stage != pb.STEADY:
             record = pb.Record(authority=self.registry.authority)
@@ -172,11 +172,11 @@ class CertificateService:
         response = pb.RegisterResponse(issued=issued, confirmations=confirmations)
         if self.trust.is_managed:
             reached = self.clock_range().reached
-            awaited = waiting_for(self.registry, self.membership.listed(), self.others.connected(), reached)
+            awaited = waiting_for(self.registry, self.membership.listed(), self.certificate_peers.connected(), reached)
             response.authority.CopyFrom(self.registry.authority)
             response.waiting_for.extend(awaited)
             response.notes.extend(notes_on_old_programs(self.registry, self.membership.listed(), reached))
-            response.outsiders.extend(name_of(member) for member in self.others.outsiders())
+            response.outsiders.extend(name_of(member) for member in self.certificate_peers.outsiders())
         else:
             response.authority.certificates.extend(ca.public_bytes(DER) for ca in self.trust.authorities())
         return self._encoded(response)

@@ -67,7 +67,7 @@ class _History:
             return self
         return _History(earliest=self.candidate, latest=self.candidate, candidate=now, is_confirmed=True)
 
-    def span(self, now: datetime) -> ClockRange:
+    def clock_range(self, now: datetime) -> ClockRange:
         """The range in which the true time lies. ``now`` is the last reading."""
         earliest = self.earliest if self.is_confirmed else min(self.earliest, _LONG_AGO)
         is_believed = self.is_confirmed and now <= earliest + _TOLERANCE
@@ -107,7 +107,7 @@ def clock_range_at(config: Config, wall_s: float) -> ClockRange:
     """The range of the true time, if the clock of the member with these options shows ``wall_s``. Blocks briefly."""
     now = date_of(wall_s)
     history = _History.read(_file(config)) or _estimate(config, now)
-    return history.after(now).span(now)
+    return history.after(now).clock_range(now)
 
 
 def remember_reading(config: Config, wall_s: float) -> None:

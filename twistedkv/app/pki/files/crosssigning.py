@@ -30,7 +30,7 @@ MAX_CHAIN: Final = 5  # The maximum number of cross-certificates that a member s
 
 @dataclass(frozen=True, slots=True)
 class CrossCertificate:
-    """A replaced CA, and the cross-certificate that it has signed for its successor."""
+    """One link of the chain: a replaced CA, and the cross-certificate that it has signed for its successor."""
 
     authority: x509.Certificate
     cross_certificate: x509.Certificate
