@@ -40,14 +40,22 @@ def plan_from_database(config: Config, loaded: LoadedState, location: WALLocatio
     return BootstrapPlan(member_id, cluster_id, (), state, {}, meta.get(META_HISTORY, b""))
 
 
-def check_can_be_alone(config: Config, loaded: LoadedState, wal: RecoveredLog, me: int) -> None:
+def check_can_be_alone(config: Config, loaded: LoadedState, recovered: RecoveredLog, member_id: int) -> None:
     """Try ``--force-new-cluster`` without writing anything.
 
     Raises:
         BootstrapError: it would fail.
     """
     urls = tuple(map(str, config.initial_advertise_peer_urls))
-    force_new_cluster(wal.entries, wal.hard_state, wal.snapshot, loaded.membership, loaded.applied_meta.index, me, urls)
+    force_new_cluster(
+        recovered.entries,
+        recovered.hard_state,
+        recovered.snapshot,
+        loaded.membership,
+        loaded.applied_meta.index,
+        member_id,
+        urls,
+    )
 
 
 def _check_same_storage(config: Config, location: WALLocation) -> None:

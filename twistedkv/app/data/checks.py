@@ -35,17 +35,17 @@ class TooOldError(BackendError):
         self.is_empty = is_empty
 
 
-def check_not_forgotten(config: Config, meta: Meta, wal: RecoveredLog) -> None:
+def check_not_forgotten(config: Config, meta: Meta, recovered: RecoveredLog) -> None:
     """Check that a member that had its data in another database is not started with an empty or outdated one.
 
     Otherwise, the member would fill the wrong database from the WAL, or report that the WAL is too short.
     """
     before = former_storage(config.data_dir, config.storage)
-    if before is None or not (wal.entries or wal.snapshot.index):
+    if before is None or not (recovered.entries or recovered.snapshot.index):
         return
     now, applied = without_password(config.storage), _number(meta, META_APPLIED_INDEX)
-    if applied and applied >= wal.snapshot.index:  # The database was moved, or its server has another name.
-        if applied < wal.hard_state.commit:
+    if applied and applied >= recovered.snapshot.index:  # The database was moved, or its server has another name.
+        if applied < recovered.hard_state.commit:
             _log.warn(
                 "this member's data was in {before}; it is in {now} from now on, which gets the later changes from the "
                 "log. If that is not what you want, check --storage",
@@ -54,7 +54,7 @@ def check_not_forgotten(config: Config, meta: Meta, wal: RecoveredLog) -> None:
             )
         return
     on_purpose = _how_to_copy(config, before, is_empty=not applied)
-    if not wal.snapshot.index:
+    if not recovered.snapshot.index:
         on_purpose += f", or delete {config.data_dir / RECORD_NAME} to have it filled from the log, which is complete"
     raise MismatchError(
         f"this member's data was in {before}, but {now} is {'outdated' if applied else 'empty'}; is --storage missing "
@@ -79,9 +79,9 @@ def _how_to_copy(config: Config, before: str, *, is_empty: bool) -> str:
     return f"{'' if is_empty else 'empty it, and '}run `{shlex.join([*tkv(), *words])}`{note} first"
 
 
-def check_owner(config: Config, meta: Meta, wal: RecoveredLog, location: WALLocation) -> None:
+def check_owner(config: Config, meta: Meta, recovered: RecoveredLog, location: WALLocation) -> None:
     """Check that database and WAL belong to one member, and were created together, or a replay would corrupt data."""
-    storage, identity = without_password(config.storage), Metadata.FromString(wal.metadata)
+    storage, identity = without_password(config.storage), Metadata.FromString(recovered.metadata)
     owner, cluster = meta.get(META_MEMBER), meta.get(META_CLUSTER)
     if owner is not None and (owner, cluster) != (b"%x" % identity.NodeID, b"%x" % identity.ClusterID):
         raise MismatchError(
@@ -98,22 +98,22 @@ def check_owner(config: Config, meta: Meta, wal: RecoveredLog, location: WALLoca
         )
 
 
-def is_ahead(meta: Meta, wal: RecoveredLog) -> bool:
+def is_ahead(meta: Meta, recovered: RecoveredLog) -> bool:
     """Whether the database has changes that the WAL has lost."""
-    return _number(meta, META_APPLIED_INDEX) > wal.last_index and not _is_installing(meta, wal)
+    return _number(meta, META_APPLIED_INDEX) > recovered.last_index and not _is_installing(meta, recovered)
 
 
-def check_continues(config: Config, meta: Meta, wal: RecoveredLog) -> None:
+def check_continues(config: Config, meta: Meta, recovered: RecoveredLog) -> None:
     """Check that the WAL continues where the database ends, or can be made to.
 
     Raises:
         TooOldError: there is a gap between them.
         MismatchError: the WAL ends earlier, or has another entry there.
     """
-    if _is_installing(meta, wal) or (config.force_new_cluster and is_ahead(meta, wal)):
+    if _is_installing(meta, recovered) or (config.force_new_cluster and is_ahead(meta, recovered)):
         return
     storage, applied = without_password(config.storage), _number(meta, META_APPLIED_INDEX)
-    if applied < wal.snapshot.index:
+    if applied < recovered.snapshot.index:
         question = "" if applied else "Is --storage missing or wrong? "
         problem = (
             f"is too old for its write-ahead log: it is at index {applied}, and the log"
@@ -121,21 +121,21 @@ def check_continues(config: Config, meta: Meta, wal: RecoveredLog) -> None:
             else "is empty or was deleted, and its write-ahead log"
         )
         raise TooOldError(
-            f"{storage} {problem} has only what came after {wal.snapshot.index}; "
+            f"{storage} {problem} has only what came after {recovered.snapshot.index}; "
             f"the member cannot start with it. {question}If other members have the data, "
             "remove this one from the cluster and add it again with an empty database and data directory; otherwise "
             "restore a later copy of the database",
             is_empty=not applied,
         )
-    if applied > wal.last_index:
+    if applied > recovered.last_index:
         raise MismatchError(
-            f"{storage} is newer than its write-ahead log: it is at index {applied}, the log at {wal.last_index}. The "
+            f"{storage} is newer than its write-ahead log: it is at index {applied}, the log at {recovered.last_index}. The "
             "log is an old copy, or has lost its end, as in a dump that was inconsistent or restored only in part. If "
             "there is no better copy, replace this member or, if it is the only one, start it once with "
             "--force-new-cluster to continue from the database"
         )
-    position = applied - wal.snapshot.index
-    in_log = wal.entries[position - 1].term if position else wal.snapshot.term
+    position = applied - recovered.snapshot.index
+    in_log = recovered.entries[position - 1].term if position else recovered.snapshot.term
     in_database = _number(meta, META_APPLIED_TERM)
     if applied and in_log != in_database:
         raise MismatchError(
@@ -144,9 +144,9 @@ def check_continues(config: Config, meta: Meta, wal: RecoveredLog) -> None:
         )
 
 
-def _is_installing(meta: Meta, wal: RecoveredLog) -> bool:
+def _is_installing(meta: Meta, recovered: RecoveredLog) -> bool:
     """Whether the database has a snapshot that the WAL does not know of yet."""
-    return wal.snapshot.index < _number(meta, META_INSTALLED) == _number(meta, META_APPLIED_INDEX)
+    return recovered.snapshot.index < _number(meta, META_INSTALLED) == _number(meta, META_APPLIED_INDEX)
 
 
 def _number(meta: Meta, name: bytes) -> int:

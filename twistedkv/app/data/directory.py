@@ -19,7 +19,7 @@ LOCK_NAME = "lock"
 CONTENT = frozenset({LOCK_NAME, "fixtures", "incoming", "pki", "wal", "wal.new"})
 DATABASE_NAME = "twistedkv.db"
 # A member also creates these. They are prefixes of names, because SQLite adds further files and logs are rotated.
-FAMILIES = (DATABASE_NAME, "twistd.log", "twistedkv.rehearsal")
+NAME_PREFIXES = (DATABASE_NAME, "twistd.log", "twistedkv.rehearsal")
 
 _ETCD: Final = "an etcd member"
 
@@ -137,7 +137,7 @@ class DataDirectory:
 
 def is_ours(name: str) -> bool:
     """Whether a member creates files or directories with this name in its data directory."""
-    return name in CONTENT or name.startswith(FAMILIES)
+    return name in CONTENT or name.startswith(NAME_PREFIXES)
 
 
 def foreign_data(directory: Path) -> str:

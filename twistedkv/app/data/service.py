@@ -48,7 +48,7 @@ _log = Logger()
 
 
 class _OpenWAL(NamedTuple):
-    place: WALLocation  # Where the WAL is now.
+    location: WALLocation  # Where the WAL is now.
     wal: DurableWAL
     recovered: RecoveredLog
 
@@ -133,34 +133,34 @@ class StorageService(Service):
         _warn_if_unsafe(config)
         directory = self._platform.wal_directory(config, keyring)
         location = await self.wal_worker.run(choose_location, config, backend, directory)
-        place = await self.wal_worker.run(find_wal, location, directory)
-        if place is None:
+        current_location = await self.wal_worker.run(find_wal, location, directory)
+        if current_location is None:
             loaded = await self._load(backend)
-            log = await self._bootstrap(loaded, location, keyring)
+            open_wal = await self._bootstrap(loaded, location, keyring)
         else:
             # Open the WAL first, because that ends the session of a suspended process, which still locks the database.
-            log = await self._open_wal(place)
-            if self._is_own_database(log, location):
-                repairer = self._repairer(backend, keyring, log)
+            open_wal = await self._open_wal(current_location)
+            if self._is_own_database(open_wal, location):
+                repairer = self._repairer(backend, keyring, open_wal)
                 loaded = await repairer.load(self._preloader)
-                log = log._replace(recovered=repairer.recovered)
+                open_wal = open_wal._replace(recovered=repairer.recovered)
             else:
                 loaded = await self._load(backend)
-        self._check(loaded, log)
+        self._check(loaded, open_wal)
         if loaded.last_second:
             loaded = await self.worker.run(_with_fitting_times, backend, loaded)
-        log = await self._move_wal(log, directory, location)
-        recovered = await self._adapt_wal(loaded, log)
+        open_wal = await self._move_wal(open_wal, directory, location)
+        recovered = await self._adapt_wal(loaded, open_wal)
         identity = Metadata.FromString(recovered.metadata)
         self.contents = MemberStorage(
-            identity.NodeID, identity.ClusterID, backend, loaded, log.wal, recovered, keyring, identity.History
+            identity.NodeID, identity.ClusterID, backend, loaded, open_wal.wal, recovered, keyring, identity.History
         )
 
-    async def _open_wal(self, place: WALLocation) -> _OpenWAL:
+    async def _open_wal(self, location: WALLocation) -> _OpenWAL:
         with self._while_loading():
-            wal, recovered = await self.wal_worker.run(place.open)
+            wal, recovered = await self.wal_worker.run(location.open)
         self._wal = wal
-        return _OpenWAL(place, wal, recovered)
+        return _OpenWAL(location, wal, recovered)
 
     async def _load(self, backend: Backend) -> LoadedState:
         """Load a database that the member must not repair."""
@@ -186,16 +186,16 @@ class StorageService(Service):
 
     # --- repair ----------------------------------------------------------------------------------------
 
-    def _is_own_database(self, log: _OpenWAL, location: WALLocation) -> bool:
+    def _is_own_database(self, open_wal: _OpenWAL, location: WALLocation) -> bool:
         """Whether the member has run with this ``--storage`` before. Otherwise the data may be somebody else's."""
         config = self._config
         if self._repair.was_running:
             return True
-        has_the_wal = config.log_in_storage and log.place is location
+        has_the_wal = config.log_in_storage and open_wal.location is location
         is_known = has_the_wal or recorded_storage(config.data_dir) is not None
         return is_known and former_storage(config.data_dir, config.storage) is None
 
-    def _repairer(self, backend: Backend, keyring: Keyring | None, log: _OpenWAL) -> DatabaseRepairer:
+    def _repairer(self, backend: Backend, keyring: Keyring | None, open_wal: _OpenWAL) -> DatabaseRepairer:
         def new_fetcher(recovered: RecoveredLog) -> StateFetcher:
             return StateFetcher(
                 config=self._config,
@@ -204,13 +204,13 @@ class StorageService(Service):
                 client_tls=self._client_tls,
                 worker=self.worker,
                 wal_worker=self.wal_worker,
-                wal=log.wal,
+                wal=open_wal.wal,
                 recovered=recovered,
                 is_encrypted=keyring is not None,
             )
 
         checker = IntegrityChecker(
-            config=self._config, worker=self.worker, wal_location=log.place, while_loading=self._while_loading
+            config=self._config, worker=self.worker, wal_location=open_wal.location, while_loading=self._while_loading
         )
         return DatabaseRepairer(
             config=self._config,
@@ -222,17 +222,17 @@ class StorageService(Service):
             keyring=keyring,
             backend=backend,
             plain=self._backend,
-            wal=log.wal,
-            recovered=log.recovered,
+            wal=open_wal.wal,
+            recovered=open_wal.recovered,
             new_fetcher=new_fetcher,
         )
 
     # --- checking, and what follows when all checks have passed ----------------------------------------
 
-    def _check(self, loaded: LoadedState, log: _OpenWAL) -> None:
-        config, recovered = self._config, log.recovered
+    def _check(self, loaded: LoadedState, open_wal: _OpenWAL) -> None:
+        config, recovered = self._config, open_wal.recovered
         checks.check_not_forgotten(config, loaded.meta, recovered)
-        checks.check_owner(config, loaded.meta, recovered, log.place)
+        checks.check_owner(config, loaded.meta, recovered, open_wal.location)
         checks.check_continues(config, loaded.meta, recovered)
         if config.force_new_cluster:
             check_can_be_alone(config, loaded, recovered, Metadata.FromString(recovered.metadata).NodeID)
@@ -242,26 +242,28 @@ class StorageService(Service):
         if self._preloader is None:  # A standby is already listening on its ports.
             self._platform.check_ports(self._config)
 
-    async def _move_wal(self, log: _OpenWAL, directory: WALDirectory, location: WALLocation) -> _OpenWAL:
+    async def _move_wal(self, open_wal: _OpenWAL, directory: WALDirectory, location: WALLocation) -> _OpenWAL:
         """Move a WAL that is still on disk into the database, if ``--log-in-storage`` is new."""
-        if log.place is not location:
-            await self.wal_worker.run(location.create, log.recovered)
-            await self.wal_worker.run(log.wal.close)
-            log = await self._open_wal(location)
-        await self.wal_worker.run(delete_moved_wal, directory, location, log.recovered.metadata)
-        return log
+        if open_wal.location is not location:
+            await self.wal_worker.run(location.create, open_wal.recovered)
+            await self.wal_worker.run(open_wal.wal.close)
+            open_wal = await self._open_wal(location)
+        await self.wal_worker.run(delete_moved_wal, directory, location, open_wal.recovered.metadata)
+        return open_wal
 
-    async def _adapt_wal(self, loaded: LoadedState, log: _OpenWAL) -> RecoveredLog:
+    async def _adapt_wal(self, loaded: LoadedState, open_wal: _OpenWAL) -> RecoveredLog:
         """Make the WAL continue the database, and carry out ``--force-new-cluster``. Returns the WAL's contents."""
         config, run = self._config, self.wal_worker.run
-        recovered, applied = log.recovered, loaded.applied_meta
+        recovered, applied = open_wal.recovered, loaded.applied_meta
         if config.force_new_cluster and checks.is_ahead(loaded.meta, recovered):
-            recovered = await run(continue_from_database, log.wal, recovered, applied)
-        recovered = await run(finish_installation, log.wal, recovered, loaded.installed, applied)
+            recovered = await run(continue_from_database, open_wal.wal, recovered, applied)
+        recovered = await run(finish_installation, open_wal.wal, recovered, loaded.installed, applied)
         if config.force_new_cluster:
-            me = Metadata.FromString(recovered.metadata).NodeID
+            member_id = Metadata.FromString(recovered.metadata).NodeID
             urls = tuple(map(str, config.initial_advertise_peer_urls))
-            recovered = await run(force_alone, log.wal, recovered, loaded.membership, applied.index, me, urls)
+            recovered = await run(
+                force_alone, open_wal.wal, recovered, loaded.membership, applied.index, member_id, urls
+            )
         return recovered
 
 

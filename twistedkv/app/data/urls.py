@@ -160,10 +160,10 @@ def recorded_storage(data_dir: Path) -> str | None:
         None if it is not known, because the member is new, from an earlier version, or has its data in memory.
     """
     try:
-        place = (data_dir / RECORD_NAME).read_text(errors="replace").strip()
+        location = (data_dir / RECORD_NAME).read_text(errors="replace").strip()
     except OSError:
         return None
-    return place.replace(_DATA_DIR, os.path.abspath(data_dir), 1) or None
+    return location.replace(_DATA_DIR, os.path.abspath(data_dir), 1) or None
 
 
 def recorded_since_s(data_dir: Path) -> float | None:
@@ -188,10 +188,10 @@ def record_storage(data_dir: Path, url: str) -> None:
 
     It only serves to detect a forgotten ``--storage``, so errors are just logged.
     """
-    place = canonical_storage(url)
-    if not keeps_data(url) or place == recorded_storage(data_dir):
+    location = canonical_storage(url)
+    if not keeps_data(url) or location == recorded_storage(data_dir):
         return
-    movable = place.replace(f":///{os.path.abspath(data_dir)}/", f":///{_DATA_DIR}/", 1)
+    movable = location.replace(f":///{os.path.abspath(data_dir)}/", f":///{_DATA_DIR}/", 1)
     try:
         replace_file(data_dir / RECORD_NAME, f"{movable}\n".encode())
     except OSError as error:

@@ -32,34 +32,34 @@ _FOR_A_CLUSTER: Final = (
 _log = Logger()
 
 
-def has_other_voters(wal: RecoveredLog) -> bool:
+def has_other_voters(recovered: RecoveredLog) -> bool:
     """Whether the cluster has another member that can lead, at the end of the log."""
-    return bool(_last_configuration(wal).all_voters - {Metadata.FromString(wal.metadata).NodeID})
+    return bool(_last_configuration(recovered).all_voters - {Metadata.FromString(recovered.metadata).NodeID})
 
 
-def other_learners(wal: RecoveredLog) -> frozenset[int]:
+def other_learners(recovered: RecoveredLog) -> frozenset[int]:
     """The learners and replicas at the end of the log, except this member."""
-    return _last_configuration(wal).learners - {Metadata.FromString(wal.metadata).NodeID}
+    return _last_configuration(recovered).learners - {Metadata.FromString(recovered.metadata).NodeID}
 
 
-def _last_configuration(wal: RecoveredLog) -> Configuration:
-    configuration = Configuration.of(wal.snapshot.conf_state)
-    for entry in wal.entries:
+def _last_configuration(recovered: RecoveredLog) -> Configuration:
+    configuration = Configuration.of(recovered.snapshot.conf_state)
+    for entry in recovered.entries:
         if entry.type is not EntryType.NORMAL:
             with suppress(confchange.ConfChangeError, ValueError):  # The cluster has ignored this change, too.
                 configuration = configuration.changed(confchange.as_v2(confchange.decode(entry)))
     return configuration
 
 
-async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, wal: RecoveredLog) -> str:
+async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | None, recovered: RecoveredLog) -> str:
     """Return advice that names the backup to restore, worded as the end of a sentence."""
     options, others, then = "", "keys, storage and peer URLs", ""
-    if has_other_voters(wal):
-        options, others, then = f" {_cluster_options(config, wal)}", "keys and storage", _FOR_A_CLUSTER
+    if has_other_voters(recovered):
+        options, others, then = f" {_cluster_options(config, recovered)}", "keys and storage", _FOR_A_CLUSTER
     if not config.backup_dir:
         command = f"tkv snapshot restore FILE --name={config.name}{options}" if options else "tkv snapshot restore FILE"
         return f"restore your newest backup with `{command}`; this member makes none without --backup-dir{then}"
-    cluster_id = Metadata.FromString(wal.metadata).ClusterID
+    cluster_id = Metadata.FromString(recovered.metadata).ClusterID
     own = [backup for backup in await _list_backups(config, platform, keyring) if int(backup.cluster, 16) == cluster_id]
     newest = f", whose newest snapshot is {own[-1].name}" if own else ""
     words = [config.backup_dir, f"--data-dir={config.data_dir}", f"--name={config.name}"]
@@ -71,9 +71,9 @@ async def how_to_restore(config: Config, platform: Platform, keyring: Keyring | 
     return f"restore the backup in {config.backup_dir}{newest}: {steps}, and {pki}{then}"
 
 
-def _cluster_options(config: Config, wal: RecoveredLog) -> str:
+def _cluster_options(config: Config, recovered: RecoveredLog) -> str:
     """The cluster options for a restore. Without them, each restored member is its own cluster, and accepts writes."""
-    members, voters = _ALL_MEMBERS, _last_configuration(wal).all_voters
+    members, voters = _ALL_MEMBERS, _last_configuration(recovered).all_voters
     if len(config.initial_cluster) == len(voters):  # The list of members itself is in the corrupt database.
         members = str(config.initial_cluster)
     own = ",".join(map(str, config.initial_advertise_peer_urls))

@@ -76,17 +76,17 @@ class IntegrityChecker:
     wal_location: WALLocation
     while_loading: Callable[[], AbstractContextManager[None]]
 
-    async def load(self, backend: Backend, wal: RecoveredLog, preloader: KeyPreloader | None) -> IntegrityResult:
+    async def load(self, backend: Backend, recovered: RecoveredLog, preloader: KeyPreloader | None) -> IntegrityResult:
         """Like :meth:`examine`, but read only what every start reads."""
-        return await self._judge(backend, self._load(backend, wal, preloader))
+        return await self._judge(backend, self._load(backend, recovered, preloader))
 
-    async def examine(self, backend: Backend, wal: RecoveredLog) -> IntegrityResult:
+    async def examine(self, backend: Backend, recovered: RecoveredLog) -> IntegrityResult:
         """Open the database, load the state, and read everything else.
 
         Raises:
             BackendError, MustStopError: one of :data:`REFUSALS`.
         """
-        return await self._judge(backend, self._read_all(backend, wal))
+        return await self._judge(backend, self._read_all(backend, recovered))
 
     async def _judge(self, backend: Backend, reading: Awaitable[LoadedState]) -> IntegrityResult:
         try:
@@ -113,35 +113,35 @@ class IntegrityChecker:
                 return IntegrityResult(IntegrityStatus.UNREADABLE, error=unreadable)
         return IntegrityResult(IntegrityStatus.CORRUPT, error=error)
 
-    async def _load(self, backend: Backend, wal: RecoveredLog, preloader: KeyPreloader | None) -> LoadedState:
+    async def _load(self, backend: Backend, recovered: RecoveredLog, preloader: KeyPreloader | None) -> LoadedState:
         try:
             await self.worker.run(backend.open)
         except DamagedError:
-            await self._check_remains(wal)
+            await self._check_remains(recovered)
             raise
         # Check the owner first, so that somebody else's database is refused even if it is corrupt.
         meta = await self.worker.run(backend.records, Bucket.META)
-        checks.check_owner(self.config, meta, wal, self.wal_location)
+        checks.check_owner(self.config, meta, recovered, self.wal_location)
         if not int(meta.get(META_APPLIED_INDEX, b"0")) and await self.worker.run(_has_rows, backend):
             raise DamagedError("the database is damaged: it has keys, but no applied index")
-        checks.check_continues(self.config, meta, wal)
+        checks.check_continues(self.config, meta, recovered)
         keys = await preloader.finish() if preloader else None
         with self.while_loading():
             return await self.worker.run(load_state, backend, self.config, keys)
 
-    async def _check_remains(self, wal: RecoveredLog) -> None:
+    async def _check_remains(self, recovered: RecoveredLog) -> None:
         """Refuse a partly restored database whose log was cut, too. Such a log must not be used for a repair."""
         from twistedkv.storage.sql.checks.tables import remaining_meta  # These imports are slow, so they are deferred.
         from twistedkv.storage.sql.log.table import WALDatabase
 
         if isinstance(self.wal_location, WALDatabase):
             meta = await self.worker.run(remaining_meta, self.wal_location.database)
-            checks.check_owner(self.config, meta, wal, self.wal_location)
-            if checks.is_ahead(meta, wal):
-                checks.check_continues(self.config, meta, wal)
+            checks.check_owner(self.config, meta, recovered, self.wal_location)
+            if checks.is_ahead(meta, recovered):
+                checks.check_continues(self.config, meta, recovered)
 
-    async def _read_all(self, backend: Backend, wal: RecoveredLog) -> LoadedState:
-        loaded = await self._load(backend, wal, None)
+    async def _read_all(self, backend: Backend, recovered: RecoveredLog) -> LoadedState:
+        loaded = await self._load(backend, recovered, None)
         steps = _steps_of_reading(backend)
         # Read in steps, so that a stop or a snapshot need not wait.
         while not await self.worker.run(next, steps, True):

@@ -78,14 +78,14 @@ def run_verify_worker(job: VerifyJob, interrupted: Event) -> Rehearsal:
     return Rehearsal.FromString(ended.stdout)
 
 
-def verify_newest(place: BackupStore, keyring: Keyring | None, series: str) -> Rehearsal:
+def verify_newest(store: BackupStore, keyring: Keyring | None, series: str) -> Rehearsal:
     """Verify the newest point in time of a series. Blocks.
 
     Raises:
         BackendError, DataDirectoryError, WALError, OSError: the temporary files cannot be written.
     """
     try:
-        result = verify(BackupSource(name=str(place), location=BackupLocation(place), series=series, keyring=keyring))
+        result = verify(BackupSource(name=str(store), location=BackupLocation(store), series=series, keyring=keyring))
     except (BackupError, SnapshotDamagedError, DamagedError, CertificateFileError) as error:
         return Rehearsal(outcome=Rehearsal.FAILED, reason=str(error))
     return Rehearsal(outcome=Rehearsal.RESTORED, revision=result.revision)
