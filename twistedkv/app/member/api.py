@@ -54,7 +54,7 @@ class ClientPortsService(Service):
         ports: ClientPorts,
         *,
         reconfiguration: Reconfiguration,
-        statistics: V2Stats,
+        v2_stats: V2Stats,
         tokens: TokenProvider,
         audit: AuditRecorder | None,
         find_authors: FindAuthors | None,
@@ -67,7 +67,7 @@ class ClientPortsService(Service):
         self._member = member
         self._reactor = reactor
         self._reconfiguration = reconfiguration
-        self._statistics = statistics
+        self._v2_stats = v2_stats
         self._audit = audit
         self._end_sessions: Callable[[], None] = lambda: None  # Ends the console's sessions, which sample the members.
         self._stop_jobs: Callable[[], None] = lambda: None  # Stops the console's jobs.
@@ -149,7 +149,7 @@ class ClientPortsService(Service):
         v2 = None
         if config.enable_v2:
             on_answered = audit.answered_v2 if audit else None
-            v2 = v2_site(member, self._reconfiguration, self._statistics, self._passwords, on_answered)
+            v2 = v2_site(member, self._reconfiguration, self._v2_stats, self._passwords, on_answered)
         health = MemberHealth(member)
         rules = AccessRules(frozenset(config.cors), frozenset(config.host_whitelist))
         console = self._console() if config.enable_ui else None

@@ -112,7 +112,7 @@ class _Assembly:
     _peers: Peers
     _member: Member
     _reconfiguration: Reconfiguration
-    _statistics: V2Stats
+    _v2_stats: V2Stats
     # add_certificates() sets these attributes.
     _dates: CertificateDates
     _managed: ManagedCertificates
@@ -198,8 +198,8 @@ class _Assembly:
         )
         self._member = platform.build_member(host, contents, self._tokens)
         self._reconfiguration = Reconfiguration(self._member, platform.wall_s)
-        self._statistics = V2Stats(self._member, self._config.name, self._peer_metrics.stats)
-        self._statistics.start()  # This only adds a listener to the member, so there is nothing to stop.
+        self._v2_stats = V2Stats(self._member, self._config.name, self._peer_metrics.stats)
+        self._v2_stats.start()  # This only adds a listener to the member, so there is nothing to stop.
 
     def add_certificates(self) -> None:
         """Watch the expiry of the certificates, and build the parts that manage them."""
@@ -284,7 +284,7 @@ class _Assembly:
             platform,
             self._ports,
             reconfiguration=self._reconfiguration,
-            statistics=self._statistics,
+            v2_stats=self._v2_stats,
             tokens=self._tokens,
             audit=audit,
             find_authors=find_authors,

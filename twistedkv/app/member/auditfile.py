@@ -96,7 +96,7 @@ class AuditLogService(Service):
         self._writes = 0  # The number of writes that the worker has not finished.
         self._searches = 0  # The number of searches that the worker has not finished.
         self._dropped = 0  # The number of dropped lines that were not reported in the log yet.
-        self._failure = RepeatedError()
+        self._write_error = RepeatedError()
 
     def startService(self) -> None:
         """Open the file for appending; raises OSError if it cannot be written."""
@@ -148,7 +148,7 @@ class AuditLogService(Service):
         size_bytes = _LINE_BYTES * len(lines) + sum(map(len, lines))
         self._writes += 1
         writing = self._worker.run(self._output.write, b"\n".join([*lines, b""]))
-        writing.addCallbacks(lambda _: self._failure.clear(), self._failed)
+        writing.addCallbacks(lambda _: self._write_error.clear(), self._failed)
         writing.addCallback(self._written, size_bytes)
 
     def _written(self, _: None, size_bytes: int) -> None:
@@ -167,7 +167,7 @@ class AuditLogService(Service):
         found.callback(result)
 
     def _failed(self, failure: Failure) -> None:
-        if failure.value is not None and self._failure.is_new(failure.value):
+        if failure.value is not None and self._write_error.is_new(failure.value):
             _log.error("cannot write to the audit log {name}: {error}", name=self._path, error=failure.value)
 
     def _not_stopped(self, failure: Failure) -> None:

@@ -25,7 +25,7 @@ from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.server.member import Member
 
 # The ports open after this many election timeouts. After an ordinary restart, the member has found a leader by then.
-PATIENCE: Final = 5
+WAIT_ELECTION_TIMEOUTS: Final = 5
 
 _log = Logger()
 
@@ -50,7 +50,9 @@ class LeaderlessService(Service):
     def watching(self) -> PeriodicCall:
         """A context manager for the time in which the member catches up."""
         member = self._member
-        return PeriodicCall(member.reactor, PATIENCE * member.config.election_timeout_ms / 1000, self._check)
+        return PeriodicCall(
+            member.reactor, WAIT_ELECTION_TIMEOUTS * member.config.election_timeout_ms / 1000, self._check
+        )
 
     def stopService(self) -> Deferred[Any] | None:
         """Close the ports, if this service has opened them."""

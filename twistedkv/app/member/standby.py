@@ -80,7 +80,7 @@ class StandbyService(Service):
             )
         self.preloader: KeyPreloader | None = None
         self._config = config
-        self._following = PeriodicCall(reactor, _AUTHORITY_S, self._follow_authority)
+        self._authority_checks = PeriodicCall(reactor, _AUTHORITY_S, self._follow_authority)
         self._authority_error = RepeatedError()
         self._reactor = reactor
         self._ports = ports
@@ -112,7 +112,7 @@ class StandbyService(Service):
         try:
             await self._standby.wait()
         finally:
-            self._following.stopService()
+            self._authority_checks.stopService()
 
     async def _follow_authority(self) -> None:
         """Fetch the current CA, so that probes and clients can still reach this process after the CA is replaced."""
@@ -125,7 +125,7 @@ class StandbyService(Service):
                 _log.warn("cannot update the certificates, will retry: {error}", error=error)
 
     def _begin_waiting(self) -> None:
-        self._following.startService()
+        self._authority_checks.startService()
         self.preloader = KeyPreloader(self._replica, StorageWorker(self._reactor, "preloader"), self._reactor)
         self.preloader.start()
         config, ports, methods, metrics = self._config, self._ports, refused_methods(), self._metrics

@@ -186,9 +186,9 @@ class ProcessLog:
 def _open(path: str, rotation: LogRotation | None = None) -> LogFile:
     path = os.path.abspath(path)
     # Without a rule, logrotate or the operator decides when to send SIGHUP.
-    most_bytes, most_files = rotation or (None, None)
+    max_bytes, max_files = rotation or (None, None)
     file: LogFile = LogFile.fromFullPath(
-        path, rotateLength=most_bytes, maxRotatedFiles=most_files, defaultMode=_mode_of(path)
+        path, rotateLength=max_bytes, maxRotatedFiles=max_files, defaultMode=_mode_of(path)
     )
     return file
 

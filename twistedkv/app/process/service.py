@@ -45,12 +45,12 @@ class MemberProcess(MultiService):
     """
 
     def __init__(
-        self, member: MemberService, reactor: Reactor, launch: StartupReporter, log: ProcessLog | None
+        self, member: MemberService, reactor: Reactor, startup: StartupReporter, log: ProcessLog | None
     ) -> None:
         super().__init__()
         self._member = member
         self._reactor = reactor
-        self._startup = launch
+        self._startup = startup
         self._log_output = log
         self._has_started = False
         self._systemd = ServiceManager(os.environ, reactor)
@@ -166,13 +166,13 @@ def make_service(config: Config, reactor: object, log: ProcessLog | None = None,
         daemon: the process is about to become a daemon.
     """
     use_monotonic_time(reactor)
-    launch = StartupReporter()
+    startup = StartupReporter()
     if daemon:
-        launch.daemonise()
+        startup.daemonise()
     garbage, turns = GarbagePolicy(cast(Reactor, reactor)), TurnMonitor(reactor)
     assemble = partial(assemble_member, while_loading=garbage.while_loading, process_metrics=turns)
     member = MemberService(config, reactor, assemble)
-    process = MemberProcess(member, cast(Reactor, reactor), launch, log)
+    process = MemberProcess(member, cast(Reactor, reactor), startup, log)
     _Tuning(member, garbage, turns, BusyPoller(reactor, config.busy_poll_s)).setServiceParent(process)
     _CertificateRecords(config).setServiceParent(process)
     return process

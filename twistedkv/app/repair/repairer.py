@@ -102,12 +102,12 @@ class DatabaseRepairer:
     def __post_init__(self) -> None:
         self._files = Capabilities.of(self.plain).files
         self._now_s = self.platform.monotonic_s
-        self._finding = IntegrityResult(IntegrityStatus.HEALTHY)  # The result of the last integrity check.
+        self._last_result = IntegrityResult(IntegrityStatus.HEALTHY)  # The result of the last integrity check.
         self._check_s = 0.0  # How long the last integrity check took.
         self._unreadable_since_s: float | None = None
         self._distrusts_until_s: float | None = None  # This is only set if the error is recurring.
         self._advice_due_s = 0.0
-        self._obstacle = RepeatedError()
+        self._check_error = RepeatedError()
 
     async def load(self, preloader: KeyPreloader | None) -> LoadedState:
         """Open the database and load its state, which the log continues. Waits for as long as a repair takes.
@@ -118,11 +118,11 @@ class DatabaseRepairer:
         """
         marked = await self.worker.run(read_marker, self.config.data_dir)
         if self.repair.state in (RepairState.HEALTHY, RepairState.CATCHING_UP) and marked is None:
-            finding = await self.checker.load(self.backend, self.recovered, preloader)
-            if finding.loaded is not None:
-                return finding.loaded
-            self._raise_if_start_fails(finding)
-            self.repair.suspect(finding.reason)
+            result = await self.checker.load(self.backend, self.recovered, preloader)
+            if result.loaded is not None:
+                return result.loaded
+            self._raise_if_start_fails(result)
+            self.repair.suspect(result.reason)
         else:
             self.repair.suspect(self.repair.reason or marked or "")
         if preloader is not None:
@@ -157,12 +157,12 @@ class DatabaseRepairer:
         backoff = Backoff(WAITING_PAUSE_S, MAX_RETRY_S)
         while True:
             await self._check_until_sure()
-            if self._finding.loaded is None:
+            if self._last_result.loaded is None:
                 self._check_allowance()
                 self.repair.move_to(RepairState.WAITING)
                 await self._wait_and_replace()
-            if self._finding.loaded is not None:
-                return self._conclude(self._finding.loaded)
+            if self._last_result.loaded is not None:
+                return self._conclude(self._last_result.loaded)
             self.repair.move_to(RepairState.SUSPECTED)
             await self._pause(backoff.failed())
 
@@ -183,9 +183,9 @@ class DatabaseRepairer:
         """Return when the database is intact, or several integrity checks in a row have found that it is not."""
         count = 0
         while count < CONFIRMING_CHECKS:
-            await self._pause(PAUSE_S if self._obstacle.text is None else self._waiting_pause_s)
+            await self._pause(PAUSE_S if self._check_error.text is None else self._waiting_pause_s)
             await self._examine()
-            if self._finding.loaded is not None:
+            if self._last_result.loaded is not None:
                 return
             count = count + 1 if self._is_beyond_use else 0
 
@@ -193,31 +193,31 @@ class DatabaseRepairer:
         await self.wal_worker.run(self.wal.confirm_owner)  # The database belongs to the process that has the log.
         began_s = self._now_s()
         if self._distrusts_until_s is not None and began_s < self._distrusts_until_s:
-            self._finding = IntegrityResult(IntegrityStatus.CORRUPT, error=DamagedError(self.repair.reason))
+            self._last_result = IntegrityResult(IntegrityStatus.CORRUPT, error=DamagedError(self.repair.reason))
             return
-        finding = self._finding = await self.checker.examine(self.backend, self.recovered)
+        result = self._last_result = await self.checker.examine(self.backend, self.recovered)
         self._check_s = self._now_s() - began_s
-        self._raise_if_start_fails(finding)
-        if finding.status is not IntegrityStatus.UNREADABLE:
+        self._raise_if_start_fails(result)
+        if result.status is not IntegrityStatus.UNREADABLE:
             self._unreadable_since_s = None
         elif self._unreadable_since_s is None:
             self._unreadable_since_s = began_s
-        if finding.error is None or finding.status in (IntegrityStatus.CORRUPT, IntegrityStatus.LOST):
-            self._obstacle.clear()
-        elif self._obstacle.is_new(finding.error):
-            _log.error("healing: cannot examine the database, will retry: {error}", error=finding.error)
+        if result.error is None or result.status in (IntegrityStatus.CORRUPT, IntegrityStatus.LOST):
+            self._check_error.clear()
+        elif self._check_error.is_new(result.error):
+            _log.error("healing: cannot examine the database, will retry: {error}", error=result.error)
 
     @property
     def _is_beyond_use(self) -> bool:
         """Whether the last integrity check calls for a replacement."""
         if self._unreadable_since_s is not None:
             return self._now_s() - self._unreadable_since_s >= TIMEOUT_S
-        return self._finding.status in (IntegrityStatus.CORRUPT, IntegrityStatus.LOST)
+        return self._last_result.status in (IntegrityStatus.CORRUPT, IntegrityStatus.LOST)
 
     @property
     def _is_proven(self) -> bool:
         """Whether the last integrity check has read data that is wrong or too old."""
-        return self._distrusts_until_s is None and self._finding.status in (
+        return self._distrusts_until_s is None and self._last_result.status in (
             IntegrityStatus.CORRUPT,
             IntegrityStatus.LOST,
         )
@@ -226,18 +226,18 @@ class DatabaseRepairer:
     def _waiting_pause_s(self) -> float:
         return max(WAITING_PAUSE_S, self._check_s)  # The disk is then idle at least half of the time.
 
-    def _raise_if_start_fails(self, finding: IntegrityResult) -> None:
+    def _raise_if_start_fails(self, result: IntegrityResult) -> None:
         """Fail the start for an error that is unrelated to corruption, such as a wrong password."""
-        if finding.status is not IntegrityStatus.UNAVAILABLE or finding.error is None or self.repair.was_running:
+        if result.status is not IntegrityStatus.UNAVAILABLE or result.error is None or self.repair.was_running:
             return
-        is_outage = isinstance(finding.error, DatabaseUnavailableError)
+        is_outage = isinstance(result.error, DatabaseUnavailableError)
         if not is_outage or self.repair.state is RepairState.HEALTHY:
-            raise finding.error
+            raise result.error
 
     def _check_allowance(self) -> None:
         if self._is_proven and not self.repair.is_allowed:
             raise BackendError(
-                f"{self._finding.reason}; it was healed {state.MAX_REPAIRS} times within {state.WINDOW_S / 60:g} "
+                f"{self._last_result.reason}; it was healed {state.MAX_REPAIRS} times within {state.WINDOW_S / 60:g} "
                 "minutes, so check the disk and the memory of this machine before you start the member again"
             )
 
@@ -285,7 +285,7 @@ class DatabaseRepairer:
             if replacement is not None:
                 _log.info("healing: received {what}", what=str(replacement))
                 await self._examine()
-                if self._finding.loaded is None and self._is_beyond_use:
+                if self._last_result.loaded is None and self._is_beyond_use:
                     await self._replace(replacement)
         finally:
             fetcher.delete_snapshot()
@@ -300,15 +300,15 @@ class DatabaseRepairer:
             if replacement is not None:
                 return replacement
             await self._examine()
-            if self._finding.loaded is None and not fetcher.has_leader:
+            if self._last_result.loaded is None and not fetcher.has_leader:
                 await self._put_back_intact_copy()
-            if self._finding.loaded is not None:
+            if self._last_result.loaded is not None:
                 return None
             if not fetcher.has_leader and self._is_advice_due():
                 _log.error(
                     "healing: {reason}; there is no leader that could send the data. Nothing was deleted. Start the "
                     "other members; if the databases of all members are damaged, {advice}",
-                    reason=self._finding.reason,
+                    reason=self._last_result.reason,
                     advice=await self._advice(),
                 )
 
@@ -323,17 +323,17 @@ class DatabaseRepairer:
         promises = None
         while True:
             await self._put_back_intact_copy()
-            if self._finding.loaded is not None:
+            if self._last_result.loaded is not None:
                 return None
             if fetcher is not None and fetcher.promises != promises:
                 promises = fetcher.promises
                 end_s = max(end_s, self._now_s() + LEARNER_TIMEOUT_S)
                 self._advice_due_s = max(self._advice_due_s, self._now_s() + ADVICE_AFTER_S)
-            problem = f"{self._finding.reason}; neither its log nor another member has all the data"
+            problem = f"{self._last_result.reason}; neither its log nor another member has all the data"
             if self._is_proven and self._now_s() >= end_s:
                 advice = await self._advice()
                 await self.worker.run(delete_marker, self.config.data_dir)  # The operator may put a good copy in place.
-                if isinstance(self._finding.error, MixedStateError):
+                if isinstance(self._last_result.error, MixedStateError):
                     advice = f"restore all tables from one consistent dump, or {advice}"
                 raise BackendError(f"{problem}, so {advice}")
             if (was_running or not self._is_proven) and self._is_advice_due():
@@ -344,7 +344,7 @@ class DatabaseRepairer:
             elif (replacement := await fetcher.wait(self._waiting_pause_s)) is not None:
                 return replacement
             await self._examine()
-            if self._finding.loaded is not None:
+            if self._last_result.loaded is not None:
                 return None
 
     def _is_advice_due(self) -> bool:
@@ -362,7 +362,7 @@ class DatabaseRepairer:
         """Fill the database and check it. If either fails, put the former file back."""
         # A standby may have taken over during the last integrity check.
         await self.wal_worker.run(self.wal.confirm_owner)
-        former, was_corrupt = self._finding, self._is_proven
+        former, was_corrupt = self._last_result, self._is_proven
         identity = Metadata.FromString(self.recovered.metadata)
         marks = owner_records(identity.NodeID, identity.ClusterID, identity.History)
         self.repair.move_to(RepairState.REPLACING)
@@ -372,9 +372,9 @@ class DatabaseRepairer:
             if self._files is not None:
                 kept = await self._set_aside(self._files)
             await self.worker.run(fill, self.backend, self.plain, replacement, self.config, marks)
-            finding = await self.checker.examine(self.backend, self.recovered)
-            if finding.error is not None:
-                raise finding.error
+            result = await self.checker.examine(self.backend, self.recovered)
+            if result.error is not None:
+                raise result.error
         except (BackendError, OSError, SnapshotDamagedError) as error:
             if self._files is not None and kept is not None:
                 await self.worker.run(self._files.put_back, kept)
@@ -382,7 +382,7 @@ class DatabaseRepairer:
                 raise
             _log.error("healing: cannot replace the database, will retry: {error}", error=error)
             return
-        self._finding = finding
+        self._last_result = result
         self.repair.replaced(was_corrupt=was_corrupt)
         if kept is not None:
             _log.warn("healing: {reason}; it is kept as {kept}", reason=former.reason, kept=kept)
@@ -391,7 +391,7 @@ class DatabaseRepairer:
 
     async def _set_aside(self, files: DatabaseFiles) -> str | None:
         """Rename the database, unless it is empty. Returns its new name."""
-        error = self._finding.error
+        error = self._last_result.error
         if isinstance(error, checks.TooOldError) and error.is_empty:
             return None
         return await self.worker.run(files.set_aside, self._stamp())
@@ -410,7 +410,7 @@ class DatabaseRepairer:
                 await self._set_aside(files)
                 await self.worker.run(files.put_back, name)
                 await self._examine()
-                if self._finding.loaded is not None:
+                if self._last_result.loaded is not None:
                     self.repair.move_to(RepairState.CATCHING_UP)
                 return
 
@@ -418,13 +418,13 @@ class DatabaseRepairer:
         copy = encrypted(self.platform.database(replace(self.config, storage=url)), self.keyring)
         began_s = self._now_s()
         try:
-            finding = await self.checker.examine(copy, self.recovered)
+            result = await self.checker.examine(copy, self.recovered)
         except REFUSALS:  # The copy is from another history, or its encryption key is gone.
             return False
         finally:
             await self.worker.run(copy.close)
             self._check_s += self._now_s() - began_s
-        return finding.status is IntegrityStatus.HEALTHY
+        return result.status is IntegrityStatus.HEALTHY
 
     def _stamp(self) -> str:
         return f"{datetime.fromtimestamp(self.platform.wall_s(), UTC):%Y%m%dT%H%M%S.%fZ}"

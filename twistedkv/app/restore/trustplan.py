@@ -102,13 +102,13 @@ class RestoredTrust:
 
 
 @dataclass(frozen=True, slots=True)
-class _Current:
+class _CurrentCAs:
     """The CAs that some copies of the trust agree on."""
 
     authorities: Sequence[x509.Certificate] = ()  # The CAs, the old one first.
     record: Record | None = None  # The registry's record, if it is about these CAs.
 
-    def replaces(self, other: _Current) -> bool:
+    def replaces(self, other: _CurrentCAs) -> bool:
         """Whether this would be a later step in the replacement of ``other``, if both are of one cluster."""
         if not self.authorities or self.is_first or not is_our_authority(self.authorities[-1]):
             return False
@@ -121,7 +121,7 @@ class _Current:
         """Whether the latest CA is a cluster's first CA, which has replaced no other."""
         return bool(self.authorities) and common_name(self.authorities[-1]) == CA_NAME
 
-    def ends_after(self, other: _Current) -> bool:
+    def ends_after(self, other: _CurrentCAs) -> bool:
         """Whether the latest CA expires after the latest CA of ``other``.
 
         The start date does not tell the age of a first CA, because it is backdated to allow for a wrong clock.
@@ -132,7 +132,7 @@ class _Current:
         replaced = [link.authority for link in links_of(self.record.authority)] if self.record else []
         return authority in (*self.authorities, *replaced)
 
-    def overlaps(self, other: _Current) -> bool:
+    def overlaps(self, other: _CurrentCAs) -> bool:
         return any(ca in other.authorities for ca in self.authorities)
 
     def _step(self) -> tuple[float, int, int]:
@@ -236,7 +236,7 @@ class _Planner:
         self._add_directory(copy)
         self._is_like_etcdutl = False
 
-    def _advice_for(self, given: _Current) -> str:
+    def _advice_for(self, given: _CurrentCAs) -> str:
         """What to do if the CA of ``--ca`` is not that of the restored series."""
         for series, copies in self._sources.other_series.items():
             if _current_in(copies).overlaps(given):
@@ -261,7 +261,7 @@ class _Planner:
             # The member's keys stay valid, unless they are those of an old member.
             self._add_directory(_without_member(self._own))
 
-    def _fits(self, found: _Current) -> bool:
+    def _fits(self, found: _CurrentCAs) -> bool:
         """Whether a directory can have the cluster's CA. A single file does not know of later CAs."""
         if not self._current.authorities or found.overlaps(self._current):
             return True
@@ -271,7 +271,7 @@ class _Planner:
         found = _current_in([copy])
         self._copies.append(copy)
         if not self._current.authorities or found.replaces(self._current):
-            self._current = _Current(found.authorities, _record_for(found.authorities, self._current.record))
+            self._current = _CurrentCAs(found.authorities, _record_for(found.authorities, self._current.record))
 
     def finish(self, *, has_users: bool, now: datetime) -> RestoredTrust:
         """Merge the collected copies, and return the result."""
@@ -397,7 +397,7 @@ class _Planner:
         return {f"{ROOT}.key": key_pem(key), f"{ROOT}.crt": certificate.public_bytes(PEM)}
 
 
-def _current_in(copies: Sequence[TrustCopy]) -> _Current:
+def _current_in(copies: Sequence[TrustCopy]) -> _CurrentCAs:
     """The latest CAs in copies of one series, which are in the order of their age.
 
     Raises:
@@ -409,11 +409,11 @@ def _current_in(copies: Sequence[TrustCopy]) -> _Current:
         listed = []
         if with_files:
             listed = x509.load_pem_x509_certificates(with_files[-1].files[AUTHORITY_CERTIFICATES].encode("latin-1"))
-        in_files = _Current([ca for ca in listed if is_our_authority(ca)] or listed)
+        in_files = _CurrentCAs([ca for ca in listed if is_our_authority(ca)] or listed)
         if not records:
             return in_files
         record = max(records, key=lambda record: record.version)
-        registered = _Current(authorities_of(record.authority), record)
+        registered = _CurrentCAs(authorities_of(record.authority), record)
     except ValueError as error:
         raise CertificateFileError(f"the certificate of a CA cannot be used: {error}") from error
     if not listed or registered.overlaps(in_files):
