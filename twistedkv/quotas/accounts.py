@@ -122,8 +122,8 @@ class UserAccount:
     def set_limits(self, limits: dict[str, UserLimit]) -> None:
         """Replace the limits. Watches and leases beyond them stay."""
         self.limits = limits
-        for name, rate in (("writes", self.writes), ("reads", self.reads)):
-            rate.set_limit(limits[name].allowed if name in limits else None)
+        for name, limiter in (("writes", self.writes), ("reads", self.reads)):
+            limiter.set_limit(limits[name].allowed if name in limits else None)
 
     def use(self, leases: int) -> Use:
         """What the user uses, given the number of its leases."""
@@ -137,10 +137,10 @@ class UserAccount:
             warned=self.warned,
         )
 
-    def exceed(self, rate: RateLimiter) -> None:
-        """Handle a request for which ``rate`` had no token: raise a KVError, or count it if the limit only warns."""
-        self._exceed("writes" if rate is self.writes else "reads")
-        rate.count(self._now_s())
+    def exceed(self, limiter: RateLimiter) -> None:
+        """Handle a request for which ``limiter`` had no token: raise a KVError, or count it if the limit only warns."""
+        self._exceed("writes" if limiter is self.writes else "reads")
+        limiter.count(self._now_s())
 
     def check_watch(self) -> None:
         """Raise QuotaExceededError unless the user may open another watch."""

@@ -16,12 +16,12 @@ class MemberQuotas:
     """The quotas at one member. They are enforced from :meth:`start` to :meth:`stop`."""
 
     def __init__(self, member: Member) -> None:
-        applier, members = member.state.applier, QuotaPeers(member.cluster)
+        applier, peers = member.state.applier, QuotaPeers(member.cluster)
         self.prefixes = PrefixLimits(applier=applier, reads=member.requests.reads, monotonic_s=member.host.monotonic_s)
 
         self.users = UserLimits(applier=applier, monotonic_s=member.host.monotonic_s)
 
-        self.report = UsageReporter(applier=applier, members=members, prefixes=self.prefixes, users=self.users)
+        self.reporter = UsageReporter(applier=applier, peers=peers, prefixes=self.prefixes, users=self.users)
         self.metrics = QuotaMetrics(
             applier=applier, prefixes=self.prefixes, users=self.users, slicer=member.host.slicer
         )
@@ -29,11 +29,11 @@ class MemberQuotas:
             applier=applier,
             has_leader=lambda: member.has_usable_leader,
             headers=ResponseHeaders(member.cluster.header, applier.store, member.wal.node),
-            members=members,
+            peers=peers,
             proposer=member.requests.proposer,
             random=member.host.random,
             reads=member.requests.reads,
-            report=self.report,
+            reporter=self.reporter,
             slicer=member.host.slicer,
         )
 

@@ -28,7 +28,7 @@ class WriteWaiter(Waiter[bytes], Protocol):
 
 
 @dataclass(eq=False, slots=True)
-class _Key:
+class _PendingPuts:
     value_bytes: list[int] = field(default_factory=list)  # The length of the value of each put in flight.
     reserved: PrefixSize = NOTHING  # What the largest of these puts would add.
 
@@ -49,31 +49,31 @@ class InFlight:
         self.spent = KeySet()
         self._store = store
         self._prefixes_of = prefixes_of
-        self._keys: dict[bytes, _Key] = {}
+        self._keys: dict[bytes, _PendingPuts] = {}
 
     def reserved_for(self, key: bytes) -> PrefixSize:
         """The room that is reserved for one key."""
-        found = self._keys.get(key)
-        return NOTHING if found is None else found.reserved
+        pending = self._keys.get(key)
+        return NOTHING if pending is None else pending.reserved
 
     def add(self, puts: Puts, spent: KeySet | None) -> None:
         """Reserve room for a write. ``spent`` must not overlap that of another write."""
         for key, value_bytes in puts:
-            found = self._keys.get(key)
-            if found is None:
-                found = self._keys[key] = _Key()
-            found.value_bytes.append(value_bytes)
-            self._update(key, found)
+            pending = self._keys.get(key)
+            if pending is None:
+                pending = self._keys[key] = _PendingPuts()
+            pending.value_bytes.append(value_bytes)
+            self._update(key, pending)
         if spent is not None:
             self.spent.update(spent)
 
     def remove(self, puts: Puts, spent: KeySet | None) -> None:
         """Undo :meth:`add`, because the write was applied or has failed."""
         for key, value_bytes in puts:
-            found = self._keys[key]
-            found.value_bytes.remove(value_bytes)
-            self._update(key, found)
-            if not found.value_bytes:
+            pending = self._keys[key]
+            pending.value_bytes.remove(value_bytes)
+            self._update(key, pending)
+            if not pending.value_bytes:
                 del self._keys[key]
         if spent is not None:
             self.spent.subtract(spent)
@@ -81,21 +81,21 @@ class InFlight:
     def prefixes_changed(self) -> None:
         """Add up the reserved room again."""
         self.reserved.clear()
-        for key, found in self._keys.items():
-            self._count(key, found.reserved)
+        for key, pending in self._keys.items():
+            self._count(key, pending.reserved)
 
     def keys_deleted(self) -> None:
         """Measure the writes again, because one that would have replaced a key may now create it."""
-        for key, found in self._keys.items():
-            self._update(key, found)
+        for key, pending in self._keys.items():
+            self._update(key, pending)
 
-    def _update(self, key: bytes, found: _Key) -> None:
-        needed = growth_of_key(self._store.index, key, max(found.value_bytes)) if found.value_bytes else NOTHING
+    def _update(self, key: bytes, pending: _PendingPuts) -> None:
+        needed = growth_of_key(self._store.index, key, max(pending.value_bytes)) if pending.value_bytes else NOTHING
         if needed.size_bytes < 0:
             needed = NOTHING
-        if needed != found.reserved:
-            self._count(key, needed.minus(found.reserved))
-            found.reserved = needed
+        if needed != pending.reserved:
+            self._count(key, needed.minus(pending.reserved))
+            pending.reserved = needed
 
     def _count(self, key: bytes, change: PrefixSize) -> None:
         for prefix in self._prefixes_of(key):

@@ -22,7 +22,7 @@ class UsageReporter:
     """The quotas and their use, as this member knows them."""
 
     applier: Applier
-    members: QuotaPeers
+    peers: QuotaPeers
     prefixes: PrefixLimits
     users: UserLimits
 
@@ -56,7 +56,7 @@ class UsageReporter:
     def notes(self) -> list[str]:
         """Sentences on where the limits do not hold."""
         quotas = self.applier.quotas
-        notes = self.members.notes() if len(quotas) else []
+        notes = self.peers.notes() if len(quotas) else []
         if not self.applier.auth.enabled and not all(quota.HasField("prefix") for quota in quotas.all()):
             notes.append("The limits of users do not apply while authentication is disabled.")
         return notes

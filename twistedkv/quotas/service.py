@@ -35,11 +35,11 @@ class QuotaService:
     applier: Applier
     has_leader: Callable[[], bool]
     headers: ResponseHeaders
-    members: QuotaPeers
+    peers: QuotaPeers
     proposer: Proposer
     random: Random
     reads: ReadIndexQueue
-    report: UsageReporter
+    reporter: UsageReporter
     slicer: Slicer
 
     def __post_init__(self) -> None:
@@ -64,10 +64,10 @@ class QuotaService:
             raise _invalid("a new quota needs a limit")
         elif self.applier.feature_level >= QUOTAS:  # Another member may have missed the quota's removal.
             await self._propose(change, call.caller)
-        notes = self.report.notes()
+        notes = self.reporter.notes()
         if limits_of(quota) and self.applier.auth.has_role(quota.user, ROOT):
             notes.append("The limits do not apply while this user has the root role.")
-        changed = self.report.with_use(quotas.find(quota) or _subject_of(quota))
+        changed = self.reporter.with_use(quotas.find(quota) or _subject_of(quota))
         return self.headers.now() + SetQuotaResponse(changed=changed, notes=notes).SerializeToString()
 
     async def _add(self, change: SetQuotaRequest, caller: Caller) -> None:
@@ -83,7 +83,7 @@ class QuotaService:
 
     async def _propose(self, change: SetQuotaRequest, caller: Caller) -> None:
         if self.applier.feature_level < QUOTAS:
-            await self.members.check_support()
+            await self.peers.check_support()
         # The level is proposed each time, for members that have joined under an etcd leader, whose snapshot lacked it.
         await propose_level(self.applier, self.proposer, QUOTAS, random=self.random)
         entry = quota_entry(change)
@@ -95,7 +95,7 @@ class QuotaService:
         ListQuotasRequest.FromString(call.message)
         if self.has_leader():  # Without a leader, only this member's own view is available.
             await self.reads.until_readable()
-        response = await self.slicer.run(self.report.visible_to(call.caller), call.client)
+        response = await self.slicer.run(self.reporter.visible_to(call.caller), call.client)
         return self.headers.now() + response.SerializeToString()
 
 

@@ -97,7 +97,7 @@ class UserLimits:
     def totals(self) -> Use:
         """The requests that were refused and warned, also those of users who no longer exist."""
         counted: tuple[UserAccount | Use, ...] = (*self._accounts.values(), self._unknown_users, self._deleted)
-        return Use(refused=sum(limit.refused for limit in counted), warned=sum(limit.warned for limit in counted))
+        return Use(refused=sum(use.refused for use in counted), warned=sum(use.warned for use in counted))
 
     def names(self) -> list[str]:
         """All users who have used this member, or have leases or a quota, sorted."""
@@ -157,9 +157,9 @@ class UserLimits:
             cost = call.cost
             if cost is not _FREE:
                 account = current.get(call.caller.user) or self._account_of(call.caller.user)
-                rate = account.writes if is_write or cost is _WRITE else account.reads
-                if not rate.take(now_s()) and not (is_delete and self._unlocks(call.message)):
-                    account.exceed(rate)
+                limiter = account.writes if is_write or cost is _WRITE else account.reads
+                if not limiter.take(now_s()) and not (is_delete and self._unlocks(call.message)):
+                    account.exceed(limiter)
             handler(call)
 
         return checked
@@ -180,9 +180,9 @@ class UserLimits:
                 (account.reads if call.readonly_txn else account.writes).take(self.monotonic_s())
                 return
             txn = TxnRequest.FromString(call.message)
-            rate = account.reads if _only_reads(txn) else account.writes
-            if not rate.take(self.monotonic_s()) and not self._resigns(txn):
-                account.exceed(rate)
+            limiter = account.reads if _only_reads(txn) else account.writes
+            if not limiter.take(self.monotonic_s()) and not self._resigns(txn):
+                account.exceed(limiter)
             handler(call)
 
         return checked

@@ -55,7 +55,7 @@ class PrefixCase(SynchronousTestCase):
         self.member.answer("Quotas/Set", SetQuotaRequest(quota=Quota(prefix=prefix, **limits)), "root")
 
     def use(self, prefix):
-        listed = finished(self.member.quotas.report.visible_to(self.member.applier.auth.member))
+        listed = finished(self.member.quotas.reporter.visible_to(self.member.applier.auth.member))
         return next(each.use for each in listed.quotas if each.quota.prefix == prefix)
 
     def recount(self, prefix):

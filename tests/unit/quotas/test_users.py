@@ -39,7 +39,7 @@ class UserCase(RestCase):
         return sum(bool(call.sent) for call in calls)
 
     def rows(self):
-        listed = finished(self.member.quotas.report.visible_to(self.member.applier.auth.member))
+        listed = finished(self.member.quotas.reporter.visible_to(self.member.applier.auth.member))
         return {each.limits.user: each for each in listed.users}
 
     def use(self):
