@@ -59,8 +59,8 @@ def decide(
     """
     own_urls = set(map(str, cluster[name]))
     running = {pod: answer for pod, answer in answers.items() if isinstance(answer, RunningCluster)}
-    for pod, seen in running.items():
-        me = _member_at(own_urls, seen)
+    for pod, running_cluster in running.items():
+        me = _member_at(own_urls, running_cluster)
         if me is None:
             return KeepWaiting(
                 f"{pod} runs a cluster that does not have this member; add it: see tkv help helm lost volume"
@@ -70,28 +70,28 @@ def decide(
             return KeepWaiting(f"{pod} knows that this member had data; see tkv help helm lost volume")
 
     plan = new_cluster(cluster, name, token)
-    for seen in running.values():
-        me = _member_at(own_urls, seen)
+    for running_cluster in running.values():
+        me = _member_at(own_urls, running_cluster)
         assert me is not None
         if me.id != plan.member_id:
-            return JoinCluster(_listing(seen, me, name))
+            return JoinCluster(_listing(running_cluster, me, name))
 
     unknown = [f"{pod} {answer.reason}" for pod, answer in answers.items() if isinstance(answer, UnknownPod)]
     if unknown:
         return KeepWaiting(f"another pod may have data: {'; '.join(unknown)}")
 
     # A majority must have had a log when the first member started. The running ones may not have heard of all of them.
-    has_started = any(member.client_urls for seen in running.values() for member in seen.members)
+    has_started = any(member.client_urls for running_cluster in running.values() for member in running_cluster.members)
     if has_started and len(running) <= len(cluster) // 2:
         return KeepWaiting(f"most pods have lost their data, but not {', '.join(running)}; see tkv help helm")
     return Bootstrap()
 
 
-def _member_at(urls: set[str], seen: RunningCluster) -> MemberInfo | None:
-    return next((member for member in seen.members if set(member.peer_urls) == urls), None)
+def _member_at(urls: set[str], running_cluster: RunningCluster) -> MemberInfo | None:
+    return next((member for member in running_cluster.members if set(member.peer_urls) == urls), None)
 
 
-def _listing(seen: RunningCluster, me: MemberInfo, name: str) -> str:
+def _listing(running_cluster: RunningCluster, me: MemberInfo, name: str) -> str:
     """The cluster's members, which are fewer than the pods while the cluster grows."""
-    names = {member.id: member.name or f"{member.id:x}" for member in seen.members} | {me.id: name}
-    return ",".join(f"{names[member.id]}={url}" for member in seen.members for url in member.peer_urls)
+    names = {member.id: member.name or f"{member.id:x}" for member in running_cluster.members} | {me.id: name}
+    return ",".join(f"{names[member.id]}={url}" for member in running_cluster.members for url in member.peer_urls)

@@ -48,7 +48,7 @@ class RestoreValues:
     """The Helm chart's values below ``restore``."""
 
     id: str
-    place: str
+    backup_dir: str
     at: str
     index: int  # The log index to restore; 0 for none.
     series: str
@@ -66,7 +66,7 @@ class PodRestore:
     def __init__(
         self,
         *,
-        request: RestoreValues,
+        restore_values: RestoreValues,
         values: str,
         pod: str,
         config: Config,
@@ -74,7 +74,7 @@ class PodRestore:
         authority: FirstAuthority,
         peers: PeerPods,
     ) -> None:
-        self._request = request
+        self._restore_values = restore_values
         self._values = values
         self._pod = pod
         self._config = config
@@ -96,24 +96,24 @@ class PodRestore:
             BackupError: the restore records cannot be used.
             SystemExit: the backup cannot be restored.
         """
-        plan = self._records.plan()
+        decision = self._records.decision()
         unfinished = self._records.unfinished(self._restoring)
         is_unused = len(unfinished) == len(self._restoring)
         if self._pod not in self._restoring:
             return f"{self._first} has to restore the database; see its log"
-        if plan is not None and plan.values != self._values:
-            plan = None  # If no pod has been restored with this plan, the values may still be corrected.
-        if plan is None and is_unused:
+        if decision is not None and decision.values != self._values:
+            decision = None  # If no pod has been restored with this decision, the values may still be corrected.
+        if decision is None and is_unused:
             if self._pod != self._first:
                 return f"{self._first} has to choose the point in time to restore; see its log"
-            plan = self._choose()
-            self._records.save_plan(plan)
-        if plan is None or self._pod not in unfinished:
+            decision = self._choose()
+            self._records.save_decision(decision)
+        if decision is None or self._pod not in unfinished:
             return (
-                f"no pod has data, and restore.id {self._request.id} was used before; to restore again, choose another "
+                f"no pod has data, and restore.id {self._restore_values.id} was used before; to restore again, choose another "
                 "one, or remove it to begin without data"
             )
-        self._restore(plan)
+        self._restore(decision)
         return ""
 
     def finish(self) -> None:
@@ -140,15 +140,17 @@ class PodRestore:
 
         If the pod's restore is in progress, finish it. Otherwise make sure that the pod never runs this restore.
         """
-        if self._marker.exists() and self._marker.read_text() == self._request.id:
+        if self._marker.exists() and self._marker.read_text() == self._restore_values.id:
             return
         is_in_progress = self._ask_records()
         if is_in_progress is None:
-            log(f"cannot record restore.id {self._request.id} as used; remove that value, because this pod has data")
+            log(
+                f"cannot record restore.id {self._restore_values.id} as used; remove that value, because this pod has data"
+            )
         elif is_in_progress:
             self.finish()
         else:
-            log(f"this pod has data, so nothing is restored, and restore.id {self._request.id} counts as used")
+            log(f"this pod has data, so nothing is restored, and restore.id {self._restore_values.id} counts as used")
             self._save_marker()
 
     def _ask_records(self) -> bool | None:
@@ -157,8 +159,8 @@ class PodRestore:
 
         def ask() -> None:
             with suppress(BackupError):
-                plan = self._records.plan()
-                is_ours = plan is not None and plan.values == self._values
+                decision = self._records.decision()
+                is_ours = decision is not None and decision.values == self._values
                 is_in_progress = is_ours and bool(self._records.unfinished(self._restoring))
                 if not is_in_progress:
                     self._records.finish(self._first if self._config.standby else self._pod)
@@ -171,24 +173,26 @@ class PodRestore:
 
     def _choose(self) -> RestoreDecision:
         """Replay the backups, which finds the exact restore point. An unusable backup does not use the ID up."""
-        request, config = self._request, self._config
-        self._peers.report(f"checking the backups in {request.place}")
+        restore_values, config = self._restore_values, self._config
+        self._peers.report(f"checking the backups in {restore_values.backup_dir}")
         try:
-            at_ms = int(parse_time(request.at, datetime.now(UTC)).timestamp() * 1000) if request.at else None
-            archive = BackupArchive(open_store(request.place), keyring_of(config))
-            target = RestoreTarget(time_ms=at_ms, last=request.index or None)
-            with rebuilt(archive, target, request.series, config, no_progress) as found:
+            at_ms = (
+                int(parse_time(restore_values.at, datetime.now(UTC)).timestamp() * 1000) if restore_values.at else None
+            )
+            archive = BackupArchive(open_store(restore_values.backup_dir), keyring_of(config))
+            target = RestoreTarget(time_ms=at_ms, last=restore_values.index or None)
+            with rebuilt(archive, target, restore_values.series, config, no_progress) as found:
                 moment = ["--series", found.restored.series, *found.restored.point.option.split()]
                 time_ms = found.restored.point.time_ms
                 return RestoreDecision(self._values, moment, time_ms, has_authority=bool(found.authority))
         except (BackupError, ValueError) as error:
             advice = "The chart has the values restore.at, restore.index, restore.series and encryption.secret."
-            raise SystemExit(f"twistedkv: cannot restore {request.place}: {error}\n{advice}") from error
+            raise SystemExit(f"twistedkv: cannot restore {restore_values.backup_dir}: {error}\n{advice}") from error
 
-    def _restore(self, plan: RestoreDecision) -> None:
-        request, config = self._request, self._config
-        self._peers.report(f"restoring {request.place} with {' '.join(plan.moment)}")
-        given_ca = self._given_ca(plan)
+    def _restore(self, decision: RestoreDecision) -> None:
+        restore_values, config = self._restore_values, self._config
+        self._peers.report(f"restoring {restore_values.backup_dir} with {' '.join(decision.moment)}")
+        given_ca = self._given_ca(decision)
         self._authority.uninstall()
         settings: dict[str, object] = {
             "name": config.name,
@@ -203,41 +207,46 @@ class PodRestore:
             "initial-cluster": str(config.initial_cluster),
             "initial-advertise-peer-urls": ",".join(map(str, config.initial_advertise_peer_urls)),
             # Members from before this restore must not be taken for those after it.
-            "initial-cluster-token": f"{config.initial_cluster_token}-{request.id}",
+            "initial-cluster-token": f"{config.initial_cluster_token}-{restore_values.id}",
         }
         options = {flag: str(value) for flag, value in settings.items() if value}
-        _, series, option, number = plan.moment
+        _, series, option, number = decision.moment
         target = RestoreTarget(last=int(number)) if option == "--index" else RestoreTarget(revision=int(number))
         try:
-            location, keyring = BackupLocation(open_store(request.place)), keyring_of(config)
+            location, keyring = BackupLocation(open_store(restore_values.backup_dir)), keyring_of(config)
             source = BackupSource(
-                name=request.place, location=location, target=target, series=series, keyring=keyring, ca=given_ca
+                name=restore_values.backup_dir,
+                location=location,
+                target=target,
+                series=series,
+                keyring=keyring,
+                ca=given_ca,
             )
             # finish() makes sure that no member starts before all are restored.
-            wanted = RestoreRequest(source, options, request.bump_revision, has_none_started=True)
-            result = restore(wanted)
+            request = RestoreRequest(source, options, restore_values.bump_revision, has_none_started=True)
+            result = restore(request)
         except (OSError, *DATA_ERRORS) as error:
             text = file_error(error) if isinstance(error, OSError) else str(error)
             print(f"Error: {without_secrets(text)}", file=sys.stderr)
             if given_ca is not None:
                 log(_CA_ADVICE)
             raise SystemExit(1) from error
-        print(*restore_lines(wanted, result), *root_login_lines(result), sep="\n", file=sys.stderr, flush=True)
+        print(*restore_lines(request, result), *root_login_lines(result), sep="\n", file=sys.stderr, flush=True)
 
-    def _given_ca(self, plan: RestoreDecision) -> Path | None:
+    def _given_ca(self, decision: RestoreDecision) -> Path | None:
         """The directory with the cluster's CA, if the backup needs one. The restore checks that it is the current CA.
 
         Raises:
             SystemExit: clients would be shut out without anybody's consent, or a replaced CA could return.
         """
-        if plan.has_authority or not self._config.makes_peer_certificates:
+        if decision.has_authority or not self._config.makes_peer_certificates:
             return None
         directory = self._authority.directory
-        if not self._request.accepts_new_ca:
+        if not self._restore_values.accepts_new_ca:
             if directory is None:
                 raise SystemExit(f"twistedkv: {_CA_ADVICE}")
             return directory
-        if directory is not None and not self._config.standby and created_s(directory) * 1000 < plan.time_ms:
+        if directory is not None and not self._config.standby and created_s(directory) * 1000 < decision.time_ms:
             raise SystemExit(
                 "twistedkv: restore.newCA is set, but the Secret's CA is older than the backup, so the cluster may "
                 "have replaced it; put a new one into certificates.caSecret, or delete the chart's own Secret with the "
@@ -246,4 +255,4 @@ class PodRestore:
         return None
 
     def _save_marker(self) -> None:
-        replace_file(self._marker, self._request.id.encode())
+        replace_file(self._marker, self._restore_values.id.encode())

@@ -1,6 +1,6 @@
 """Keeps a record of each restore beside the backups, because a record on a volume would be lost with that volume.
 
-Each restore has a *plan*, which names the restore point for all pods, and an empty object for each pod that has got its
+Each restore has a *decision*, which names the restore point for all pods, and an empty object for each pod that has got its
 data.
 """
 
@@ -14,7 +14,7 @@ from typing import Final
 from twistedkv.server.backup.store import BackupError, BackupStore
 
 _FOLDER: Final = "restores/"
-_PLAN: Final = "plan"  # No pod has this name, because theirs end in a number.
+_DECISION: Final = "plan"  # No pod has this name, because theirs end in a number.
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,13 +34,13 @@ class RestoreRecords:
         release: tells this cluster from others that share the backup store.
     """
 
-    def __init__(self, place: BackupStore, release: str, restore_id: str) -> None:
-        self._store = place
+    def __init__(self, store: BackupStore, release: str, restore_id: str) -> None:
+        self._store = store
         self._prefix = f"{_FOLDER}{release}_{restore_id}_"
 
-    def plan(self) -> RestoreDecision | None:
+    def decision(self) -> RestoreDecision | None:
         """The first pod's decision; None if there is none yet."""
-        name = self._prefix + _PLAN
+        name = self._prefix + _DECISION
         if self._store.size(name) is None:
             return None
         try:
@@ -48,9 +48,9 @@ class RestoreRecords:
         except (ValueError, TypeError) as error:
             raise BackupError(f"{self._store}/{name} is damaged; choose another restore.id") from error
 
-    def save_plan(self, plan: RestoreDecision) -> None:
-        """Record the plan. Only the first pod does, and only before any pod has finished."""
-        self._store.write(self._prefix + _PLAN, [json.dumps(asdict(plan)).encode()])
+    def save_decision(self, decision: RestoreDecision) -> None:
+        """Record the decision. Only the first pod does, and only before any pod has finished."""
+        self._store.write(self._prefix + _DECISION, [json.dumps(asdict(decision)).encode()])
 
     def finish(self, pod: str) -> None:
         """Record that a pod has data, so that it never makes this restore again."""

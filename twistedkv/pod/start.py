@@ -85,8 +85,8 @@ class PodStartup:
                     self._restore.settle()
                 return self._as_listed()
             self._peers.declare_empty()
-            beginning = self._begin()
-            match beginning:
+            decision = self._begin()
+            match decision:
                 case Bootstrap():
                     return self._as_listed()
                 case JoinCluster(members):
@@ -95,7 +95,7 @@ class PodStartup:
                 case KeepWaiting(reason):
                     self._peers.pause(reason)
                 case _:
-                    assert_never(beginning)
+                    assert_never(decision)
 
     def _begin(self) -> Bootstrap | JoinCluster | KeepWaiting:
         """Ask the other pods, and restore this one if that is due."""
@@ -107,9 +107,9 @@ class PodStartup:
                 "machine that created the CA"
             )
         answers = {} if config.standby else self._peers.ask(self._authority.peer_files())
-        beginning = decide(config.name, config.initial_cluster, config.initial_cluster_token, answers)
-        if self._restore is None or not isinstance(beginning, Bootstrap):
-            return beginning
+        decision = decide(config.name, config.initial_cluster, config.initial_cluster_token, answers)
+        if self._restore is None or not isinstance(decision, Bootstrap):
+            return decision
         running = [pod for pod, answer in answers.items() if not isinstance(answer, EmptyPod)]
         if running:
             return KeepWaiting(f"a restore needs empty volumes, but there is data on {', '.join(running)}")
@@ -120,7 +120,7 @@ class PodStartup:
         if reason:
             return KeepWaiting(reason)
         self._restore.finish()
-        return beginning
+        return decision
 
     def _as_listed(self) -> list[str]:
         if self._config.standby:
@@ -186,9 +186,9 @@ def _start_of(given: argparse.Namespace) -> PodStartup:
         from twistedkv.pod.restorerecords import RestoreRecords
         from twistedkv.server.backup.archive import open_store
 
-        request = RestoreValues(
+        restore_values = RestoreValues(
             id=given.restore_id,
-            place=given.restore_from,
+            backup_dir=given.restore_from,
             at=given.restore_at,
             index=given.restore_index,
             series=given.restore_series,
@@ -196,9 +196,11 @@ def _start_of(given: argparse.Namespace) -> PodStartup:
             accepts_new_ca=given.restore_new_ca == "true",
         )
         # The backups of another cluster may be read-only.
-        records = RestoreRecords(open_store(config.backup_dir or request.place), given.release, request.id)
+        records = RestoreRecords(
+            open_store(config.backup_dir or restore_values.backup_dir), given.release, restore_values.id
+        )
         restore = PodRestore(
-            request=request,
+            restore_values=restore_values,
             values=values,
             pod=given.pod,
             config=config,
