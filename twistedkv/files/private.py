@@ -84,14 +84,14 @@ def replacing(path: Path, temporary: Path) -> Iterator[BinaryIO]:
     sync_directory(path.parent)
 
 
-def replace_file(path: Path, content: bytes, mode: int = 0o600, access: FilePermissions | None = None) -> None:
-    """Replace a file atomically and durably. If ``access`` is given, the file gets those instead of ``mode``."""
+def replace_file(path: Path, content: bytes, mode: int = 0o600, permissions: FilePermissions | None = None) -> None:
+    """Replace a file atomically and durably. If ``permissions`` is given, the file gets those instead of ``mode``."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)  # A crash may have left this file.
     with replacing(path, temporary) as file:
         file.write(content)
-        if access is not None:
-            access.give_to(file)
+        if permissions is not None:
+            permissions.give_to(file)
         elif hasattr(os, "fchmod"):
             os.fchmod(file.fileno(), mode)
 

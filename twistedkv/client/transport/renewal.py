@@ -232,7 +232,7 @@ def _replace(name: str, content: bytes, like: str = "") -> None:
     if path.exists() and path.read_bytes() == content:
         return
     try:
-        replace_file(path, content, access=FilePermissions.of(Path(like or path)))
+        replace_file(path, content, permissions=FilePermissions.of(Path(like or path)))
     except OSError as error:
         if error.errno not in _IRREPLACEABLE or not os.access(path, os.W_OK):
             raise

@@ -123,7 +123,7 @@ class OutputTests(_Case):
 class AccessTests(_Case):
     def replaced_mode(self, **fields: Any) -> int:
         rules = {"user": os.getuid(), "group": os.getgid(), "attributes": {}} | fields
-        replace_file(self.path, b"", access=FilePermissions(**rules))
+        replace_file(self.path, b"", permissions=FilePermissions(**rules))
         return self.mode()
 
     def test_lost_group(self) -> None:
