@@ -110,8 +110,8 @@ class PodRestore:
             self._records.save_decision(decision)
         if decision is None or self._pod not in unfinished:
             return (
-                f"no pod has data, and restore.id {self._restore_values.id} was used before; to restore again, choose another "
-                "one, or remove it to begin without data"
+                f"no pod has data, and restore.id {self._restore_values.id} was used before; to restore again, "
+                "choose another one, or remove it to begin without data"
             )
         self._restore(decision)
         return ""
@@ -145,7 +145,8 @@ class PodRestore:
         is_in_progress = self._ask_records()
         if is_in_progress is None:
             log(
-                f"cannot record restore.id {self._restore_values.id} as used; remove that value, because this pod has data"
+                f"cannot record restore.id {self._restore_values.id} as used; remove that value, because this pod "
+                "has data"
             )
         elif is_in_progress:
             self.finish()

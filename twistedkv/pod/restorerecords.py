@@ -1,7 +1,7 @@
 """Keeps a record of each restore beside the backups, because a record on a volume would be lost with that volume.
 
-Each restore has a *decision*, which names the restore point for all pods, and an empty object for each pod that has got its
-data.
+Each restore has a *decision*, which names the restore point for all pods, and an empty object for each pod that has got
+its data.
 """
 
 from __future__ import annotations

@@ -129,10 +129,10 @@ def check_continues(config: Config, meta: Meta, recovered: RecoveredLog) -> None
         )
     if applied > recovered.last_index:
         raise MismatchError(
-            f"{storage} is newer than its write-ahead log: it is at index {applied}, the log at {recovered.last_index}. The "
-            "log is an old copy, or has lost its end, as in a dump that was inconsistent or restored only in part. If "
-            "there is no better copy, replace this member or, if it is the only one, start it once with "
-            "--force-new-cluster to continue from the database"
+            f"{storage} is newer than its write-ahead log: it is at index {applied}, the log at "
+            f"{recovered.last_index}. The log is an old copy, or has lost its end, as in a dump that was inconsistent "
+            "or restored only in part. If there is no better copy, replace this member or, if it is the only one, "
+            "start it once with --force-new-cluster to continue from the database"
         )
     position = applied - recovered.snapshot.index
     in_log = recovered.entries[position - 1].term if position else recovered.snapshot.term

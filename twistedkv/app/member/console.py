@@ -81,7 +81,7 @@ class MemberLogin:
         self._limiter.forget(peer.host)
 
         def is_valid(browser: CallPeer) -> bool:
-            """Whether the session is valid. If authentication is disabled later, a password replaces no certificate."""
+            """Whether the session is valid. Without authentication, a password cannot replace a certificate."""
             return self._access.enabled or not browser.lacks_certificate
 
         return ConsoleSession(channel, user, has_password=True, is_valid=is_valid, resources=self._resources)

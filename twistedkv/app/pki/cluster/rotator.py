@@ -194,7 +194,7 @@ class CARotator:
 def _needs_replacement(authority: x509.Certificate, clock_range: ClockRange) -> bool:
     """Whether a CA is due for replacement.
 
-    Beginning somewhat early is harmless, so this trusts the clock up to :data:`_MAX_EARLY` beyond the time that has
-    certainly been reached.
+    Beginning somewhat early is harmless, so this trusts the clock up to :data:`_MAX_EARLY` beyond
+    :attr:`ClockRange.reached`, the limit for steps that cannot be undone.
     """
     return is_due(authority, min(clock_range.now, clock_range.reached + _MAX_EARLY))

@@ -98,7 +98,7 @@ def _ensure_certificates(config: Config, hosts: Sequence[str], wall_s: float) ->
     clock_range = clock_range_at(config, wall_s)
     if has_authority(directory):
         last_end = max(ca.not_valid_after_utc for ca in trusted_authorities(own_files(config).ca))
-        # No certificate could be valid by this clock, so use only the time that has certainly been reached.
+        # No certificate could be valid by this clock, so use only `reached`.
         if last_end <= clock_range.now:
             clock_range = ClockRange.of(clock_range.reached)
     return ensure_certificates(directory, hosts, now=clock_range, days=validity_days(config))
