@@ -226,7 +226,7 @@ LACKING: dict[str, Callable[[], MonkeyPatcher]] = {
         "closing-before-confirming": [(RevocationEnforcer, "run", lambda _: succeed(None))],
         "revocation-of-deleted-users": [(KeyRevoker, "_of_user", lambda *_: [])],
         "revocation-of-open-connections": [(AccessControl, "is_revoked", lambda *_: False)],
-        "doubt-of-the-clock": [(_History, "span", lambda _, now: ClockRange.of(now))],
+        "doubt-of-the-clock": [(_History, "clock_range", lambda _, now: ClockRange.of(now))],
         "new-address": [(PeerAddress, "_differs", lambda _: False)],
         "handover": [(Watchdog, "_judge", lambda _: StuckReason.NO)],
         "limit-of-reads": [(MemoryAccount, "has_room", lambda *_: True)],
