@@ -16,7 +16,7 @@ import orjson
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
-from twistedkv.api.http.gateway import error_answer
+from twistedkv.api.http.gateway import error_response
 from twistedkv.console.actions.routes import ACTIONS, STREAMS, Action, Stream
 from twistedkv.console.files import INDEX, StaticFile, find_file, security_fields
 from twistedkv.console.forwarding import METHODS, forward
@@ -54,8 +54,8 @@ _MAX_BYTES: Final = 64 << 20  # of a request; the cluster has its own limit, whi
 _MAX_SIGNED_OUT_BYTES: Final = 65536  # of a request without a session
 _MAX_DISCARDED_BYTES: Final = 65536
 _KEEPALIVE_S: Final = 15.0  # proxies end a response that is silent for too long; nginx after 60 s
-_SIGNED_OUT: Final = error_answer(SignedOutError.code, SignedOutError.text)
-_FOREIGN: Final = error_answer(Code.PERMISSION_DENIED, "the request comes from another page")
+_SIGNED_OUT: Final = error_response(SignedOutError.code, SignedOutError.text)
+_FOREIGN: Final = error_response(Code.PERMISSION_DENIED, "the request comes from another page")
 _UNKNOWN_TOKEN: Final = error_text(
     403, "This address has expired. Open the latest address that `tkv ui` printed, or run `tkv ui` again."
 )
@@ -166,15 +166,15 @@ class _PageRequest(NamedTuple):
             return self._run(_respond(forward(session, method, body), session, writer), writer)
         action, stream = ACTIONS.get(self.name), STREAMS.get(self.name)
         if action is None and stream is None:
-            writer.respond(error_answer(Code.NOT_FOUND, f"this server's console has no {self.name}"))
+            writer.respond(error_response(Code.NOT_FOUND, f"this server's console has no {self.name}"))
             return None
         try:
             parameters = orjson.loads(body or b"{}")
         except orjson.JSONDecodeError as error:
-            writer.respond(error_answer(Code.INVALID_ARGUMENT, str(error)))
+            writer.respond(error_response(Code.INVALID_ARGUMENT, str(error)))
             return None
         if not isinstance(parameters, dict):
-            writer.respond(error_answer(Code.INVALID_ARGUMENT, "expected an object"))
+            writer.respond(error_response(Code.INVALID_ARGUMENT, "expected an object"))
             return None
         if action is not None:
             work = _respond(_act(action, session, parameters), session, writer)
@@ -194,12 +194,12 @@ class _PageRequest(NamedTuple):
             given = orjson.loads(body)
             user, password = str(given.get("user", "")), str(given.get("password", ""))
         except (ValueError, AttributeError):
-            writer.respond(error_answer(Code.INVALID_ARGUMENT, "expected an object with user and password"))
+            writer.respond(error_response(Code.INVALID_ARGUMENT, "expected an object with user and password"))
             return
         try:
             session = await login.admit(peer, user, password)
         except KVError as error:
-            writer.respond(error_answer(error.code, describe_timeout(error)))
+            writer.respond(error_response(error.code, describe_timeout(error)))
             return
         sessions = self.site.sessions
         sessions.end(_cookie_of(self.head))  # the new cookie replaces it
@@ -216,7 +216,7 @@ class _PageRequest(NamedTuple):
             if self.name in STREAMS:
                 _end_with_error(writer, Code.INTERNAL, text)
             else:
-                writer.respond(error_answer(Code.INTERNAL, text))
+                writer.respond(error_response(Code.INTERNAL, text))
 
 
 class _Download(NamedTuple):
@@ -253,7 +253,7 @@ async def _respond(work: Awaitable[bytes], session: ConsoleSession, writer: Resp
     try:
         answer = CompleteResponse(200, _JSON, await work)
     except KVError as error:
-        answer = error_answer(*await _status_of(session, error))
+        answer = error_response(*await _status_of(session, error))
     writer.respond(answer)
 
 
@@ -353,7 +353,7 @@ def _set_cookie(name: str, secret: str, secure: bool) -> tuple[bytes, bytes]:
 
 
 def _too_long(length: int) -> CompleteResponse:
-    return error_answer(Code.RESOURCE_EXHAUSTED, f"the request has {length} bytes; the limit is {_MAX_BYTES}")
+    return error_response(Code.RESOURCE_EXHAUSTED, f"the request has {length} bytes; the limit is {_MAX_BYTES}")
 
 
 def _bodiless(responder: RequestHandler) -> Route:

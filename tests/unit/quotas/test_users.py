@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.logs import logged_warnings
 from tests.support.members.rest import STREAM, RestCase
 from tests.support.storage.steps import finished
-from twistedkv.api.http.gateway import error_answer
+from twistedkv.api.http.gateway import error_response
 from twistedkv.api.services.watch import HELD_S, PROMPT_REFUSALS
 from twistedkv.errors import Code, LeaseExistsError, QuotaExceededError, RateLimitedError, error_of
 from twistedkv.pb import rpc_pb2 as pb
@@ -292,5 +292,5 @@ class HTTPTests(UserCase):
     def test_gateway(self):
         """The JSON gateway has Retry-After only if waiting helps."""
         for error, expected in ((RateLimitedError("why", 0.5), b"1"), (QuotaExceededError("why"), None)):
-            answer = error_answer(error.code, error.text)
+            answer = error_response(error.code, error.text)
             self.assertEqual((answer.status, dict(answer.fields.pairs).get(b"Retry-After")), (429, expected))

@@ -112,12 +112,12 @@ class JSONGateway:
         try:
             return GatewayMethod(self, method, request_head(method.path, fields))
         except RPCError as error:
-            return FixedHandler(error_answer(error.code, str(error)))
+            return FixedHandler(error_response(error.code, str(error)))
 
     def too_long(self, length: int) -> CompleteResponse:
         """The response to a body of ``length`` bytes, which is more than ``max_body_bytes``."""
         error = too_long(length, self.max_message_bytes)
-        return error_answer(error.code, str(error))
+        return error_response(error.code, str(error))
 
     def call(
         self,
@@ -152,10 +152,10 @@ class JSONGateway:
         except JSONError as error:
             # For a stream of requests, grpc-gateway returns the decoder's error without a gRPC code.
             code = Code.UNKNOWN if takes_stream else Code.INVALID_ARGUMENT
-            writer.respond(error_answer(code, str(error)))
+            writer.respond(error_response(code, str(error)))
             return None
         except RPCError as error:
-            writer.respond(error_answer(error.code, str(error)))
+            writer.respond(error_response(error.code, str(error)))
             return None
         call.start(incoming)
         return call
@@ -242,7 +242,7 @@ class GatewayCall(Call):
         if timeout_s is not None:
             if timeout_s <= 0:
                 self._close(Code.DEADLINE_EXCEEDED)
-                self._writer.respond(error_answer(Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED_TEXT))
+                self._writer.respond(error_response(Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED_TEXT))
                 return
             self._deadline = self._gateway.clock.callLater(timeout_s, self.expire)
         self._incoming = incoming
@@ -284,7 +284,7 @@ class GatewayCall(Call):
                 CompleteResponse(HTTP_STATUS[code].value, _fields_of(code, text), _error_line(code, text))
             )
         else:
-            self._writer.respond(error_answer(code, text))
+            self._writer.respond(error_response(code, text))
 
     def send(self, message: bytes) -> None:
         if self._queue or len(message) > self._gateway.slice_bytes:
@@ -389,9 +389,9 @@ class GatewayCall(Call):
             request = yield from from_json_in_steps(body, self.method.request, gateway.slicer.size)
             self.message = gateway.checked(request)
         except JSONError as error:
-            self._writer.respond(error_answer(Code.INVALID_ARGUMENT, str(error)))
+            self._writer.respond(error_response(Code.INVALID_ARGUMENT, str(error)))
         except RPCError as error:
-            self._writer.respond(error_answer(error.code, str(error)))
+            self._writer.respond(error_response(error.code, str(error)))
         else:
             self.done = False
             self.start(None)
@@ -491,7 +491,7 @@ def _fields_of(code: int, text: str) -> HeaderFields:
     return HeaderFields([*JSON.pairs, (b"Retry-After", b"1")]) if is_rate else JSON
 
 
-def error_answer(code: int, text: str) -> CompleteResponse:
+def error_response(code: int, text: str) -> CompleteResponse:
     """The error response of a method that does not return a stream. Only etcd 3.5 has its field ``error``."""
     quoted = go_string(text)
     body = f'{{"error":{quoted},"code":{int(code)},"message":{quoted}}}'
@@ -501,8 +501,8 @@ def error_answer(code: int, text: str) -> CompleteResponse:
     return CompleteResponse(HTTP_STATUS[code].value, fields, body.encode("utf-8"))
 
 
-NOT_FOUND: Final = error_answer(Code.NOT_FOUND, "Not Found")
-NOT_POST: Final = error_answer(Code.UNIMPLEMENTED, "Method Not Allowed")
+NOT_FOUND: Final = error_response(Code.NOT_FOUND, "Not Found")
+NOT_POST: Final = error_response(Code.UNIMPLEMENTED, "Method Not Allowed")
 
 
 def _error_line(code: int, text: str) -> bytes:

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import Message
 from wsproto.frame_protocol import CloseReason, FrameProtocol, Opcode, ParseFailed
 
-from twistedkv.api.http.gateway import GatewayCall, GatewayMethod, error_answer
+from twistedkv.api.http.gateway import GatewayCall, GatewayMethod, error_response
 from twistedkv.api.http.jsonpb import next_from_json
 from twistedkv.errors import Code
 from twistedkv.gocompat.jsonparse import IncompleteJSONError, JSONError
@@ -205,7 +205,7 @@ class WebSocket:
         try:
             first = next(requests)
         except JSONError as error:
-            self.respond(error_answer(Code.UNKNOWN, str(error)))
+            self.respond(error_response(Code.UNKNOWN, str(error)))
             return
         if first is not None:
             gateway, method, head = handler

@@ -7,7 +7,7 @@ import json
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.protocols.httpfakes import MAX_MESSAGE_BYTES, PEER, RecordingWriter, Wire
-from twistedkv.api.http.gateway import HTTP_STATUS, GatewayCall, error_answer, request_head
+from twistedkv.api.http.gateway import HTTP_STATUS, GatewayCall, error_response, request_head
 from twistedkv.errors import Code, CompactedError, NoLeaderError, RPCError
 from twistedkv.pb import rpc_pb2
 from twistedkv.protocols.http import GATEWAY_JSON, JSON, CompleteResponse
@@ -74,13 +74,13 @@ class UnaryTests(GatewayCase):
 
     def test_texts_of_errors_are_escaped(self) -> None:
         """Quotes and angle brackets in an error's text are escaped like in Go."""
-        answer = error_answer(Code.NOT_FOUND, 'no "<x>"')
+        answer = error_response(Code.NOT_FOUND, 'no "<x>"')
         self.assertEqual(answer.body.count(rb'"no \"\u003cx\u003e\""'), 2)
         self.assertEqual(answer.status, 404)
 
     def test_refused_token(self) -> None:
         """As in etcd 3.7, status 401 comes with a header that has the reason, in one line."""
-        answer = error_answer(Code.UNAUTHENTICATED, "invalid\r\nauth token")
+        answer = error_response(Code.UNAUTHENTICATED, "invalid\r\nauth token")
         self.assertEqual(answer.status, 401)
         self.assertEqual(answer.fields.pairs, (*JSON.pairs, (b"Www-Authenticate", b"invalid auth token")))
 
