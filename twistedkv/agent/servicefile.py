@@ -29,6 +29,7 @@ from twistedkv.files.home import expand_home
 from twistedkv.files.lines import control_character_line, undecodable_line
 from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.keyspace.yamlloader import LOADER, YAMLNode, load_nodes
+from twistedkv.plurals import counted
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.repeatederror import RepeatedError
 
@@ -152,7 +153,7 @@ class ServiceFile:
                 continue
             if specs is not None:
                 changed(specs)
-                say(f"{self._path} now has {len(specs)} instance{'' if len(specs) == 1 else 's'}")
+                say(f"{self._path} now has {counted(len(specs), 'instance')}")
 
     async def _changed_specs(self, reactor: Reactor) -> list[RegistrationSpec] | None:
         """The instances; None unless there is a reason to use the file, and it is the same as at the last call."""

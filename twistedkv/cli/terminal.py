@@ -117,8 +117,3 @@ def table_lines(titles: Sequence[str], rows: Sequence[Sequence[str]], numbers: S
         ]
         text = _GAP.join(cells).rstrip()
         yield styled(text, fg="cyan", bold=True) if line is titles else text
-
-
-def key_count(count: int) -> str:
-    """Format a number of keys, such as ``1 key`` and ``1,000 keys``."""
-    return f"{count:,} {'key' if count == 1 else 'keys'}"

@@ -16,6 +16,7 @@ from typing import Final
 
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.keyspace.seqdiff import DiffHunk, common_length, diff_hunks, narrowed
+from twistedkv.plurals import counted
 
 MAX_PREVIEW_LINES: Final = 40  # that differ, of one value
 _MAX_PARTS: Final = 5  # that are marked in a line
@@ -94,10 +95,6 @@ def _note(text: str) -> DiffLine:
     return DiffLine(DiffMark.NOTE, (text,))
 
 
-def _count(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
-
-
 def _binary_diff(before: bytes | None, after: bytes | None) -> Iterator[DiffLine]:
     """The sizes, and a row of bytes where the first difference is."""
     sizes = [size_text(len(value)) for value in (before, after) if value is not None]
@@ -166,7 +163,7 @@ def _context(lines: list[str], head: int, tail: int, limits: DiffLimits) -> Iter
     hidden = max(0, len(lines) - head - tail)
     yield from (_plain(DiffMark.SAME, line, limits) for line in lines[:head])
     if hidden and limits.counts_unchanged:
-        yield _note(_count(hidden, "unchanged line"))
+        yield _note(counted(hidden, "unchanged line"))
     yield from (_plain(DiffMark.SAME, line, limits) for line in lines[head + hidden :])
 
 
@@ -178,11 +175,11 @@ def _replacement(removed: list[str], added: list[str], room: int, limits: DiffLi
     yield from (pair.removed for pair in pairs)
     yield from (_plain(DiffMark.REMOVED, line, limits) for line in shown_old[len(pairs) :])
     if len(removed) > len(shown_old):
-        yield _note(f"{_count(len(removed) - len(shown_old), 'more line')} removed")
+        yield _note(f"{counted(len(removed) - len(shown_old), 'more line')} removed")
     yield from (pair.added for pair in pairs)
     yield from (_plain(DiffMark.ADDED, line, limits) for line in shown_new[len(pairs) :])
     if len(added) > len(shown_new):
-        yield _note(f"{_count(len(added) - len(shown_new), 'more line')} added")
+        yield _note(f"{counted(len(added) - len(shown_new), 'more line')} added")
     if not all(pair.is_complete for pair in pairs):
         yield _note("a long line has more differences than are shown")
 
@@ -256,7 +253,7 @@ def _line(mark: DiffMark, pieces: list[str], kept: list[_Kept], is_exact: bool) 
         head, tail = ends.head, ends.tail
         hidden = len(piece) - head - tail
         if hidden > 0:
-            omission = f"…({_count(hidden, 'character')})…" if head and tail else "…"
+            omission = f"…({counted(hidden, 'character')})…" if head and tail else "…"
             shown.append(_escaped(piece[:head], is_exact) + omission + _escaped(piece[head + hidden :], is_exact))
         else:
             shown.append(_escaped(piece, is_exact))

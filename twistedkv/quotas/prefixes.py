@@ -20,6 +20,7 @@ from twistedkv.gocompat.words import quote
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import Quota, Use
 from twistedkv.pb.rpc_pb2 import PutRequest
+from twistedkv.plurals import counted
 from twistedkv.protocols.rpc import Call
 from twistedkv.quotas.growth import NOTHING, GrowthEstimator, PrefixSize, puts_in, size_of_range
 from twistedkv.quotas.inflight import InFlight, Puts, WriteReservation, WriteWaiter
@@ -271,7 +272,7 @@ def _allowed_by(quota: Quota) -> PrefixSize:
 
 def _described(excess: _Excess) -> str:
     limit, field = excess.limit, excess.field
-    text = size_text if PrefixSize._fields[field] == "size_bytes" else _keys_text
+    text = size_text if PrefixSize._fields[field] == "size_bytes" else partial(counted, noun="key")
     in_flight = f", writes in progress add {text(excess.reserved)}," if excess.reserved else ","
     # Sizes are rounded, which could hide the excess.
     over = limit.counted[field] + excess.reserved + excess.added - limit.allowed[field]
@@ -280,7 +281,3 @@ def _described(excess: _Excess) -> str:
         f"the prefix {quote(limit.prefix)} is limited to {text(limit.allowed[field])}; "
         f"it has {text(limit.counted[field])}{in_flight} and this write would add {text(excess.added)}{too_much}"
     )
-
-
-def _keys_text(keys: int) -> str:
-    return "1 key" if keys == 1 else f"{keys:,} keys"

@@ -32,8 +32,9 @@ from twistedkv.cli.memberoptions import (
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.output import write_lines
 from twistedkv.cli.signals import unwinding_on_signals
-from twistedkv.cli.terminal import key_count, progress
+from twistedkv.cli.terminal import progress
 from twistedkv.gocompat.sizes import size_text
+from twistedkv.plurals import counted
 
 T = TypeVar("T")
 
@@ -212,12 +213,12 @@ def check(url: str, storage_password_command: str, **keys: str) -> None:
         content, faults = _repeated_if_aborted(attempt)
     if faults.count:
         write_lines(faults.lines())
-        raise CommandError(f"{name} has {faults.count:,} fault{'s' if faults.count > 1 else ''}")
+        raise CommandError(f"{name} has {counted(faults.count, 'fault')}")
     if content is not None:
         write_lines(
             [
-                f"{name} has no faults: {key_count(content.keys)} at revision {content.revision:,}, {content.rows:,} "
-                f"changes, {size_text(content.size_bytes)}"
+                f"{name} has no faults: {counted(content.keys, 'key')} at revision {content.revision:,}, "
+                f"{content.rows:,} changes, {size_text(content.size_bytes)}"
             ]
         )
 

@@ -15,13 +15,14 @@ from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.keyspace.scan import RangeScan, count_keys
 from twistedkv.cli.output import show
 from twistedkv.cli.session import run_connected
-from twistedkv.cli.terminal import key_count, progress, show_table, styled
+from twistedkv.cli.terminal import progress, show_table, styled
 from twistedkv.client.kv.rangereader import RangeReader
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import PermissionDeniedError, UserNotFoundError
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
+from twistedkv.plurals import counted
 
 _MAX_SIZED: Final = 10_000  # with more keys, reading all values would take long
 _sizes_option: Final = click.option(
@@ -218,7 +219,7 @@ def _tree_lines(name: str, root: TreeNode, separator: str) -> Iterator[str]:
 
 
 def _label(name: str, branch: TreeNode, is_branch: bool) -> str:
-    facts = [key_count(branch.keys)] if is_branch else []
+    facts = [counted(branch.keys, "key")] if is_branch else []
     if branch.size is not None:
         facts.append(size_text(branch.size))
     shown = styled(name, fg="blue", bold=True) if is_branch else name

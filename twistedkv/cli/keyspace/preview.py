@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from twistedkv.cli.keyspace.diff import difference_lines
-from twistedkv.cli.terminal import key_count, styled
+from twistedkv.cli.terminal import styled
 from twistedkv.keyspace.comparing import KeyDifference
 from twistedkv.keyspace.plans.plan import OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.redaction import looks_secret
+from twistedkv.plurals import counted
 
 _INDENT: Final = "    "
 
@@ -48,7 +49,7 @@ def warning_lines(plan: Plan) -> Iterator[str]:
         yield f"Warning: {printable(key)}: {warning}"
     others = plan.warning_count - len(plan.warnings)
     if others:
-        yield f"Warning: the same kind of problem affects another {key_count(others)}."
+        yield f"Warning: the same kind of problem affects another {counted(others, 'key')}."
 
 
 def omitted_names(omitted: OmittedKeys) -> Iterator[str]:

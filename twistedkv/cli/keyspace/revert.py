@@ -35,7 +35,6 @@ from twistedkv.cli.kv.prefixes import check_prefix
 from twistedkv.cli.memberoptions import KEY_OPTIONS, member_options
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import connected
-from twistedkv.cli.terminal import key_count
 from twistedkv.client import methods
 from twistedkv.client.kv.times import known_times
 from twistedkv.client.transport.channel import Channel
@@ -46,6 +45,7 @@ from twistedkv.keyspace.plans.planner import Planner
 from twistedkv.keyspace.timeparse import time_text
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import RangeRequest
+from twistedkv.plurals import counted
 
 if TYPE_CHECKING:
     from twistedkv.app.restore.savedkeys import SavedState
@@ -204,16 +204,16 @@ class _RevertMessages(ReviewMessages):
         if not plan.count:
             return self._nothing(plan)
         if self._saved is not None:
-            return f"{key_count(plan.count)} would change to {self._saved} of the backup."
+            return f"{counted(plan.count, 'key')} would change to {self._saved} of the backup."
         times = await known_times(self._channel, [self._revision])
         when = f" ({time_text(times[self._revision])})" if times else ""
-        return f"{key_count(plan.count)} would change to revision {self._revision}{when}."
+        return f"{counted(plan.count, 'key')} would change to revision {self._revision}{when}."
 
     def applied(self, plan: Plan, revision: int) -> str:
         if not plan.count:
             return self._nothing(plan)
         several = f" in {len(plan.parts):,} transactions, the last one" if len(plan.parts) > 1 else ""
-        return f"Reverted {key_count(plan.count)}{several} as revision {revision}."
+        return f"Reverted {counted(plan.count, 'key')}{several} as revision {revision}."
 
     def _nothing(self, plan: Plan) -> str:
         if plan.same or plan.omitted:

@@ -16,7 +16,7 @@ from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.preview import change_lines, omitted_names, warning_lines
 from twistedkv.cli.options import cluster_options
 from twistedkv.cli.output import write_lines
-from twistedkv.cli.terminal import key_count, progress, prompting
+from twistedkv.cli.terminal import progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.errors import KVError, QuotaExceededError
 from twistedkv.keyspace.comparing import REPEATABLE_TXN
@@ -26,6 +26,7 @@ from twistedkv.keyspace.plans.planner import LeasePolicy, Planner
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
+from twistedkv.plurals import counted
 
 AGAIN: Final = "run the command again to see what would change now"
 _QUOTA_HINT: Final = (
@@ -90,11 +91,13 @@ class ReviewMessages:
 
     async def planned(self, plan: Plan) -> str:
         """The line below the changes in a preview."""
-        return f"{key_count(plan.count + plan.same)}: {_counts(plan)}."
+        return f"{counted(plan.count + plan.same, 'key')}: {_counts(plan)}."
 
     def applied(self, plan: Plan, revision: int) -> str:
         """The line after the last transaction, which has this revision."""
-        return f"{self.verb.capitalize()}ed {key_count(plan.count - plan.counts[KeyAction.DELETE])}: {_counts(plan)}."
+        return (
+            f"{self.verb.capitalize()}ed {counted(plan.count - plan.counts[KeyAction.DELETE], 'key')}: {_counts(plan)}."
+        )
 
     def warnings(self, plan: Plan) -> Iterator[str]:
         """The lines for standard error, with or without a preview."""
@@ -179,10 +182,10 @@ class PlanReview:
         except UncertainError:
             raise  # says how far the plan has got
         except QuotaExceededError as error:  # repeating the command would not help
-            raise CommandError(f"stopped after {key_count(done())}: {error.text}", hint=_QUOTA_HINT) from None
+            raise CommandError(f"stopped after {counted(done(), 'key')}: {error.text}", hint=_QUOTA_HINT) from None
         except (Exception, KeyboardInterrupt):
             if plan.count:  # also if none is done: the server may have applied a request that it has not answered
-                click.echo(f"Stopped after {key_count(done())}. Run the command again to continue.", err=True)
+                click.echo(f"Stopped after {counted(done(), 'key')}. Run the command again to continue.", err=True)
             raise
 
     async def _apply(self, channel: Channel, plan: Plan) -> None:
@@ -233,7 +236,7 @@ class PlanReview:
             if reason is OmissionReason.TOO_LARGE and omitted.count == 1:
                 click.echo(f"Skipped {printable(omitted.keys[0])}: its value is too large for the server", err=True)
                 continue
-            keys = key_count(omitted.count)
+            keys = counted(omitted.count, "key")
             title = _SKIPPED[reason].format(keys=keys, had_lease=messages.had_lease, write=messages.write)
             click.echo("\n".join([title, *omitted_names(omitted)]), err=messages.skips_to_stderr)
         return ExitStatus.ERROR if is_error else ExitStatus.OK

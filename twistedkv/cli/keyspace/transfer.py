@@ -33,7 +33,7 @@ from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_overlap
 from twistedkv.cli.options import ANY_PATH
 from twistedkv.cli.session import run_connected
-from twistedkv.cli.terminal import key_count, progress, prompting
+from twistedkv.cli.terminal import progress, prompting
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.plans.kinds import ImportScope, plan_import
 from twistedkv.keyspace.plans.plan import MAX_NAMED, Plan
@@ -43,6 +43,7 @@ from twistedkv.keyspace.records import ExportFormat, RecordError, json_format, y
 from twistedkv.keyspace.syntax import CHUNK
 from twistedkv.keyspace.transfer import ImportSource, export_keys
 from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.plurals import counted
 
 _BATCH_KEYS: Final = 2000  # that are read from a file at a time
 
@@ -90,7 +91,7 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
         raise CommandError(f"cannot write {output}: {error.strerror}", ExitStatus.IO) from None
     if output != STREAM or sys.stderr.isatty():
         note = f", {leased:,} of them with a lease" if leased else ""
-        click.echo(f"Exported {key_count(count)} as of revision {at}{note}.", err=True)
+        click.echo(f"Exported {counted(count, 'key')} as of revision {at}{note}.", err=True)
 
 
 async def _write_all(
@@ -140,7 +141,7 @@ class _ImportMessages(ReviewMessages):
         yield from super().warnings(plan)
         for folder, kept in islice(plan.kept.items(), MAX_NAMED):
             advice = self._advice(plan, folder)
-            yield f"Warning: the file lacks {key_count(kept.count)} stored below {printable(folder)}. {advice}"
+            yield f"Warning: the file lacks {counted(kept.count, 'key')} stored below {printable(folder)}. {advice}"
             yield from omitted_names(kept)
         if len(plan.kept) > MAX_NAMED:
             yield f"Warning: the same applies to another {len(plan.kept) - MAX_NAMED:,} folders."

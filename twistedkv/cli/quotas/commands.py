@@ -17,13 +17,13 @@ from twistedkv.cli.output import show
 from twistedkv.cli.quotas.amounts import NONE, parse_count, parse_rate, parse_size
 from twistedkv.cli.quotas.views import show_notes, show_report, subject_value
 from twistedkv.cli.session import run_connected
-from twistedkv.cli.terminal import key_count
 from twistedkv.client import methods
 from twistedkv.errors import KVError, UserEmptyError, UserNotFoundError
 from twistedkv.keyspace.prefixes import may_lack_slash, slash_advice
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.quotas_pb2 import ListQuotasResponse, Quota, SetQuotaRequest, SetQuotaResponse
+from twistedkv.plurals import counted
 from twistedkv.quotas.admin import QuotaKind, QuotaSubject, QuotaUsage, merge, quoted_name, read_quotas, set_quota
 from twistedkv.state.cluster.quotas import LIMITS, PREFIX_LIMITS, USER_LIMITS
 
@@ -335,11 +335,10 @@ async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
             plain = prefix.rstrip(b"*")
             for other in filter(None, dict.fromkeys((plain, b"/" + plain, plain.lstrip(b"/")))):
                 if other != prefix and (found := await count(other)):
-                    return [
-                        f"No key starts with {quoted_name(prefix)}, but {quoted_name(other)} has {key_count(found)}."
-                    ]
+                    alternative = f"{quoted_name(other)} has {counted(found, 'key')}"
+                    return [f"No key starts with {quoted_name(prefix)}, but {alternative}."]
         elif not prefix.endswith(b"/") and 0 < (below := await count(prefix + b"/")) < keys:
-            return [f"The prefix also covers {key_count(keys - below)} outside {quoted_name(prefix + b'/')}."]
+            return [f"The prefix also covers {counted(keys - below, 'key')} outside {quoted_name(prefix + b'/')}."]
     if may_lack_slash(prefix):
         notes.append(slash_advice(prefix))
     return notes

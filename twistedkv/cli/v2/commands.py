@@ -26,10 +26,11 @@ from twistedkv.cli.keyspace.review import (
     show_secrets_option,
 )
 from twistedkv.cli.session import connected
-from twistedkv.cli.terminal import key_count, prompting
+from twistedkv.cli.terminal import prompting
 from twistedkv.cli.v2.client import V2Client, current_endpoint, is_text, v2_client
 from twistedkv.cli.v2.copying import SkippedKeys, V2Importer, plan_export
 from twistedkv.client.transport.channel import Channel
+from twistedkv.plurals import counted
 from twistedkv.state.cluster.versions import major_minor
 
 _NO_V2_API: Final = (3, 6)  # since this version of etcd
@@ -142,7 +143,7 @@ async def delete(channel: Channel, key: str, yes: bool) -> None:
             await _delete_all(client, yes)
         else:
             seen = await _contents(client, top)
-            what = f"{key_count(len(seen))} at {top}"
+            what = f"{counted(len(seen), 'key')} at {top}"
             await _confirm_deletion(client, top, seen, what, yes)
             await client.delete(top)
             click.echo(f"Deleted {what}.")

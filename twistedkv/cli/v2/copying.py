@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred, FirstError, gatherResults
 from twistedkv.cli.failures import ExitStatus
 from twistedkv.cli.keyspace.review import PlanReview
 from twistedkv.cli.keyspace.scan import RangeScan
-from twistedkv.cli.terminal import key_count, progress
+from twistedkv.cli.terminal import progress
 from twistedkv.cli.v2.client import (
     COMPARE_FAILED,
     KEY_EXISTS,
@@ -36,6 +36,7 @@ from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.validity import broken_format
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
+from twistedkv.plurals import counted
 
 T = TypeVar("T")
 
@@ -63,7 +64,7 @@ class SkippedKeys:
         """Print a line for each reason, and return whether any value is missing from the copy."""
         for reason, count in self._counts.items():
             more = ", …" if count > _MAX_NAMED else ""
-            click.echo(f"Skipped {key_count(count)} ({reason}): {', '.join(self._names[reason])}{more}")
+            click.echo(f"Skipped {counted(count, 'key')} ({reason}): {', '.join(self._names[reason])}{more}")
         return any(reason != _EMPTY for reason in self._counts)
 
 
