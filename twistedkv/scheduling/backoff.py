@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
-_MAX_DOUBLINGS: Final = 40  # prevents an overflow; every delay has reached its maximum by then
+_MAX_DOUBLINGS: Final = 40  # This prevents an overflow. Every delay has reached its maximum by then.
 
 
 def backoff_s(first_s: float, max_s: float, doublings: int) -> float:
-    """Return ``first_s`` doubled that many times, but at most ``max_s``."""
+    """Return ``first_s`` doubled ``doublings`` times, but at most ``max_s``."""
     return min(first_s * (1 << min(doublings, _MAX_DOUBLINGS)), max_s)
 
 

@@ -12,13 +12,13 @@ from threading import Event
 from time import monotonic
 from typing import Any, Final
 
-_CHECK_S: Final = 0.1  # an interruption is noticed after this time at the latest
+_CHECK_S: Final = 0.1  # An interruption is noticed after this time at the latest.
 
 
 class AwaitedChildren:
-    """The child processes whose status somebody waits for. Whatever reaps orphans must use :meth:`reap`.
+    """The child processes whose exit status some caller waits for. Code that reaps orphans must use :meth:`reap`.
 
-    Any thread may use it. It has no lock, because a start can block for long, and each step is atomic.
+    Any thread may use this object. It has no lock, because a start can block for long, and each step is atomic.
     """
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class AwaitedChildren:
 
     def forget(self, process: subprocess.Popen[bytes]) -> None:
         """Note that the child's status has been taken."""
-        if self._children.get(process.pid) is process:  # otherwise its ID has been reused
+        if self._children.get(process.pid) is process:  # A different entry means that the process ID has been reused.
             self._children.pop(process.pid, None)
 
     def includes(self, pid: int) -> bool:
@@ -47,20 +47,20 @@ class AwaitedChildren:
 
     def reap(self, pid: int) -> bool:
         """Reap a child that has ended, and keep its status for its owner. Returns False if that has to be repeated."""
-        if self._starts:  # a child can end before its ID is known
+        if self._starts:  # A child can end before its ID is known.
             return False
         process = self._children.get(pid)
         if process is None:
-            with suppress(ChildProcessError):  # its owner has just taken the status
+            with suppress(ChildProcessError):  # The child's owner may have just taken the status.
                 os.waitpid(pid, os.WNOHANG)
-        elif process.poll() is None:  # its owner is taking the status
+        elif process.poll() is None:  # The child's owner is taking the status.
             return False
         else:
             self.forget(process)
         return True
 
 
-AWAITED: Final = AwaitedChildren()  # one for the process, like its children
+AWAITED: Final = AwaitedChildren()  # There is one instance, because children belong to the whole process.
 
 
 def run_command(
@@ -76,13 +76,14 @@ def run_command(
     Args:
         arguments: a string is run by the system's shell.
         interrupted: another thread may set it to end the command.
-        keeps_output: return its standard output. That also waits for the programs that it has passed the output to.
-        output_to: a descriptor for its errors, and for its standard output unless that is kept.
+        keeps_output: return the command's standard output. That also waits for the programs that it has passed the
+            output to.
+        output_to: a descriptor for the command's standard error, and for its standard output unless that is kept.
 
     Raises:
         subprocess.TimeoutExpired: the time was over or ``interrupted`` was set. The command and the programs that it
             has started were killed.
-        OSError: it cannot be started.
+        OSError: the command cannot be started.
     """
     end_s = monotonic() + timeout_s
     with _awaited(
@@ -98,16 +99,17 @@ def run_command(
                 output, _ = process.communicate(timeout=min(_CHECK_S, end_s - monotonic()))
                 return subprocess.CompletedProcess(arguments, process.returncode, output or b"")
         _kill_with_children(process)
-    raise subprocess.TimeoutExpired("the command", timeout_s)  # the arguments may be secret
+    # The error leaves out the arguments, which may be secret.
+    raise subprocess.TimeoutExpired("the command", timeout_s)
 
 
 def _kill_with_children(process: subprocess.Popen[bytes]) -> None:
     if sys.platform == "win32":
         with suppress(OSError):
             subprocess.run(["taskkill", "/F", "/T", "/PID", str(process.pid)], capture_output=True, check=False)
-        process.kill()  # in case taskkill has failed
+        process.kill()  # taskkill may have failed.
     else:
-        with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for a group of zombies
+        with suppress(ProcessLookupError, PermissionError):  # macOS raises PermissionError for a group of zombies.
             os.killpg(process.pid, signal.SIGKILL)
 
 

@@ -15,7 +15,7 @@ class DeferredGroup(Generic[T]):
     """Deferreds that wait for the same event. A Deferred that is cancelled leaves the group."""
 
     def __init__(self) -> None:
-        self._waiting: dict[Deferred[T], None] = {}  # in order
+        self._waiting: dict[Deferred[T], None] = {}  # The dict serves as an ordered set.
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -27,7 +27,10 @@ class DeferredGroup(Generic[T]):
         return waiting
 
     def fire(self, result: T | Failure) -> None:
-        """Fire all Deferreds in the order of their creation. Those that their callbacks add wait for the next call."""
+        """Fire all Deferreds in the order of their creation.
+
+        Deferreds that their callbacks add wait for the next call.
+        """
         for waiting in list(self._waiting):
             self.fire_one(waiting, result)
 
@@ -39,14 +42,17 @@ class DeferredGroup(Generic[T]):
 
 
 def shielded(work: Deferred[T]) -> Deferred[T]:
-    """Return a Deferred for the result of ``work``. If that one is cancelled, ``work`` goes on and keeps its result."""
+    """Return a Deferred for the result of ``work``. If it is cancelled, ``work`` goes on and keeps its result."""
     waiting: Deferred[T] = Deferred()
     work.addBoth(lambda result: result if waiting.called else waiting.callback(result))
     return waiting
 
 
 async def all_of(waiting: Sequence[Deferred[T]]) -> list[T]:
-    """Wait for all results. Unlike ``gatherResults``, it raises the first error itself, also that of a cancellation."""
+    """Wait for all results.
+
+    Unlike ``gatherResults``, this raises the first error without a wrapper, even if it is a cancellation.
+    """
     try:
         return await gatherResults(waiting, consumeErrors=True)
     except FirstError as error:
@@ -54,7 +60,7 @@ async def all_of(waiting: Sequence[Deferred[T]]) -> list[T]:
 
 
 async def first_of(*waiting: Deferred[Any]) -> int:
-    """Wait until one of these has fired, and cancel the others. Returns its position; if it fails, so does this."""
+    """Wait until one of the Deferreds has fired, and cancel the others. Returns its position, or raises its error."""
     try:
         _, position = await DeferredList(waiting, fireOnOneCallback=True, fireOnOneErrback=True, consumeErrors=True)
     except FirstError as error:

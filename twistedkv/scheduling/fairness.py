@@ -13,11 +13,15 @@ from typing import Final, Generic, TypeAlias, TypeVar
 T = TypeVar("T")
 
 Client: TypeAlias = str
-"""Whose turn it is: a user, else the name in a certificate, else an address. Each kind has its own prefix."""
+"""The identity of a client: its user, else the name in its certificate, else its address.
 
-MEMBER: Final[Client] = ""  # the member's own work; it takes turns like one more client
-SHARED_FOR_S: Final = 5.0  # how long a member counts as shared after two clients have used it
-NEW_IN_A_ROW: Final = 4  # then a busy client has a turn, so that a stream of new clients starves nobody
+Each kind has its own prefix.
+"""
+
+MEMBER: Final[Client] = ""  # This stands for the member's own work, which takes turns like one more client.
+SHARED_FOR_S: Final = 5.0  # How long a member counts as shared after two clients have used it.
+# After this many new clients, a busy client has a turn, so that a stream of new clients starves nobody.
+NEW_IN_A_ROW: Final = 4
 
 
 def client_of(user: str, common_name: str | None, host: str) -> Client:
@@ -28,7 +32,7 @@ def client_of(user: str, common_name: str | None, host: str) -> Client:
 
 
 class ConnectionClient:
-    """The client of a connection, for the turns of its input and output: the user of its last call, if that had one."""
+    """The client in whose turns a connection's input and output run: the user of its last call, if it had one."""
 
     __slots__ = ("client", "user")
 
@@ -37,7 +41,10 @@ class ConnectionClient:
         self.user = ""
 
     def identify(self, user: str) -> None:
-        """A call on the connection is from ``user``. Does nothing for a connection that no port has accepted."""
+        """Record that a call on the connection is from ``user``.
+
+        Does nothing if no port has accepted the connection.
+        """
         if user and self.client != MEMBER:
             self.user, self.client = user, client_of(user, None, "")
 
@@ -50,7 +57,8 @@ class ContentionDetector:
 
     Attributes:
         last: the client that was noted last. Callers on the hot path skip :meth:`note` for it.
-        was_shared: false if :attr:`is_shared` is false, and quicker to read.
+        was_shared: the last computed value of :attr:`is_shared`, which is quicker to read. If it is false,
+            :attr:`is_shared` is false, too.
     """
 
     def __init__(self, now_s: Callable[[], float]) -> None:
@@ -84,7 +92,8 @@ class FairQueue(Generic[T]):
     """
 
     def __init__(self) -> None:
-        self._queues: dict[Client, deque[T]] = {}  # of the clients in _new and _served; may be empty
+        # The queues of the clients in _new and _served. A queue may be empty.
+        self._queues: dict[Client, deque[T]] = {}
         self._new: deque[Client] = deque()
         self._served: deque[Client] = deque()
         self._new_in_a_row = 0

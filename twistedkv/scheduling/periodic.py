@@ -1,4 +1,4 @@
-"""The base class of tasks that repeat, and that no error may end."""
+"""The base class of periodic tasks. A task keeps running after any error."""
 
 from __future__ import annotations
 
@@ -27,14 +27,15 @@ class PeriodicTask(Service):
     and its stop waits for the current call, which may be waiting for a quorum.
     """
 
-    expected_errors: ClassVar[tuple[type[BaseException], ...]] = ()  # passed to report(); any other one is a bug
+    # These errors are passed to report(). Any other error is a bug.
+    expected_errors: ClassVar[tuple[type[BaseException], ...]] = ()
 
     def __init__(self, clock: IReactorTime, interval_s: float) -> None:
         self._clock = clock
         self._interval_s = interval_s
         self._loop = LoopingCall(self._on_interval)
         self._loop.clock = clock
-        self._call: Deferred[None] = succeed(None)  # the current or last call of check()
+        self._call: Deferred[None] = succeed(None)  # The current or last call of check().
         self._busy_since_s: float | None = None
         self._delayed_until_s: float | None = None
         self._check_error = RepeatedError()
@@ -64,7 +65,7 @@ class PeriodicTask(Service):
         if not self.running:
             return succeed(None)
         PeriodicTask.stopService(self)
-        if self._is_busy:  # the call has outlived its cancellation
+        if self._is_busy:  # The call has outlived its cancellation.
             return succeed(None)
         return self._begin_call().addTimeout(limit_s, self._clock)
 
@@ -82,12 +83,12 @@ class PeriodicTask(Service):
         """Call :meth:`check` out of turn, unless a call is running, calls are delayed, or the task is stopped.
 
         Returns:
-            Fires when the call that this has begun is done, or at once if it has begun none. It never fails.
+            A Deferred that fires when the new call is done, or at once if no call was begun. It never fails.
         """
         if not self.running or self._is_busy or self._is_delayed:
             return succeed(None)
         call = self._begin_call()
-        if not self.running:  # the call itself has stopped the task, before stopService() could know the call
+        if not self.running:  # The call itself has stopped the task, before stopService() could know the call.
             call.cancel()
         return call
 
@@ -129,7 +130,7 @@ class PeriodicTask(Service):
         try:
             self.tick()
             self._tick_error.clear()
-        except Exception as error:  # it would end the loop
+        except Exception as error:  # An uncaught error would end the loop.
             if self._tick_error.is_new(error):
                 self._log_bug(Failure(error))
         self.check_now()
@@ -137,7 +138,7 @@ class PeriodicTask(Service):
     def _begin_call(self) -> Deferred[None]:
         self._busy_since_s = self._clock.seconds()
         self._call = Deferred.fromCoroutine(self._check_safely())
-        self._call.addErrback(self._log_bug)  # an error in failed() or report()
+        self._call.addErrback(self._log_bug)  # This logs an error in failed() or report().
         return self._call
 
     async def _check_safely(self) -> None:
@@ -182,6 +183,6 @@ class PeriodicCall(PeriodicTask):
 
 
 def _is_cancellation(error: BaseException | None) -> bool:
-    while isinstance(error, FirstError):  # gatherResults() wraps the error of one of its Deferreds
+    while isinstance(error, FirstError):  # gatherResults() wraps the error of one of its Deferreds.
         error = error.subFailure.value
     return isinstance(error, CancelledError)

@@ -9,7 +9,7 @@ class RepeatedError:
     __slots__ = ("text",)
 
     def __init__(self) -> None:
-        self.text: str | None = None  # None if the last attempt has succeeded
+        self.text: str | None = None  # This is None if the last attempt has succeeded.
 
     def is_new(self, error: BaseException) -> bool:
         """Remember ``error``. Returns whether it should be logged, because it differs from the previous error."""

@@ -20,8 +20,8 @@ Steps: TypeAlias = Generator[Any, Any, T]
 class SliceSize(NamedTuple):
     """The most that one slice handles, which takes a few milliseconds. A single larger item is a slice of its own."""
 
-    items: int  # keys, events, watchers, nodes …
-    bytes: int  # that are copied or parsed
+    items: int  # The number of items, such as keys, events, watchers or nodes.
+    bytes: int  # The number of bytes that are copied or parsed.
 
 
 SLICE: Final = SliceSize(items=1_000, bytes=1 << 20)

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from twistedkv.errors import InvariantError
 
-S = TypeVar("S", bound=Enum)  # use an IntEnum on a hot path; its members are hashed faster
+S = TypeVar("S", bound=Enum)  # Use an IntEnum on a hot path, because its members are hashed faster.
 
 
 class Transitions(dict[S, S]):

@@ -18,8 +18,9 @@ from twistedkv.scheduling.slices import SLICE, SliceSize, Steps
 
 T = TypeVar("T")
 
-BUDGET_S: Final = 0.005  # no slice begins after all slices of a turn have taken this long
-SHARED_BUDGET_S: Final = 0.001  # the same while several clients use the member; a request needs several turns
+BUDGET_S: Final = 0.005  # No slice begins after all slices of a turn have taken this long.
+# The budget while several clients use the member. It is smaller, because a request needs several turns.
+SHARED_BUDGET_S: Final = 0.001
 
 
 @dataclass(slots=True, eq=False)
@@ -28,7 +29,7 @@ class _Work:
     outcome: Deferred[Any]
     client: Client
     awaited: Deferred[Any] | None = None
-    result: Any = None  # of that Deferred; may be a Failure
+    result: Any = None  # The result of the awaited Deferred, which may be a Failure.
     is_cancelled: bool = False
 
 
@@ -41,8 +42,8 @@ class Slicer:
     Args:
         size: the size that the work should give its slices.
         budget_s: with 0, each turn has one slice.
-        pause_s: between two turns with slices. Simulations set it, so that other things happen in between.
-        contention: all slicers of a member have the same.
+        pause_s: the pause between two turns with slices. Simulations set it, so that other things happen in between.
+        contention: the detector that all slicers of a member share.
         shared_budget_s: applies while the member is shared, if it is less than ``budget_s``.
     """
 
@@ -56,8 +57,8 @@ class Slicer:
 
     def __post_init__(self) -> None:
         self._queue: FairQueue[_Work] = FairQueue()
-        self._spent_s = 0.0  # in this turn
-        self._next_turn: IDelayedCall | None = None  # set from the first slice of a turn on
+        self._spent_s = 0.0  # The time that slices have taken in this turn.
+        self._next_turn: IDelayedCall | None = None  # This is set from the first slice of a turn on.
         self._running = self._stopped = False
 
     def run(self, steps: Steps[T], client: Client = MEMBER) -> Deferred[T]:
@@ -67,7 +68,7 @@ class Slicer:
         cancels what they wait for.
 
         Args:
-            client: whose turns the slices take.
+            client: the client whose turns the slices take.
         """
         outcome: Deferred[T] = Deferred(lambda _: self._cancel(work))
         work = _Work(steps if isinstance(steps, GeneratorType) else _as_generator(steps), outcome, client)
@@ -127,13 +128,14 @@ class Slicer:
         try:
             awaited = result.throwExceptionIntoGenerator(steps) if isinstance(result, Failure) else steps.send(result)
         except StopIteration as end:
-            if not work.is_cancelled:  # by its own last step
+            if not work.is_cancelled:  # The work's own last step may have cancelled it.
                 outcome.callback(end.value)
         except Exception:
             if not work.is_cancelled:
                 outcome.errback()
         else:
-            if work.is_cancelled:  # by this step; what it has reserved must not wait for the garbage collector
+            # This step has cancelled the work. What the work has reserved must not wait for the garbage collector.
+            if work.is_cancelled:
                 work.awaited = None if awaited is None else awaited.addErrback(lambda _: None)
                 self._cancel(work)
             elif awaited is None:
