@@ -64,8 +64,8 @@ from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.base import DurableWAL
 from twistedkv.storage.wal.format import RecoveredLog
 
-_REQUEST_TIMEOUT_S: Final = 5.0  # plus two election timeouts; etcd server/config/config.go, ReqTimeout
-GRPC_OVERHEAD_BYTES: Final = 512 << 10  # added to the request limit; etcd embed/etcd.go, grpcOverheadBytes
+_REQUEST_TIMEOUT_S: Final = 5.0  # Two election timeouts are added to this (etcd server/config/config.go, ReqTimeout).
+GRPC_OVERHEAD_BYTES: Final = 512 << 10  # This is added to the request limit (etcd embed/etcd.go, grpcOverheadBytes).
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +78,8 @@ class MemberStorage:
     loaded: LoadedState
     wal: DurableWAL
     recovered: RecoveredLog
-    keyring: Keyring | None  # with which the backend and the WAL encrypt
-    history: bytes = b""  # see twistedkv.server.ids.new_history
+    keyring: Keyring | None  # The keys with which the backend and the WAL encrypt.
+    history: bytes = b""  # See twistedkv.server.ids.new_history.
 
 
 def build_member(
@@ -141,7 +141,8 @@ def build_member(
         header=cluster.header,
         write_batch=host.write_batch,
         clock=host.reactor,
-        slicer=replace(host.slicer, shared_budget_s=host.slicer.budget_s),  # all clients wait for this one
+        # The apply queue gets the full budget, because all clients wait for it.
+        slicer=replace(host.slicer, shared_budget_s=host.slicer.budget_s),
         metrics=host.metrics,
         database=state.database,
         sweeper=state.sweeper,
@@ -310,7 +311,8 @@ def _build_cluster(
         """Describe the snapshot for a follower. The copy that is sent has this state or a later one."""
         if life.stopped or not guard.can_take_snapshot(member_id):
             return None
-        state.database.record_applied()  # else the copy would have an older index if the last entries changed nothing
+        # Otherwise the copy would have an older index if the last entries changed nothing.
+        state.database.record_applied()
         return Snapshot(applier.describe())
 
     def can_take(member_id: int, entries: Sequence[Entry]) -> bool:
@@ -380,7 +382,7 @@ def _build_requests(
     )
 
     def propose_revocation(request: InternalRaftRequest) -> Deferred[bytes]:
-        """Propose what the leader does with leases. It needs no permission for their keys."""
+        """Propose a lease request of the leader. The request needs no permission for the lease's keys."""
         request.MergeFromString(header_of(applier.auth.member))
         return proposer.propose_request(request, leading=True)
 

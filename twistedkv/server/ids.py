@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 
-META_MEMBER = b"member_id"  # keys in Bucket.META; see owner_records()
+META_MEMBER = b"member_id"  # These are keys in Bucket.META; see owner_records().
 META_CLUSTER = b"cluster_id"
 META_HISTORY = b"history_id"
 
@@ -23,7 +23,7 @@ def new_history() -> bytes:
 
 
 def owner_records(member_id: int, cluster_id: int, history: bytes = b"") -> dict[bytes, bytes]:
-    """The records of ``Bucket.META`` that say which member of which cluster a database belongs to, and which WAL."""
+    """The records of ``Bucket.META`` that name the member, the cluster and the WAL to which a database belongs."""
     records = {META_MEMBER: b"%x" % member_id, META_CLUSTER: b"%x" % cluster_id}
     return records | {META_HISTORY: history} if history else records
 

@@ -90,7 +90,10 @@ class Member:
 
     @property
     def can_renew_leases(self) -> bool:
-        """Whether a leader is known, and no other process may have taken over. A renewal needs nothing of the disk."""
+        """Whether a leader is known, and no other process may have taken over the WAL.
+
+        Renewals do not need the disk.
+        """
         return self.leader != 0 and not self.wal.writer.unavailable
 
     @property

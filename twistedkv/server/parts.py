@@ -40,16 +40,18 @@ class HostEnvironment:
 
     config: Config
     reactor: IReactorTime
-    write_batch: WriteBatch  # context manager around the answers of one batch, so that each connection writes once
+    write_batch: WriteBatch  # A context manager around the answers of one batch, so that each connection writes once.
     metrics: Metrics
-    worker: StorageWorker  # the thread that owns the database
-    wal_worker: StorageWorker  # the thread that writes the WAL
-    connect: Callable[[PeerReceiver], PeerTransport]  # returns the transport to the others, which calls the receiver
-    on_failure: Callable[[BaseException], None]  # called once, after the member has stopped because of an error
-    monotonic_s: Callable[[], float]  # the clock for leases
-    wall_s: Callable[[], float]  # the time of day in seconds since 1970
-    slicer: Slicer  # runs large work in slices
-    random: Random  # for IDs; never for keys or tokens
+    worker: StorageWorker  # The thread that owns the database.
+    wal_worker: StorageWorker  # The thread that writes the WAL.
+    # This returns the transport to the other members, which calls the receiver.
+    connect: Callable[[PeerReceiver], PeerTransport]
+    # This is called once, after the member has stopped because of an error.
+    on_failure: Callable[[BaseException], None]
+    monotonic_s: Callable[[], float]  # The clock for leases.
+    wall_s: Callable[[], float]  # The time of day in seconds since 1970.
+    slicer: Slicer  # This runs large work in slices.
+    random: Random  # This is for IDs, and never for keys or tokens.
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +70,7 @@ class ClusterParts:
     member_id: int
     cluster_id: int
     header: HeaderEncoder
-    membership: Membership  # as of the last applied entry
+    membership: Membership  # The members as of the last applied entry.
     peers: PeerTransport
     release: ReportedRelease
     guard: V2Guard
@@ -93,8 +95,8 @@ class RequestParts:
     """The parts that process client requests."""
 
     ids: RequestIds
-    timeout_s: float  # for each request
-    waiting: RequestWaiters  # callers of proposed requests
+    timeout_s: float  # The timeout of each request.
+    waiting: RequestWaiters  # The callers of proposed requests.
     proposals: ProposalQueue
     proposer: Proposer
     reads: ReadIndexQueue

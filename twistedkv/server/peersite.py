@@ -17,7 +17,7 @@ from twistedkv.protocols.peer.interfaces import HeaderFields, PeerReply
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.server.parts import ClusterParts
 
-MAX_BODY_BYTES: Final = 64 * 1024  # a request has about 20 bytes
+MAX_BODY_BYTES: Final = 64 * 1024  # A request has about 20 bytes.
 
 _TOO_LONG: Final = error_text(413, "request body too large")
 
@@ -29,7 +29,7 @@ _log = Logger()
 class PeerRequest(NamedTuple):
     """A request from another member."""
 
-    path: str  # decoded, without a query
+    path: str  # The decoded path, without a query.
     body: bytes
 
 
@@ -76,8 +76,9 @@ async def ask_others(
             answers[member_id] = read(await cluster.peers.ask(member_id, "GET", path, body, fields, timeout_s))
         except CancelledError:
             raise
-        except Exception as error:  # any network error
-            if cluster.peers.active_since(member_id) is not None:  # otherwise, the loss of its streams was logged
+        except Exception as error:  # This catches any network error.
+            # For a disconnected member, the loss of its streams was already logged.
+            if cluster.peers.active_since(member_id) is not None:
                 _log.warn("no answer from member {peer:x} at {path}: {error!r}", peer=member_id, path=path, error=error)
 
     await all_of([Deferred.fromCoroutine(ask(member_id)) for member_id in cluster.other_ids()])

@@ -54,9 +54,11 @@ class RequestWaiters:
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
-        self.size_bytes = 0  # of the entries of all waiters
-        self._waiters: dict[int, tuple[Waiter[Any], float, bytes]] = {}  # with deadlines, which ascend, and entries
-        self._decoded: dict[bytes, tuple[int, DecodedRequest]] = {}  # by the data of their log entries
+        self.size_bytes = 0  # The size of the entries of all waiters.
+        # Each waiter with its deadline and its entry. The deadlines ascend.
+        self._waiters: dict[int, tuple[Waiter[Any], float, bytes]] = {}
+        # The ids and decoded requests, by the data of their log entries.
+        self._decoded: dict[bytes, tuple[int, DecodedRequest]] = {}
 
     def __len__(self) -> int:
         return len(self._waiters)
@@ -75,8 +77,8 @@ class RequestWaiters:
         """Add a waiter, whose timeout starts at ``now_s``.
 
         Args:
-            data: of the log entry.
-            decoded: the request in it, for :meth:`decoded`.
+            data: the data of the log entry.
+            decoded: the request in that entry, for :meth:`decoded`.
         """
         self._waiters[request_id] = (waiter, now_s + self._timeout_s, data)
         self.size_bytes += len(data)
@@ -124,7 +126,7 @@ class RequestWaiters:
 
 class _IndexWaiter(NamedTuple):
     applied_index: int
-    number: int  # callbacks for the same index run in the order they were added
+    number: int  # Callbacks for the same index run in the order they were added.
     deadline_s: float
     reached: Callable[[], None]
     fail: Callable[[KVError], None]

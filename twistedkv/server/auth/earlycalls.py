@@ -17,9 +17,9 @@ from twistedkv.state.apply import Applier
 MAX_EARLY_BYTES: Final = 16 << 20
 LOGIN_WAIT_S: Final = 10.0
 
-_CALL_BYTES: Final = 4096  # approximate memory of a call, without its request and token
+_CALL_BYTES: Final = 4096  # The approximate memory of a call, without its request and token.
 
-WhenApplied = Callable[[int, Callable[[], None], Callable[[KVError], None]], None]  # see ApplyWait.when_applied
+WhenApplied = Callable[[int, Callable[[], None], Callable[[KVError], None]], None]  # See ApplyWait.when_applied.
 
 
 class _Early(NamedTuple):
@@ -30,12 +30,14 @@ class _Early(NamedTuple):
 
 
 class EarlyCalls:
-    """Holds calls until their login is applied, for :data:`LOGIN_WAIT_S`; less beyond :data:`MAX_EARLY_BYTES`.
+    """Holds calls until their login is applied.
+
+    A call is refused after :data:`LOGIN_WAIT_S`, or earlier if the waiting calls exceed :data:`MAX_EARLY_BYTES`.
 
     The client of a refused call logs in again.
 
     Attributes:
-        size_bytes: of the calls that wait.
+        size_bytes: the memory of the calls that wait.
     """
 
     def __init__(self, applier: Applier, when_applied: WhenApplied, call_later: Callable[..., IDelayedCall]) -> None:
@@ -43,7 +45,7 @@ class EarlyCalls:
         self._applier = applier
         self._when_applied = when_applied
         self._call_later = call_later
-        self._waiting: dict[Call, _Early] = {}  # oldest first
+        self._waiting: dict[Call, _Early] = {}  # The waiting calls, oldest first.
         self._awaits_entry = False
 
     def add(self, call: Call, login_index: int, retry: Callable[[], None]) -> None:
@@ -71,7 +73,8 @@ class EarlyCalls:
         self._awaits_entry = False
         due = [call for call, early in self._waiting.items() if early.login_index <= self._applier.applied_index]
         for call in due:
-            if call in self._waiting:  # otherwise, an earlier one has led here again
+            # The retry of an earlier call may have re-entered this method and taken this call.
+            if call in self._waiting:
                 early = self._take(call)
                 early.retry()
         self._await_next_entry()

@@ -42,16 +42,19 @@ from twistedkv.scheduling.deferreds import DeferredGroup
 
 COST: Final = 10  # Go's bcrypt.DefaultCost: 2**10 rounds
 
-MAX_AT_ONCE: Final = 2  # threads; limits the CPU time that a flood of wrong passwords can use
-MAX_QUEUED: Final = 1024  # different passwords that wait for a thread; at the default cost, the last one waits 25 s
-MAX_WAITING_BYTES: Final = 64 << 20  # of the callers that wait; many of them may wait for the same check
+MAX_AT_ONCE: Final = 2  # The number of hashing threads. It limits the CPU time that a flood of wrong passwords can use.
+# At most this many different passwords wait for a thread. At the default cost, the last one waits 25 s.
+MAX_QUEUED: Final = 1024
+# The memory limit for all waiting callers. Many callers may wait for the same check.
+MAX_WAITING_BYTES: Final = 64 << 20
 
-_CALLER_BYTES: Final = 4096  # approximate memory of a call that waits, without its name and password
-_COPIES: Final = 4  # of those in such a call: as received, and in the forms that it has decoded
+_CALLER_BYTES: Final = 4096  # The approximate memory of a waiting call, without its name and password.
+_COPIES: Final = 4  # A waiting call holds this many copies of the name and password: as received, and in decoded forms.
 _MAX_BYTES: Final = 72
-_MAX_REMEMBERED: Final = 1024  # users with a cached digest
+_MAX_REMEMBERED: Final = 1024  # The maximum number of users with a cached digest.
 _KEY_BYTES: Final = 32
-_NICENESS: Final = 5  # above the reactor's; more would make logins wait for seconds on a busy machine
+# This is added to the reactor's niceness. More would make logins wait for seconds on a busy machine.
+_NICENESS: Final = 5
 _T = TypeVar("_T")
 
 _log = Logger()
@@ -62,9 +65,9 @@ class _LowPriorityThread(Thread):
 
     def run(self) -> None:
         if sys.platform == "linux":
-            with suppress(OSError):  # forbidden, for example by a filter of system calls: works at any priority
-                reactors = os.getpriority(os.PRIO_PROCESS, os.getpid())  # that of the main thread, on Linux
-                os.setpriority(os.PRIO_PROCESS, get_native_id(), reactors + _NICENESS)  # the kernel limits it to 19
+            with suppress(OSError):  # A system call filter may forbid this. The thread works at any priority.
+                reactors = os.getpriority(os.PRIO_PROCESS, os.getpid())  # On Linux, this is the main thread's priority.
+                os.setpriority(os.PRIO_PROCESS, get_native_id(), reactors + _NICENESS)  # The kernel limits it to 19.
         super().run()
 
 
@@ -86,12 +89,13 @@ class PasswordHasher:
     def __init__(self, in_thread: Callable[[Callable[[], Any]], Deferred[Any]], cost: int = COST) -> None:
         self._in_thread = in_thread
         self._cost = cost
-        self.waiting_bytes = 0  # of the callers that wait for a check
+        self.waiting_bytes = 0  # The memory of the callers that wait for a check.
         self._threads = DeferredSemaphore(MAX_AT_ONCE)
         self._key = os.urandom(_KEY_BYTES)
-        self._right: OrderedDict[str, bytes] = OrderedDict()  # cached digests by user, least recently used first
-        self._asked: dict[bytes, DeferredGroup[bool]] = {}  # callers waiting for a running check, by digest
-        self._dummy = f"$2a${cost:02d}${'.' * 53}"  # for unknown users; no known password matches it
+        self._right: OrderedDict[str, bytes] = OrderedDict()  # The cached digests by user, least recently used first.
+        self._asked: dict[bytes, DeferredGroup[bool]] = {}  # Callers waiting for a running check, by digest.
+        # The hash that is checked for unknown users. No known password matches it.
+        self._dummy = f"$2a${cost:02d}${'.' * 53}"
 
     def hashed(self, password: bytes) -> Deferred[str]:
         """Hash a new password. Fails with a KVError if it is too long, or if too many passwords wait."""
@@ -115,7 +119,7 @@ class PasswordHasher:
         digest = self._digest(user, password, against)
         if self._is_cached(user, digest):
             return True
-        is_running = digest in self._asked  # another connection has started the same check
+        is_running = digest in self._asked  # Another connection has started the same check.
         caller_bytes = _CALLER_BYTES + _COPIES * (len(user) + len(password))
         if self.waiting_bytes + caller_bytes > MAX_WAITING_BYTES or (self._is_queue_full and not is_running):
             return fail(TooManyRequestsError())

@@ -24,7 +24,7 @@ from twistedkv.gocompat.durations import parse_duration_s
 from twistedkv.state.auth.caller import Caller
 
 DEFAULT_TTL_S: Final = 300.0
-MAX_TOKENS: Final = 250_000  # simple ones, of about 300 bytes each
+MAX_TOKENS: Final = 250_000  # The maximum number of simple tokens. Each takes about 300 bytes.
 
 _LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 _PREFIX_LETTERS: Final = 16
@@ -69,7 +69,7 @@ class _Login:
     """The state of a simple token that is in use."""
 
     caller: Caller
-    used_s: float  # when it was last used
+    used_s: float  # The time of the token's last use.
 
 
 class SimpleTokens:
@@ -85,7 +85,7 @@ class SimpleTokens:
     def __init__(self, seconds: Callable[[], float], ttl_s: float = DEFAULT_TTL_S) -> None:
         self._seconds = seconds
         self._ttl_s = ttl_s
-        self._logins: OrderedDict[str, _Login] = OrderedDict()  # least recently used first
+        self._logins: OrderedDict[str, _Login] = OrderedDict()  # The logins by token, least recently used first.
 
     @property
     def count(self) -> int:
@@ -97,7 +97,7 @@ class SimpleTokens:
 
     def issue(self, user: str, token: str, revision: int) -> str:
         now_s = self._seconds()
-        self._logins[token] = _Login(Caller(sys.intern(user)), now_s)  # all tokens of a user share the name
+        self._logins[token] = _Login(Caller(sys.intern(user)), now_s)  # All tokens of a user share the name.
         self._drop_unused(now_s)
         return token
 
@@ -129,14 +129,14 @@ class SimpleTokens:
             self._logins.popitem(last=False)
 
 
-@dataclass(frozen=True, slots=True, repr=False)  # the keys must not appear in logs
+@dataclass(frozen=True, slots=True, repr=False)  # The keys must not appear in logs.
 class SignedTokens:
     """JSON Web Tokens with the claims ``username``, ``revision`` and ``exp``."""
 
-    wall_s: Callable[[], float]  # the time of day
-    method: str  # of signing, such as RS256
-    signing_key: Any  # None if this member can only verify tokens
-    verifying_key: Any  # the public key; for HMAC the same as signing_key
+    wall_s: Callable[[], float]  # The time of day.
+    method: str  # The signature algorithm, such as RS256.
+    signing_key: Any  # This is None if this member can only verify tokens.
+    verifying_key: Any  # The public key. For HMAC, it is the same as signing_key.
     ttl_s: float
 
     def prefix(self) -> str:
@@ -174,7 +174,7 @@ def open_tokens(option: str, ttl_s: float, seconds: Callable[[], float], wall_s:
 
     Args:
         option: ``simple``, or ``jwt`` with its settings, such as ``jwt,sign-method=RS256,priv-key=a.key,ttl=10m``.
-        ttl_s: of simple tokens.
+        ttl_s: the TTL of simple tokens.
         seconds: the monotonic time.
         wall_s: the time of day.
 
@@ -203,7 +203,7 @@ def open_tokens(option: str, ttl_s: float, seconds: Callable[[], float], wall_s:
         signing_key, verifying_key = _load_keys(method, settings)
         tokens = SignedTokens(wall_s, method, signing_key, verifying_key, jwt_ttl_s)
         if signing_key is not None:
-            tokens.issue("", "", 0)  # fails if the key cannot be used with this method
+            tokens.issue("", "", 0)  # Fails if the key cannot be used with this method.
     except (OSError, ValueError, TypeError, jwt.PyJWTError) as error:
         raise TokenOptionError(f"--auth-token: {error}") from error
     return tokens
@@ -213,7 +213,7 @@ def _load_keys(method: str, settings: Mapping[str, str]) -> tuple[Any, Any]:
     """The keys to sign and to verify with.
 
     Raises:
-        OSError, ValueError, TypeError: they are missing, unreadable or of another kind.
+        OSError, ValueError, TypeError: a key is missing, unreadable or of the wrong kind.
     """
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey, EllipticCurvePublicKey
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
@@ -250,13 +250,13 @@ def _public_key(path: Path) -> Any:
     """The public key in a file, or that of its first certificate. The file may have a private key, too.
 
     Raises:
-        OSError, ValueError: it is unreadable, or has neither.
+        OSError, ValueError: the file is unreadable, or has neither a public key nor a certificate.
     """
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization import load_pem_public_key
     from cryptography.x509 import load_pem_x509_certificate
 
-    content = _PRIVATE_KEY.sub(b"", path.read_bytes())  # only the first key in a file is found
+    content = _PRIVATE_KEY.sub(b"", path.read_bytes())  # Only the first key in a file is found.
     with suppress(ValueError, UnsupportedAlgorithm):
         return load_pem_public_key(content)
     try:

@@ -29,11 +29,11 @@ from twistedkv.storage.encryption.scratch import temporary_file
 from twistedkv.storage.encryption.streams import AUTHORITY_CERTIFICATES, AUTHORITY_KEY, opened_stream, sealed_stream
 from twistedkv.storage.keyring import Keyring, MissingKeyError
 
-_GZIP: Final = 31  # zlib's wbits for that format, which has a CRC-32
-_STORE: Final = 0  # zlib's level without compression
-_FAST: Final = 1  # zlib's fastest level with compression
+_GZIP: Final = 31  # zlib's wbits for the gzip format, which has a CRC-32.
+_STORE: Final = 0  # zlib's level without compression.
+_FAST: Final = 1  # zlib's fastest level with compression.
 _SAMPLE_BYTES: Final = 16 << 10
-_WORTHWHILE: Final = 0.8  # a part is compressed if a sample of it shrinks below this share of its size
+_WORTHWHILE: Final = 0.8  # A part is compressed if a sample of it shrinks below this share of its size.
 
 
 class SeriesListing(NamedTuple):
@@ -47,7 +47,7 @@ class FetchedSnapshot(NamedTuple):
     """A snapshot in a temporary file."""
 
     path: Path
-    authority: dict[str, str]  # the files of the CA by their names; only an encrypted snapshot can have them
+    authority: dict[str, str]  # The files of the CA by name. Only an encrypted snapshot can have them.
 
 
 def open_store(where: str) -> BackupStore:
@@ -78,7 +78,8 @@ class BackupArchive:
         """Store an object, compressed if its name says so, and then encrypted; see :meth:`BackupStore.write`.
 
         Args:
-            authority: files of the CA, which are stored only with encryption. A snapshot gets the member's.
+            authority: files of the CA, which are stored only with encryption. For a snapshot, the files of the member's
+                own CA are stored instead.
         """
         if name.endswith(COMPRESSED):
             parts = _compressed(parts)
@@ -92,7 +93,7 @@ class BackupArchive:
         """Return the content of an object, decrypted and decompressed. Corruption may show only after the last part.
 
         Args:
-            authority: gets the files of the CA, if the object has them.
+            authority: is filled with the files of the CA, if the object has them.
         """
         path = f"{self.store}/{name}"
         parts = opened_stream(self.keyring, self.store.read(name), path, {} if authority is None else authority)
@@ -143,14 +144,15 @@ class BackupArchive:
         return backup
 
     def backups(self) -> list[Backup]:
-        """The complete snapshots of all clusters, by the times in their names, which may be wrong.
+        """The complete snapshots of all clusters, sorted by the times in their names, which may be wrong.
 
-        Both endings count, because the backup store may be a copy of one of another kind.
+        Both compressed and uncompressed snapshots are listed, because the backup store may be a copy of another kind of
+        store.
         """
         found = [
             backup for backup in map(Backup.named, self.store.names()) if backup is not None and backup.is_complete
         ]
-        found.sort(key=lambda backup: backup.is_compressed == self.store.wants_compression)  # the original wins
+        found.sort(key=lambda backup: backup.is_compressed == self.store.wants_compression)  # The original wins.
         return sorted({backup.plain_name: backup for backup in found}.values())
 
     def changes(self, series: str) -> SeriesListing:
@@ -188,7 +190,10 @@ class BackupArchive:
                 self.store.delete(backup.name)
 
     def prune(self, newest: Backup, keep: RetentionPolicy) -> None:
-        """Delete what the series of ``newest`` no longer needs. Raises the first error after all else is done."""
+        """Delete the objects that the series of ``newest`` no longer needs.
+
+        If a deletion fails, the other objects are still tried, and then the first error is raised.
+        """
         snapshots = self._snapshots()
         folder = folder_of(newest.series)
         names = self.store.names(folder) if newest.series else []
@@ -200,7 +205,7 @@ class BackupArchive:
                 self.store.delete(name)
             except BackupError as error:
                 errors.append(error)
-            if len(errors) > len(snapshots):  # the backup store is down, and thousands of attempts would take hours
+            if len(errors) > len(snapshots):  # The backup store is down, and thousands of attempts would take hours.
                 break
         if errors:
             raise errors[0]
@@ -210,18 +215,18 @@ def authority_files(directory: Path) -> dict[str, str]:
     """The CA's files in a ``pki`` directory, by name: its certificate and key, and all certificates without a key.
 
     Raises:
-        OSError: one cannot be read. The directory need not exist.
+        OSError: a file cannot be read. A missing directory is not an error.
     """
     further = [path.name for path in directory.glob("*.crt") if not path.with_suffix(".key").exists()]
     files = {}
-    for name in (*sorted(further), AUTHORITY_CERTIFICATES, AUTHORITY_KEY):  # a new CA's key is saved first
+    for name in (*sorted(further), AUTHORITY_CERTIFICATES, AUTHORITY_KEY):  # A new CA's key is saved first.
         with suppress(FileNotFoundError):
             files[name] = (directory / name).read_text("latin-1")
     return files
 
 
 def path_of(file: IO[bytes]) -> Path:
-    """A path by which all that was written to a file without a name can be read."""
+    """Flush a file that has no name, and return a path through which it can be read."""
     file.flush()
     return Path(f"/dev/fd/{file.fileno()}")
 
@@ -231,7 +236,10 @@ def no_progress(done: int, total: int) -> None:
 
 
 def _compressed(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """Each part as a gzip member. What hardly shrinks, such as encrypted values, is only stored, to save CPU time."""
+    """Encode each part as a gzip member.
+
+    A part that hardly shrinks, such as encrypted values, is stored without compression, to save CPU time.
+    """
     for part in parts:
         middle = len(part) // 2
         sample = part[middle : middle + _SAMPLE_BYTES]
@@ -245,7 +253,7 @@ def _decompressed(parts: Iterable[bytes]) -> Iterator[bytes]:
         while part:
             if member.eof:
                 member = zlib.decompressobj(_GZIP)
-            yield member.decompress(part, PART_BYTES)  # limited, because a part can grow a thousandfold
+            yield member.decompress(part, PART_BYTES)  # The output is limited, because a part can grow a thousandfold.
             part = member.unused_data if member.eof else member.unconsumed_tail
     if not member.eof:
         raise zlib.error("it ends too early")

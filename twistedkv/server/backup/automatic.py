@@ -53,12 +53,13 @@ from twistedkv.state.apply import META_PARENT
 from twistedkv.storage.backend import BackendError, Bucket
 
 CHECKS_PER_INTERVAL: Final = 20
-MAX_CHECK_S: Final = 60.0  # between two checks of the directory
+MAX_CHECK_S: Final = 60.0  # The longest time between two checks of the directory.
 RETRIES_PER_INTERVAL: Final = 10
 MAX_RETRY_S: Final = 600.0
-NEW_INTERVALS: Final = 2  # for so long after it has appeared, a backup counts for the interval of its date
-HANGS_S: Final = 600.0  # a backup that takes longer is logged
-PAUSE_S: Final = 0.02  # between two steps of copying, which take about 10 ms each
+# A backup counts for the interval of its date only for this many intervals after it has appeared.
+NEW_INTERVALS: Final = 2
+HANGS_S: Final = 600.0  # A backup that takes longer than this is logged as hanging.
+PAUSE_S: Final = 0.02  # The pause between two steps of copying, which take about 10 ms each.
 
 _OTHER_SERIES: Final = (
     "{directory} has {count} backups with this cluster ID from another cluster, from before a restore or from an "
@@ -78,7 +79,7 @@ class _Listing(NamedTuple):
 
     backups: list[Backup]
     bases: list[BaseSnapshot]
-    newest: _Stored | None  # by its date, which is not after the current interval
+    newest: _Stored | None  # The backup with the latest date that is not after the current interval.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -88,7 +89,7 @@ class AutoBackup(PeriodicTask, Collector):
     Args:
         worker: a thread for this task only, which the task starts and stops. It may hang.
         every_s: the length of an interval.
-        data_dir: for the temporary copy.
+        data_dir: the directory for the temporary copy.
         quota: knows the size of the database.
         ensure_series: gives the cluster a series unless it has one.
     """
@@ -112,16 +113,17 @@ class AutoBackup(PeriodicTask, Collector):
     def __post_init__(self) -> None:
         super().__init__(self.clock, min(self.every_s / CHECKS_PER_INTERVAL, MAX_CHECK_S))
         self._started_s = 0.0
-        self._has_listed = False  # whether the backup store could be read since the start
-        self._linked_series = ""  # the last series whose links this process has written
-        self._appeared_s: dict[Backup, float] | None = None  # when each was first listed, by the reactor's clock
-        self._has_reported_hang = False  # of the current check
-        self._gap_checks_wanted = 0  # the number of calls of check_changes()
-        self._gap_checks_done = 0  # how many of those calls a finished check has dealt with
-        self._wanted_key: str | None = None  # the ID that key_changed() was given
-        self._written_key: str | None = None  # the ID of the key of this member's last backup
-        self._newest: _Stored | None = None  # in the backup store, whoever wrote it
-        self._took_s = 0.0  # for the last backup that this member wrote
+        self._has_listed = False  # Whether the backup store could be read since the start.
+        self._linked_series = ""  # The last series whose links this process has written.
+        # When each backup was first listed, by the reactor's clock.
+        self._appeared_s: dict[Backup, float] | None = None
+        self._has_reported_hang = False  # Whether the current check has been reported as hanging.
+        self._gap_checks_wanted = 0  # The number of calls of check_changes().
+        self._gap_checks_done = 0  # How many of those calls a finished check has dealt with.
+        self._wanted_key: str | None = None  # The ID that key_changed() was given.
+        self._written_key: str | None = None  # The ID of the key of this member's last backup.
+        self._newest: _Stored | None = None  # The newest backup in the store, whichever member wrote it.
+        self._took_s = 0.0  # The duration of the last backup that this member wrote.
         self._failures = 0
 
     def startService(self) -> None:
@@ -139,7 +141,7 @@ class AutoBackup(PeriodicTask, Collector):
     def check_changes(self) -> None:
         """Write an unscheduled backup if the newest log segments have no snapshot to start from."""
         self._gap_checks_wanted += 1
-        self.delay_checks(0)  # changes have just been written, so the backup store works again
+        self.delay_checks(0)  # Changes have just been written, so the backup store works again.
         self.check_now()
 
     def key_changed(self, key: str) -> None:
@@ -169,9 +171,9 @@ class AutoBackup(PeriodicTask, Collector):
         listing = await self.worker.run(self._list, series, now_s)
         self._newest = listing.newest
         is_due = self._is_due(listing, now_s)
-        if listing.backups:  # their writer may not know all parents
+        if listing.backups:  # The member that wrote the backups may not know all parents of the series.
             await self._link_to_parents(series)
-        gap_checks = self._gap_checks_wanted  # later calls are left to the next check
+        gap_checks = self._gap_checks_wanted  # Later calls are left to the next check.
         if self._lacks_wanted_key() or (is_due and self._has_turn()):
             await self._back_up(series)
         elif gap_checks > self._gap_checks_done:
@@ -207,16 +209,19 @@ class AutoBackup(PeriodicTask, Collector):
     # --- whether to write a backup -----------------------------------------------------------------------
 
     async def _series(self) -> str:
-        """The series of the cluster. A leader that runs etcd or an earlier release sets none, so any member may."""
+        """Return the series of the cluster, and create one if there is none.
+
+        Any member may create it, because a leader that runs etcd or an earlier release does not.
+        """
         applier = self.state.applier
         if not applier.series:
-            await self.reads.until_readable()  # it may be in an entry that is not applied yet
+            await self.reads.until_readable()  # It may be in an entry that is not applied yet.
         if not applier.series:
             await self.ensure_series()
         return applier.series
 
     async def _link_to_parents(self, series: str) -> None:
-        """Record in the backup store which series this one was made from, so that a restore knows the newer one."""
+        """Record the parents of ``series`` in the backup store, so that a restore can tell which series is newer."""
         if self._linked_series == series:
             return
         meta = await self.state.database.run_after_flush(lambda backend: backend.records(Bucket.META))
@@ -229,7 +234,7 @@ class AutoBackup(PeriodicTask, Collector):
         self._linked_series = series
 
     def _is_due(self, listing: _Listing, now_s: float) -> bool:
-        """Whether the current interval has no backup that changes can continue.
+        """Whether the current interval still lacks a backup on which log segments can be replayed.
 
         A date in this interval is not enough: the backup may be from a time when a clock was ahead, or from before this
         clock was set back. It must also have appeared lately, or have been the newest one at the member's start.
@@ -255,15 +260,16 @@ class AutoBackup(PeriodicTask, Collector):
         return self._wanted_key is not None and self._wanted_key != self._written_key
 
     def _has_turn(self) -> bool:
-        """Whether the members before this one have had enough time. All turns begin in the first half of an interval.
+        """Whether it is this member's turn, because the members before it have had enough time to write a backup.
 
-        The leader is last, and the others are in the order of their IDs.
+        All turns begin in the first half of an interval. The leader is last, and the others are in the order of their
+        IDs.
         """
         me = self.cluster.member_id
         line = sorted({me, *self.cluster.membership.members}, key=lambda member: (member == self.node.leader, member))
         turn_s = self.every_s / 2 * line.index(me) / len(line)
         in_interval_s = self.wall_s() % self.every_s
-        running_s = self.clock.seconds() - self._started_s  # members that start together take turns, too
+        running_s = self.clock.seconds() - self._started_s  # Members that start together take turns, too.
         return min(in_interval_s, running_s) >= turn_s
 
     # --- writing a backup --------------------------------------------------------------------------------
@@ -271,7 +277,7 @@ class AutoBackup(PeriodicTask, Collector):
     async def _back_up(self, series: str) -> None:
         began_s = self.clock.seconds()
         if await self._went_back_in_time(series):
-            return  # the shipper is about to begin a new series
+            return  # The shipper is about to begin a new series.
         await self._make_room()
         stored = await self._copy_to_store()
         if stored is None:
@@ -286,7 +292,7 @@ class AutoBackup(PeriodicTask, Collector):
         )
         try:
             await self.worker.run(self.archive.prune, stored.backup, self.keep)
-        except BackupError as error:  # the next backup tries again, and should not be delayed
+        except BackupError as error:  # The next backup tries again, and should not be delayed.
             self._failures += 1
             _log.error("the automatic backup was written, but cleaning up after it failed: {error}", error=error)
 
@@ -299,8 +305,9 @@ class AutoBackup(PeriodicTask, Collector):
 
     async def _make_room(self) -> None:
         if self._newest is not None:
-            # Its writer may have been killed before it pruned, and the directory may be too full for another backup.
-            with suppress(BackupError):  # reported after the backup if it lasts
+            # The writer of the newest backup may have been killed before it pruned, and the directory may be too full
+            # for another backup.
+            with suppress(BackupError):  # A lasting error is reported after the backup.
                 await self.worker.run(self.archive.prune, self._newest.backup, self.keep)
         await self.worker.run(self._check_space, self.quota.size.total)
 
@@ -320,9 +327,9 @@ class AutoBackup(PeriodicTask, Collector):
             cluster_id=self.cluster.cluster_id,
             series=copy.series,
         )
-        key = self.archive.keyring.current if self.archive.keyring else None  # it may change during the write
+        key = self.archive.keyring.current if self.archive.keyring else None  # It may change during the write.
         try:
-            await self._link_to_parents(copy.series)  # the series may have changed since this check began
+            await self._link_to_parents(copy.series)  # The series may have changed since this check began.
             stored = await self.worker.run(self._write, copy, taken)
         finally:
             copy.discard(self.state.database)
@@ -341,15 +348,16 @@ class AutoBackup(PeriodicTask, Collector):
 
     def _newest_of(self, backups: list[Backup], now_s: float) -> _Stored | None:
         for backup in reversed(backups):
-            if self._interval_of(backup.taken_s) > self._interval_of(now_s):  # a clock was wrong, or is wrong now
+            if self._interval_of(backup.taken_s) > self._interval_of(now_s):  # A clock was wrong, or is wrong now.
                 continue
             size_bytes = self.archive.store.size(backup.name)
-            if size_bytes is not None:  # otherwise another member has just deleted it
+            if size_bytes is not None:  # The size is None if another member has just deleted the backup.
                 return _Stored(backup, size_bytes)
         return None
 
     def _after_first_listing(self, series: str, other_series: int) -> None:
-        with suppress(BackupError):  # backups can still be written, and pruning reports the file when it is a day old
+        # After an error, backups can still be written, and pruning reports the file when it is a day old.
+        with suppress(BackupError):
             self.archive.delete_incomplete(self.cluster.member_id, series)
         if other_series:
             _log.info(_OTHER_SERIES, directory=str(self.archive.store), count=other_series, series=series)
@@ -363,7 +371,7 @@ class AutoBackup(PeriodicTask, Collector):
         """Fail before the temporary copy could fill the disk that the member needs for its log.
 
         Args:
-            size_bytes: of the database. The same number of bytes must stay free after the copy.
+            size_bytes: the size of the database. The same number of bytes must stay free after the copy.
         """
         needed_bytes = 2 * size_bytes
         store = self.archive.store

@@ -12,19 +12,20 @@ from twistedkv.raft.log import payload_bytes
 from twistedkv.raft.messages import Entry
 from twistedkv.server.backup.segments import AppliedBatch
 
-MAX_BYTES: Final = 64 << 20  # beyond it, the oldest entries are dropped, which leaves a gap in the backups
-ENTRY_BYTES: Final = 160  # memory of an entry without its data
-BATCH_BYTES: Final = 240  # memory of a batch without its entries
+MAX_BYTES: Final = 64 << 20  # Beyond this size, the oldest entries are dropped, which leaves a gap in the backups.
+ENTRY_BYTES: Final = 160  # The memory of an entry without its data.
+BATCH_BYTES: Final = 240  # The memory of a batch without its entries.
 
-_DROPPED_SHARE: Final = 1 / 64  # of the limit is freed in addition, so that not each new batch has to move all others
+# This share of the limit is freed in addition to the excess, so that not every new batch has to move all others.
+_DROPPED_SHARE: Final = 1 / 64
 
 
 @dataclass(slots=True)
 class WaitingBatch(AppliedBatch):
     """A batch in the backlog. It is never changed, because a thread may be reading it."""
 
-    size_bytes: int  # of memory
-    since_s: float  # when it began to wait
+    size_bytes: int  # The memory that the batch uses.
+    since_s: float  # When the batch began to wait.
 
 
 class ShippingBacklog:
@@ -42,7 +43,7 @@ class ShippingBacklog:
     def __init__(self) -> None:
         self.size_bytes = 0
         self._batches: list[WaitingBatch] = []
-        self._writing = 0  # so many of the oldest batches are being written
+        self._writing = 0  # The number of oldest batches that are being written.
         self._now_s = 0.0
 
     def __bool__(self) -> bool:
@@ -50,7 +51,10 @@ class ShippingBacklog:
 
     @property
     def limit_bytes(self) -> int:
-        """:data:`MAX_BYTES`, plus the newest entry and the last one that is being written, which may have any size."""
+        """The most memory that the backlog may use now.
+
+        This is :data:`MAX_BYTES`, plus the newest entry and the last entry being written, which may have any size.
+        """
         kept = self._batches[-1:]
         if self._writing:
             kept.append(self._batches[self._writing - 1])
@@ -76,13 +80,13 @@ class ShippingBacklog:
     # --- adding and removing -----------------------------------------------------------------------------
 
     def set_time(self, now_s: float) -> None:
-        """Later batches count as waiting since this time. That saves reading the clock for each batch."""
+        """Set the time at which later batches begin to wait. This saves reading the clock for each batch."""
         self._now_s = now_s
 
     def add(self, entries: Sequence[Entry], time_ms: int, is_exact: bool, revision: int) -> None:
         """Add the newest batch; see :class:`AppliedBatch`. Called after each applied batch, so this has to be quick."""
         size_bytes = BATCH_BYTES + ENTRY_BYTES * len(entries)
-        for entry in entries:  # the same as _size_of(), without the cost of its calls
+        for entry in entries:  # This inlines _size_of(), to save the cost of its calls.
             size_bytes += len(entry.data)
         self._batches.append(WaitingBatch(entries, time_ms, is_exact, revision, size_bytes, self._now_s))
         self.size_bytes += size_bytes
@@ -97,7 +101,9 @@ class ShippingBacklog:
 
     @contextmanager
     def writing(self, segment_bytes: int, before: int | None) -> Iterator[Sequence[AppliedBatch]]:
-        """The oldest batches, for one segment. They are removed if the block succeeds, and not dropped meanwhile.
+        """Provide the oldest batches for writing one segment.
+
+        They are not dropped while the ``with`` block runs, and are removed if it succeeds.
 
         The segment ends at a hole, or with the batch by which it exceeds ``segment_bytes``.
 

@@ -15,7 +15,7 @@ class BackupLocation(NamedTuple):
     """A whole backup store, or a single snapshot in a bucket."""
 
     store: BackupStore
-    name: str = ""  # of the single snapshot
+    name: str = ""  # The name of the single snapshot, or empty for a whole store.
 
     @property
     def is_whole_store(self) -> bool:
@@ -49,11 +49,11 @@ def _resolve(whole: BackupLocation, single: BackupLocation, *, wants_store: bool
     """
     try:
         has_object = single.store.size(single.name) is not None
-        has_backups = bool(BackupArchive(whole.store, keyring=None).backups())  # listing them needs no key
+        has_backups = bool(BackupArchive(whole.store, keyring=None).backups())  # Listing them needs no key.
     except BackupError:
         if wants_store:
             raise
-        return single  # a user may be allowed to read or write one object, but not to list the bucket
+        return single  # A user may be allowed to read or write one object, but not to list the bucket.
     if has_object == has_backups:
         return whole if wants_store else single
     return whole if has_backups else single

@@ -26,15 +26,18 @@ from twistedkv.storage.keyring import Keyring
 class DownloadedSnapshot(NamedTuple):
     """A snapshot that a server has sent."""
 
-    file: IO[bytes]  # from temporary_snapshot()
+    file: IO[bytes]  # A file from temporary_snapshot().
     member_id: int
     cluster_id: int
-    began_s: float  # since 1970
+    began_s: float  # In seconds since 1970.
     done_s: float
 
 
 def temporary_snapshot(store: BackupStore | None, keyring: Keyring | None) -> IO[bytes]:
-    """A file for a download that cannot go straight to its destination; in ``store`` if that is a directory."""
+    """Create a temporary file for a download that cannot go straight to its destination.
+
+    The file is in ``store`` if that is a directory.
+    """
     directory = store.path if isinstance(store, DirectoryStore) else None
     return temporary_file(is_encrypted=keyring is not None, directory=directory)
 
@@ -91,7 +94,7 @@ def open_snapshot(
 
 @contextmanager
 def _database_errors(path: Path) -> Iterator[None]:
-    """Add to an error about the checksum what is wrong with the database, for example that it is truncated."""
+    """Extend a checksum error with what is wrong with the database, for example that it is truncated."""
     try:
         yield
     except SnapshotDamagedError as error:

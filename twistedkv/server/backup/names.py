@@ -24,7 +24,7 @@ from twistedkv.server.backup.store import INCOMPLETE
 
 DATABASE: Final = ".db"
 COMPRESSED: Final = ".gz"
-BEFORE_BASES: Final = "base"  # the names of segments sort before this, because they begin with a digit
+BEFORE_BASES: Final = "base"  # The names of segments sort before this, because they begin with a digit.
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 _SNAPSHOT: Final = re.compile(
@@ -43,12 +43,12 @@ _LINK: Final = re.compile(r"follows-(?P<parent>[0-9a-f]{16})-(?P<last>\d+)-t(?P<
 class Backup(NamedTuple):
     """A snapshot in the backup store. Backups sort by time."""
 
-    taken_s: float  # since 1970
+    taken_s: float  # In seconds since 1970.
     revision: int
     name: str
-    member: str  # the ID in hex
-    cluster: str  # the ID in hex
-    series: str  # empty if the name has none
+    member: str  # The ID in hex.
+    cluster: str  # The ID in hex.
+    series: str  # The series, or empty if the name has none.
 
     @classmethod
     def named(cls, name: str) -> Backup | None:
@@ -58,7 +58,7 @@ class Backup(NamedTuple):
             return None
         try:
             taken = datetime.strptime(found["time"], _TIME).replace(tzinfo=UTC)
-        except ValueError:  # the digits are not a date
+        except ValueError:  # The digits are not a date.
             return None
         return cls(
             taken_s=taken.timestamp(),
@@ -88,13 +88,13 @@ class Backup(NamedTuple):
 class PendingSnapshot(NamedTuple):
     """The metadata of a snapshot that is not in a backup store yet."""
 
-    began_s: float  # since 1970
-    done_s: float  # a time at which it had been taken
+    began_s: float  # In seconds since 1970.
+    done_s: float  # A time by which the snapshot was complete.
     revision: int
-    last: int  # index of its last entry
+    last: int  # The index of the snapshot's last entry.
     member_id: int
     cluster_id: int
-    series: str  # empty if the cluster has none
+    series: str  # The series, or empty if the cluster has none.
 
     def as_backup(self, *, is_compressed: bool) -> Backup:
         """Return the :class:`Backup` that names this snapshot in a backup store."""
@@ -111,9 +111,9 @@ class PendingSnapshot(NamedTuple):
 class BaseSnapshot(NamedTuple):
     """The position of a snapshot in the log. Bases sort by that position."""
 
-    last: int  # index of the snapshot's last entry
-    time_ms: int  # since 1970; the snapshot has no later change
-    snapshot: str  # the name
+    last: int  # The index of the snapshot's last entry.
+    time_ms: int  # In milliseconds since 1970. The snapshot has no later change.
+    snapshot: str  # The name of the snapshot.
 
     @classmethod
     def named(cls, name: str) -> BaseSnapshot | None:
@@ -137,9 +137,9 @@ class BaseSnapshot(NamedTuple):
 class SeriesLink(NamedTuple):
     """A marker that a series was made from another one, for example by a restore."""
 
-    parent: str  # the other series
-    last: int  # the index up to which this series has the changes of the other one
-    time_ms: int  # since 1970; when this series began
+    parent: str  # The series that this one was made from.
+    last: int  # The index up to which this series has the changes of the parent.
+    time_ms: int  # When this series began, in milliseconds since 1970.
 
     @classmethod
     def named(cls, name: str) -> SeriesLink | None:
@@ -158,12 +158,12 @@ class SeriesLink(NamedTuple):
 class LogSegment(NamedTuple):
     """A stored run of log entries; see :mod:`twistedkv.server.backup.segments`. Segments may overlap."""
 
-    last: int  # index, inclusive
+    last: int  # The index of the last entry, inclusive.
     first: int
-    revision: int  # after the last entry
-    time_ms: int  # of the last entry
-    checksum: int  # of the last entry, by which a member recognizes its own history
-    member: int  # the ID of its writer
+    revision: int  # The revision after the last entry.
+    time_ms: int  # The time of the last entry.
+    checksum: int  # The checksum of the last entry, by which a member recognizes its own history.
+    member: int  # The ID of the member that wrote the segment.
 
     @classmethod
     def named(cls, name: str) -> LogSegment | None:
@@ -203,7 +203,7 @@ class SnapshotPosition(NamedTuple):
 def positions_of(
     backups: Iterable[Backup], bases: Iterable[BaseSnapshot], unknown: int = 0
 ) -> dict[Backup, SnapshotPosition]:
-    """The position of each snapshot. ``unknown`` is taken for the index of those that have no base."""
+    """The position of each snapshot. A snapshot that has no base gets the index ``unknown``."""
     indexes = {base.plain_name: base.last for base in bases}
     return {
         backup: SnapshotPosition(backup.revision, indexes.get(backup.plain_name, unknown), backup.taken_s, backup.name)

@@ -43,16 +43,16 @@ from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.sqlite import SQLite
 
-_CACHE_BYTES: Final = 8 << 20  # of values; few entries read any
+_CACHE_BYTES: Final = 8 << 20  # The size of the value cache. Few entries read values.
 
 
 class RestoredState(NamedTuple):
     """The state that a restore has reached."""
 
     series: str
-    point: RestorePoint  # its time is that of the last change, or of the snapshot
-    requested_ms: int | None  # the target, if that was a time
-    next_ms: int | None  # this and the following are as in RestorePlan
+    point: RestorePoint  # The time of this point is that of the last change, or of the snapshot.
+    requested_ms: int | None  # The target, if that was a time.
+    next_ms: int | None  # This field and the following ones are as in RestorePlan.
     is_vague: bool
     has_clock_step: bool
     others: tuple[SeriesHistory, ...]
@@ -61,8 +61,8 @@ class RestoredState(NamedTuple):
 class RebuiltSnapshot(NamedTuple):
     """A temporary snapshot of a restore's target, as made by :func:`rebuilt`."""
 
-    path: Path  # of a verified database, which may have no checksum
-    authority: dict[str, str]  # the files of the CA in the snapshot that it was made from
+    path: Path  # The path of a verified database, which may have no checksum.
+    authority: dict[str, str]  # The files of the CA in the snapshot that it was made from.
     restored: RestoredState
 
 
@@ -78,7 +78,7 @@ def rebuilt(
 
     Raises:
         AmbiguousError: see :func:`choose`.
-        BackupError: an object that it needs is missing or corrupt; the message names it.
+        BackupError: a required object is missing or corrupt; the message names it.
         BackendError, OSError: the temporary files cannot be written.
     """
     plan = choose(archive, target, series)
@@ -94,7 +94,7 @@ def rebuilt(
         directory = Path(database.enter_context(tempfile.TemporaryDirectory(prefix="twistedkv-restore-")))
         backend = database.enter_context(closing(_database_in(directory, archive.keyring)))
         backend.open()
-        marks = {META_SERIES: plan.series.encode()}  # so that the restored cluster knows which series it follows
+        marks = {META_SERIES: plan.series.encode()}  # This tells the restored cluster which series it follows.
         backend.replace(observed(file.batches(cluster_of(file), marks), size_bytes, progress))
         snapshot.close()
 
@@ -151,7 +151,7 @@ def _database_in(directory: Path, keyring: Keyring | None) -> Backend:
 def _apply_segments(
     archive: BackupArchive, plan: RestorePlan, backend: Backend, config: Config, progress: OnProgress
 ) -> RestorePoint:
-    """Bring a database with the snapshot of the plan to the target. The progress counts segments."""
+    """Replay the plan's segments on a database that holds the plan's snapshot. ``progress`` counts segments."""
     options: dict[str, Any] = read_segment(archive, plan.series, plan.segments[0]).options
     config = replace(config, value_cache_bytes=_CACHE_BYTES, **options)
     replay = _Replay(backend, config, plan.snapshot.point, plan.target)
@@ -196,11 +196,11 @@ class _Replay:
             entry = change.entry
             if entry.index == applier.applied_index and entry.term != applier.applied_term:
                 raise ValueError(f"its entry {entry.index} is from another history")
-            if entry.index <= applier.applied_index:  # segments overlap each other and the snapshot
+            if entry.index <= applier.applied_index:  # Segments overlap each other and the snapshot.
                 continue
             if store.revision == target.revision or applier.applied_index == target.last:
                 return
-            if entry.index != applier.applied_index + 1:  # the result would be a state that never existed
+            if entry.index != applier.applied_index + 1:  # Applying the entry would give a state that never existed.
                 raise ValueError(f"its entry {entry.index} does not follow the entry {applier.applied_index}")
             self._clock.time_ms = change.time_ms
             self._offline.apply(entry)
@@ -231,7 +231,7 @@ def cluster_of(file: EtcdFile) -> ClusterPart:
     index = directory.index
     create_nodes(directory, members, file.original_version)
     for child in directory.nodes():
-        if child.modified > index:  # the index has counted these nodes already, when the cluster created them
+        if child.modified > index:  # The index already counted these nodes when the cluster created them.
             child.created = child.modified = 0
     nodes = {key: node for bucket, key, node in records_of(directory) if bucket is Bucket.DIRECTORY and node}
     directory = load_store(nodes, {}, index)

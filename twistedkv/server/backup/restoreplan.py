@@ -25,8 +25,9 @@ from twistedkv.server.backup.windows import (
 )
 from twistedkv.storage.keyring import MissingKeyError
 
-SKEW_MS: Final = 1000  # times that go back by no more than this are a normal difference between the members' clocks
-_SEGMENT_MS: Final = 3_600_000  # far more than the time between the first and the last entry of a usual segment
+SKEW_MS: Final = 1000  # Times that go back by no more than this are a normal difference between the members' clocks.
+# This is far more than the time between the first and the last entry of a usual segment.
+_SEGMENT_MS: Final = 3_600_000
 
 
 class RestoreCandidate(NamedTuple):
@@ -34,7 +35,7 @@ class RestoreCandidate(NamedTuple):
 
     series: str
     target: RestoreTarget
-    options: str  # of the command, which request exactly this
+    options: str  # The command-line options that request exactly this state.
     description: str
 
 
@@ -60,8 +61,8 @@ class SeriesHistory(NamedTuple):
     """The recovery windows and parent links of one series."""
 
     series: str
-    windows: list[RecoveryWindow]  # in the order of the log
-    links: list[SeriesLink]  # oldest first
+    windows: list[RecoveryWindow]  # The windows are in the order of the log.
+    links: list[SeriesLink]  # The links, oldest first.
 
     def __str__(self) -> str:
         text = f"{self.windows[0].start} to {self.end}"
@@ -88,7 +89,7 @@ class SeriesHistory(NamedTuple):
         return min(times)
 
     def replaces(self, other: SeriesHistory) -> bool:
-        """Whether this series was made from the other one after that had ended, and has replaced it.
+        """Whether this series was made from ``other`` after ``other`` had ended, and has replaced it.
 
         A series that lacks the last changes of the other one, and has none of its own, may have been only a test.
         """
@@ -96,7 +97,7 @@ class SeriesHistory(NamedTuple):
         if not links:
             return False
         has_all_changes = 0 < other.end.last <= max(link.last for link in links)
-        if has_all_changes and self.cluster == other.cluster:  # the cluster has only changed its series
+        if has_all_changes and self.cluster == other.cluster:  # The cluster has only changed its series.
             return True
         has_own_changes = self.end.revision > self.windows[0].start.revision
         had_ended = other.end.time_ms <= links[0].time_ms + SKEW_MS
@@ -108,13 +109,14 @@ class RestorePlan(NamedTuple):
 
     series: str
     snapshot: WindowSnapshot
-    segments: list[LogSegment]  # to be applied after the snapshot; the last one may go beyond the target
-    target: RestoreTarget  # never a time
-    time_ms: int | None  # of the result; None if only the replay can tell
-    next_ms: int | None = None  # the time of the next change, if a time was requested and the backups have a next one
-    is_vague: bool = False  # the next changes have no exact time, and may have been made before the requested time
-    has_clock_step: bool = False  # a time was requested, and the times of the series go back somewhere
-    others: tuple[SeriesHistory, ...] = ()  # the other series in the backup store
+    segments: list[LogSegment]  # The segments to apply after the snapshot. The last one may go beyond the target.
+    target: RestoreTarget  # This is never a time, because times are translated to positions.
+    time_ms: int | None  # The time of the restored state, or None if only the replay can tell.
+    next_ms: int | None = None  # The time of the next change, if a time was requested and the backups have a next one.
+    # Whether the next changes have no exact time, and may have been made before the requested time.
+    is_vague: bool = False
+    has_clock_step: bool = False  # Whether a time was requested, and the times of the series go back somewhere.
+    others: tuple[SeriesHistory, ...] = ()  # The other series in the backup store.
 
 
 def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> RestorePlan:
@@ -138,10 +140,12 @@ def choose(archive: BackupArchive, target: RestoreTarget, series: str = "") -> R
 
 
 def choose_series(archive: BackupArchive, target: RestoreTarget, cluster_id: int) -> str:
-    """The series of a running cluster that is meant by a target, which may be before its first snapshot.
+    """Return the series of a running cluster that a target refers to.
+
+    The target may be before the first snapshot of the series.
 
     Raises:
-        AmbiguousError: several could be meant, or only those of other clusters.
+        AmbiguousError: several series could be meant, or only series of other clusters.
     """
     histories = _histories(archive, "")
     candidates = _candidates(histories, target) or histories
@@ -153,7 +157,10 @@ def choose_series(archive: BackupArchive, target: RestoreTarget, cluster_id: int
 
 
 def newest_snapshot(archive: BackupArchive, series: str = "") -> Backup:
-    """The snapshot that is last in the log of the series that :func:`choose` takes. Raises as that function does."""
+    """Return the last snapshot, in log order, of the series that :func:`choose` selects.
+
+    This raises the same errors as :func:`choose`.
+    """
     history = _choose_history(str(archive.store), _histories(archive, series), RestoreTarget())
     restorable = [window for window in history.windows if window.snapshots]
     return restorable[-1].snapshots[-1].backup
@@ -163,7 +170,7 @@ def newest_snapshot(archive: BackupArchive, series: str = "") -> Backup:
 
 
 def _histories(archive: BackupArchive, series: str) -> list[SeriesHistory]:
-    """The named series or all of them, by the time of their ends."""
+    """The history of the named series, or of all series if ``series`` is empty, sorted by end time."""
     grouped = {
         name: list(windows)
         for name, windows in groupby(recovery_windows(archive, series), key=lambda window: window.series)
@@ -277,9 +284,9 @@ class _Mark(NamedTuple):
     """A position in the log, and the time at which a member's clock saw the cluster there."""
 
     window: RecoveryWindow
-    last: int  # as in RestorePoint
-    time_ms: int  # the position had been reached by then
-    earliest_ms: int  # it was not left before then; 0 if that is unknown
+    last: int  # The index, as in RestorePoint.
+    time_ms: int  # The cluster had reached the position by this time.
+    earliest_ms: int  # The cluster did not leave the position before this time. It is 0 if that is unknown.
 
     @property
     def target(self) -> RestoreTarget:
@@ -298,7 +305,8 @@ def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int)
     restorable = [mark for mark in fitting if not _is_in_gap(history, mark, time_ms)]
     if not restorable:
         raise _gap(location, history, fitting[-1].window)
-    may_begin_later = _last_before(runs[0], time_ms) is None  # then only a clock that was set back has a match
+    # If the time is before the first run, only a clock that was set back has a match.
+    may_begin_later = _last_before(runs[0], time_ms) is None
     if len(fitting) > 1 or may_begin_later:
         reason = (
             f"a member's clock was wrong, so the backups in {location} do not tell the state at {time_text(time_ms)}"
@@ -315,7 +323,7 @@ def _plan_for_time(archive: BackupArchive, history: SeriesHistory, time_ms: int)
 
 
 def _marks_of(archive: BackupArchive, window: RecoveryWindow, time_ms: int) -> list[_Mark]:
-    """The marks of a window in the order of the log: one for each segment, or for each entry where that can matter.
+    """The marks of a window in log order: one for each segment, or one for each entry where that precision matters.
 
     There may be ten thousand segments, so only those around ``time_ms`` and around the steps of a clock are read.
     """
@@ -336,10 +344,11 @@ def _marks_of(archive: BackupArchive, window: RecoveryWindow, time_ms: int) -> l
             marks += _marks_in(archive, window, segment, after=before.last)
         except BackupError as error:
             if max(before.time_ms, segment.time_ms) > time_ms:
-                if isinstance(error.__cause__, MissingKeyError):  # an earlier moment would need the key, too
+                if isinstance(error.__cause__, MissingKeyError):  # An earlier moment would need the key, too.
                     raise
                 raise BackupError(f"{error}; {before.target.option} restores the moment before it") from error
-            marks.append(_end_of(window, segment))  # the restore may start from a later snapshot, and not need it
+            # The restore may start from a later snapshot, and not need this segment.
+            marks.append(_end_of(window, segment))
     return marks
 
 
@@ -371,14 +380,14 @@ def _runs(marks: list[_Mark]) -> list[list[_Mark]]:
 
 
 def _fitting(runs: list[list[_Mark]], time_ms: int) -> list[_Mark]:
-    """The positions at which the cluster may have been at this time: at most one of each run."""
+    """The positions at which the cluster may have been at this time: at most one from each run of marks."""
     fitting: list[_Mark] = []
-    unfinished: list[_Mark] = []  # the ends of runs that have not reached the time
+    unfinished: list[_Mark] = []  # The ends of runs that have not reached the time.
     for run in runs:
         mark = _last_before(run, time_ms)
         if mark is None:
             continue
-        # If a later clock has passed the end of such a run before the time, both clocks agree that this end is past.
+        # If a later clock passed the end of an unfinished run before the time, both clocks agree that this end is past.
         reached_ms = max([mark.time_ms, *(taken_ms for taken_ms in _snapshot_times(mark) if taken_ms <= time_ms)])
         passed = [mark for mark in unfinished if mark.time_ms <= reached_ms]
         fitting = [mark for mark in fitting if mark not in passed]

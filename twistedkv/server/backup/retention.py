@@ -12,21 +12,21 @@ from typing import Final, NamedTuple
 from twistedkv.config.types import RetentionPolicy
 from twistedkv.server.backup.names import Backup, BaseSnapshot, LogSegment, positions_of
 
-MAX_FACTOR: Final = 2  # after a wrong clock, at most this many times the requested number of backups are kept
+MAX_FACTOR: Final = 2  # After a wrong clock, at most this many times the requested number of backups are kept.
 
 _HOUR_S: Final = 3600
 _DAY_S: Final = 24 * _HOUR_S
 _WEEK_S: Final = 7 * _DAY_S
-_MONDAY_S: Final = 4 * _DAY_S  # the first one in 1970
+_MONDAY_S: Final = 4 * _DAY_S  # The first Monday of 1970.
 _TRUSTED_AFTER_S: Final = 2 * _DAY_S
 
 
 class RetentionDecision(NamedTuple):
     """Which snapshots in a backup store are deleted, and which are kept."""
 
-    surplus: list[str]  # the names of those to be deleted
-    remaining: set[str]  # the plain names of all others, also of those of other clusters
-    recent: set[str]  # the plain names of those that remain together with the changes after them
+    surplus: list[str]  # The names of the snapshots to delete.
+    remaining: set[str]  # The plain names of all other snapshots, including those of other clusters.
+    recent: set[str]  # The plain names of the snapshots that are kept together with the changes after them.
 
 
 def select_snapshots(
@@ -35,8 +35,8 @@ def select_snapshots(
     """Apply ``keep`` to the series of ``newest``. Backups that come after it in the log stay, and do not count.
 
     Args:
-        snapshots: all that the backup store has, also the incomplete ones.
-        bases: of the series.
+        snapshots: all snapshots in the backup store, including incomplete ones.
+        bases: the bases of the series.
     """
     of_cluster = [backup for backup in snapshots if backup.cluster == newest.cluster]
     abandoned = [backup for backup in of_cluster if not backup.is_complete and backup.taken_s < newest.taken_s - _DAY_S]
@@ -59,7 +59,7 @@ def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDe
     """The bases of deleted snapshots, and the segments that lie before all recent snapshots.
 
     Args:
-        names: all in the folder of the series, ascending.
+        names: all names in the folder of the series, ascending.
     """
     bases = bases_in(names)
     # The bases of later snapshots stay, because another member may have written these after they were listed.
@@ -73,7 +73,7 @@ def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDe
         segment = LogSegment.named(name)
         if segment is not None and segment.last <= needed_after:
             old_segments.append(name)
-    # The last of them stays, so that members can tell that the log has arrived up to there.
+    # The last old segment stays, so that members can tell how far the log has been shipped.
     return orphans + old_segments[:-1]
 
 
@@ -87,7 +87,7 @@ def _index_of(backup: Backup, bases: Sequence[BaseSnapshot]) -> int:
 
 
 def _newest(backups: Sequence[Backup], count: int) -> list[Backup]:
-    """The last ``count`` of backups that are in the order of the log, and those between them that do not count.
+    """Return the last ``count`` of ``backups``, which are in log order, plus any between them that do not count.
 
     A backup does not count if it is dated after one that follows it, because one of the two clocks was wrong. Otherwise
     the additional backups of a member with a wrong clock would displace the others.
@@ -108,7 +108,7 @@ def _newest(backups: Sequence[Backup], count: int) -> list[Backup]:
 def _of_long_periods(backups: Sequence[Backup], period_s: int, count: int) -> list[Backup]:
     """The last backup in each of ``count`` days or weeks.
 
-    After a leap of the dates, the clock may be wrong. So the periods since then count only after _TRUSTED_AFTER_S.
+    After a jump in the dates, the clock may be wrong. So the periods since the jump count only after _TRUSTED_AFTER_S.
     """
     if not count:
         return []

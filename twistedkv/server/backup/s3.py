@@ -1,7 +1,7 @@
 """Backups in S3, or in any object storage with its API.
 
 boto3 finds the credentials, the region, the endpoint and its CA in AWS's usual variables and files. It is imported at
-the first request, so on the caller's thread, and only by those who use a bucket.
+the first request, so the import runs on the caller's thread, and only if a bucket is used.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ SCHEME: Final = "s3://"
 # The size of every part of an upload but the last. S3 requires at least 5 MiB, and Cloudflare R2 requires equal sizes.
 UPLOAD_BYTES: Final = 8 << 20
 MAX_PARTS = 10_000  # S3's limit for one object
-TIMEOUT_S: Final = 30  # without progress; the limit for connecting also holds while a body is sent
-ATTEMPTS: Final = 2  # of each request; a member tries again later anyway
+TIMEOUT_S: Final = 30  # The longest time without progress. The limit for connecting also applies while a body is sent.
+ATTEMPTS: Final = 2  # The attempts for each request. A member tries again later anyway.
 
 _SMALL_BYTES: Final = 64 << 10
 _KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the role of this machine"
-_ADVICE: Final = {  # by the code of S3, or the class of botocore's exception
+_ADVICE: Final = {  # The keys are S3's error codes, or the class names of botocore's exceptions.
     "NoSuchBucket": "check its name, or create the bucket",
     "NoSuchKey": "snapshot list shows what is there",
     "AccessDenied": "allow s3:ListBucket, GetObject, PutObject, DeleteObject and AbortMultipartUpload",
@@ -43,7 +43,8 @@ _ADVICE: Final = {  # by the code of S3, or the class of botocore's exception
     "RequestTimeTooSkewed": "set the clock of this machine, or that of the server",
     "SSLError": "if the server has a CA of its own, set AWS_CA_BUNDLE to that certificate",
 }
-_VARYING: Final = re.compile(r"(https?://[^/\s\"]+)[^\s\"]*")  # the name of an object would make each message new
+# This finds the paths in URLs, because an object's name would make each error message look new.
+_VARYING: Final = re.compile(r"(https?://[^/\s\"]+)[^\s\"]*")
 
 
 class S3Store:
@@ -58,9 +59,10 @@ class S3Store:
     def __init__(self, url: str) -> None:
         self._bucket, _, prefix = url.removeprefix(SCHEME).rstrip("/").partition("/")
         self._prefix = f"{prefix}/" if prefix else ""
-        if not re.fullmatch(r"[\w.-]+", self._bucket):  # the message leaves the URL out, which may have a password
+        if not re.fullmatch(r"[\w.-]+", self._bucket):  # The message leaves out the URL, which may contain a password.
             raise BackupError("a bucket is named as s3://BUCKET/PREFIX; keys and endpoint are in AWS's variables")
-        if prefix and {"", ".", ".."} & set(prefix.split("/")):  # some servers would store objects, but never list them
+        # Some servers would store objects under such a prefix, but never list them.
+        if prefix and {"", ".", ".."} & set(prefix.split("/")):
             raise BackupError(f'the prefix of {self} has "//", "." or ".." in it; leave that out')
         if find_spec("boto3") is None:
             raise BackupError(f"{self} needs boto3; install it with: pip install 'twistedkv[s3]'")
@@ -79,7 +81,7 @@ class S3Store:
 
     def size(self, name: str) -> int | None:
         key = self._prefix + name
-        with self._explained():  # unlike HEAD, a list has an error message
+        with self._explained():  # Unlike a HEAD request, a listing has an error message.
             found = self._client.list_objects_v2(Bucket=self._bucket, Prefix=key, MaxKeys=1).get("Contents", ())
         return next((entry["Size"] for entry in found if entry["Key"] == key), None)
 
@@ -92,7 +94,7 @@ class S3Store:
                 if reread:
                     digest.update(part)
                 body += part
-                while len(body) > UPLOAD_BYTES:  # so that the last part is never empty
+                while len(body) > UPLOAD_BYTES:  # The comparison is strict, so that the last part is never empty.
                     yield _with_checksum(body[:UPLOAD_BYTES])
                     del body[:UPLOAD_BYTES]
             yield _with_checksum(body)
@@ -129,7 +131,7 @@ class S3Store:
                 done.append({"PartNumber": number, "ETag": answer["ETag"]})
             self._request("complete_multipart_upload", name, UploadId=upload, MultipartUpload={"Parts": done})
         except BaseException:
-            with suppress(BackupError):  # it would hide the first error
+            with suppress(BackupError):  # An error here would hide the first error.
                 self._request("abort_multipart_upload", name, UploadId=upload)
             raise
 
@@ -147,7 +149,7 @@ class S3Store:
             connect_timeout=TIMEOUT_S,
             read_timeout=TIMEOUT_S,
             retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
-            request_checksum_calculation="when_required",  # many other servers reject AWS's newer checksums
+            request_checksum_calculation="when_required",  # Many other servers reject AWS's newer checksums.
             response_checksum_validation="when_required",
         )
         core = get_session()
@@ -174,20 +176,23 @@ class S3Store:
                 text = f"{message.rstrip('.')} ({code})"
             advice = _ADVICE.get(code, "check the server, AWS_ENDPOINT_URL, AWS_REGION and the credentials")
             if advice == _KEYS or code == "AccessDenied":
-                vars(self).pop("_client", None)  # a client never looks for keys again, even if it has found none
+                vars(self).pop("_client", None)  # A boto3 client never looks for keys again, even if it has found none.
             raise BackupError(f"{self}: {text}; {advice}") from error
 
 
 @cache
 def _loader() -> Any:
-    """Keeps botocore's description of S3 for all clients. Parsing it holds the interpreter lock for a while."""
+    """Return the loader that caches botocore's description of S3 for all clients.
+
+    Parsing the description holds the interpreter lock for a while.
+    """
     from botocore.loaders import create_loader
 
     return create_loader()
 
 
 def _with_checksum(body: bytearray) -> dict[str, Any]:
-    """The arguments for a body that the server refuses if it was corrupted on the way."""
+    """The request arguments for ``body``, with a checksum so that the server detects corruption in transit."""
     checksum = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
     # For bytes, botocore first asks the server. That takes longer, but a refusal is not lost in a broken connection.
     return {"Body": body if len(body) <= _SMALL_BYTES else bytes(body), "ContentMD5": checksum}

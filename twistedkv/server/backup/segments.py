@@ -31,18 +31,19 @@ from twistedkv.state.v2.requests import decode_entry
 
 _FORMAT: Final = 1
 _RECORD: Final = struct.Struct(">qQBI")
-_LOGIN_TAG: Final = InternalRaftRequest(authenticate={}).SerializeToString()[:-1]  # without the length
+# The field's tag, without the length.
+_LOGIN_TAG: Final = InternalRaftRequest(authenticate={}).SerializeToString()[:-1]
 _OPTIONS: Final = ("election_timeout_ms", "heartbeat_interval_ms", "max_learners")
 
 
-@dataclass(slots=True)  # not frozen, which would be slower to create after each batch
+@dataclass(slots=True)  # The class is not frozen, because that would make it slower to create after each batch.
 class AppliedBatch:
     """Consecutive entries that a member has applied together."""
 
-    entries: Sequence[Entry]  # at least one
-    time_ms: int  # since 1970
-    is_exact: bool  # otherwise the entries were applied at that time or at any time before
-    revision: int  # after the entries
+    entries: Sequence[Entry]  # There is at least one entry.
+    time_ms: int  # In milliseconds since 1970.
+    is_exact: bool  # If this is false, the entries were applied at time_ms or at any time before.
+    revision: int  # The revision after the entries.
 
     @property
     def first(self) -> int:
@@ -66,7 +67,7 @@ class LoggedEntry(NamedTuple):
 class SegmentContent(NamedTuple):
     """The decoded content of a log segment."""
 
-    options: dict[str, int]  # see options_of()
+    options: dict[str, int]  # See options_of().
     changes: Iterator[LoggedEntry]
 
 
@@ -108,7 +109,7 @@ def read_segment(archive: BackupArchive, series: str, segment: LogSegment) -> Se
     """Read a segment.
 
     Raises:
-        BackupError: it cannot be read, or is corrupt.
+        BackupError: the segment cannot be read, or is corrupt.
     """
     name = folder_of(series) + segment.name
     line, _, body = b"".join(archive.read(name)).partition(b"\n")
@@ -146,7 +147,7 @@ def _encoded(head: str, batches: Sequence[AppliedBatch]) -> Iterator[bytes]:
         stored_time = batch.time_ms if batch.is_exact else -batch.time_ms
         for entry in batch.entries:
             data = entry.data
-            if _LOGIN_TAG in data:  # saves decoding nearly all entries
+            if _LOGIN_TAG in data:  # This test saves decoding nearly all entries.
                 data = _without_token(entry)
             records.append(_RECORD.pack(stored_time, entry.term, entry.type, len(data)))
             contents.append(data)
@@ -165,7 +166,10 @@ def _decoded(first: int, records: bytes, body: bytes) -> Iterator[LoggedEntry]:
 
 
 def _without_token(entry: Entry) -> bytes:
-    """The data of an entry; none for a login. It changes nothing that is restored, and its token may still be valid."""
+    """The data of an entry, or empty bytes for a login.
+
+    A login changes nothing that is restored, and its token may still be valid.
+    """
     if entry.type is not EntryType.NORMAL or not entry.data:
         return entry.data
     request = decode_entry(entry.data)

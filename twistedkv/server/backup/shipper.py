@@ -1,10 +1,10 @@
 """Ships the log between snapshots to ``--backup-dir``, for point-in-time restore.
 
-Every member keeps the entries that it has applied, until it sees them in the backup store. The leader ships what has
-waited for :data:`EVERY_S`, and the others what has waited a little longer. So they need no agreement: usually only the
-leader writes, another member steps in if the leader is down or cannot reach the backup store, and members with
-directories of their own fill one each. Segments that overlap do no harm. Only applied entries are shipped, and no crash
-takes those back.
+Every member keeps the entries that it has applied, until it sees them in the backup store. The leader ships entries
+that have waited for :data:`EVERY_S`, and the other members those that have waited a little longer. So they need no
+agreement: usually only the leader writes, another member steps in if the leader is down or cannot reach the backup
+store, and members with directories of their own fill one each. Segments that overlap do no harm. Only applied entries
+are shipped, and no crash undoes those.
 
 The entries wait in a :class:`ShippingBacklog`, apart from the Raft log, which is truncated as usual. If the backup
 store is down for long, the oldest ones are dropped. That leaves a gap, after which a new snapshot is taken.
@@ -39,12 +39,13 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Applier
 
 EVERY_S: Final = 10.0
-STEP_IN_S: Final = 3.0  # the last member in line waits this much longer
-SEGMENT_BYTES: Final = 8 << 20  # of memory; the leader ships this much without waiting
-STEP_IN_SEGMENTS: Final = 3  # the last member in line waits for this many more
+STEP_IN_S: Final = 3.0  # The last member in line waits this much longer.
+SEGMENT_BYTES: Final = 8 << 20  # The leader ships without waiting when the backlog uses this much memory.
+STEP_IN_SEGMENTS: Final = 3  # The last member in line waits for this many more segments.
 CHECK_S: Final = 0.5
 RETRY_S: Final = 2.0
-STOP_S: Final = 2.0  # for the last segment; what it lacks is shipped after the next start, or by another member
+# The time allowed for the last segment. Entries that it lacks are shipped after the next start, or by another member.
+STOP_S: Final = 2.0
 
 _log = Logger()
 
@@ -82,10 +83,10 @@ class LogShipper(PeriodicTask, Collector):
     def __post_init__(self) -> None:
         super().__init__(self.clock, CHECK_S)
         self.backlog = ShippingBacklog()
-        self._noted = 0  # index of the last entry that was added to the backlog
-        self._due_bytes = 0.0  # a larger backlog is shipped without waiting
-        self._compared_series = ""  # the last series whose segments were compared with the log
-        self._shipped_series = ""  # of the last segment that this member wrote
+        self._noted = 0  # The index of the last entry that was added to the backlog.
+        self._due_bytes = 0.0  # A larger backlog is shipped without waiting.
+        self._compared_series = ""  # The last series whose segments were compared with the log.
+        self._shipped_series = ""  # The series of the last segment that this member wrote.
         self._failures = 0
 
     def startService(self) -> None:
@@ -144,7 +145,7 @@ class LogShipper(PeriodicTask, Collector):
         """
         log = self.node.log
         first = self._noted + 1
-        if first <= log.compacted:  # the log was truncated before the start, or a snapshot was installed
+        if first <= log.compacted:  # The log was truncated before the start, or a snapshot was installed.
             first = log.compacted + 1
         last = self.applier.applied_index
         if first <= last <= log.last_index:
@@ -154,7 +155,7 @@ class LogShipper(PeriodicTask, Collector):
                 time_s = self.times.wall_s()
             is_exact = not (is_late or is_replayed)
             self.backlog.add(log.slice(first, last), int(time_s * 1000), is_exact, self.applier.store.revision)
-            if self.backlog.size_bytes > self._due_bytes:  # by the next check, a burst could have filled the backlog
+            if self.backlog.size_bytes > self._due_bytes:  # By the next check, a burst could have filled the backlog.
                 self.check_now()
 
     def _was_committed(self, index: int) -> bool:
@@ -170,13 +171,16 @@ class LogShipper(PeriodicTask, Collector):
         """Whether this member should write a segment now."""
         if not self.backlog:
             return False
-        if not self.running:  # this is the last check
+        if not self.running:  # This is the last check.
             return True
         due_s = EVERY_S + STEP_IN_S * self._position_in_line()
         return self.backlog.size_bytes > self._due_bytes or self.backlog.waiting_s(self.clock.seconds()) >= due_s
 
     def _position_in_line(self) -> float:
-        """From 0 for the first member to 1 for the last. The leader is first, and the others follow by their IDs."""
+        """This member's turn to ship, from 0 for the first member to 1 for the last.
+
+        The leader is first, and the others follow in the order of their IDs.
+        """
         me = self.cluster.member_id
         line = sorted({me, *self.cluster.membership.members}, key=lambda member: (member != self.node.leader, member))
         return line.index(me) / max(len(line) - 1, 1)
@@ -203,7 +207,7 @@ class LogShipper(PeriodicTask, Collector):
     async def _has_other_history(self, stored: list[LogSegment]) -> bool:
         """Whether the cluster went back in time: by ``--force-new-cluster``, or from a copy of a member's files."""
         if stored and stored[-1].last > self.applier.applied_index:
-            await self.reads.until_readable()  # this member may just be behind
+            await self.reads.until_readable()  # This member may just be behind.
             if stored[-1].last > self.applier.applied_index:
                 return True
         for segment in stored:
@@ -213,13 +217,13 @@ class LogShipper(PeriodicTask, Collector):
         return False
 
     def _forget(self, stored: list[LogSegment]) -> None:
-        """Remove from the backlog the oldest entries, as far as these segments have them."""
+        """Remove the oldest entries from the backlog, as far as the ``stored`` segments contain them."""
         backlog = self.backlog
         if stored and not backlog.oldest.is_exact:
             # This batch may be the whole log, of which retention has deleted the beginning from the backup store. If it
             # were shipped again, its segment would be restored instead of those that have exact times.
             backlog.forget(min(stored[-1].last, backlog.oldest.last))
-        while backlog:  # the segments may continue after a hole in the backlog
+        while backlog:  # The segments may continue after a hole in the backlog.
             chain = covering(stored, backlog.oldest.first - 1)
             if not chain:
                 return

@@ -14,10 +14,12 @@ from typing import IO, Final, Protocol
 from twistedkv.files.private import opener, sync_directory
 from twistedkv.storage.wal.disk import drop_cache
 
-PART_BYTES: Final = 1 << 20  # written and synced at once; meanwhile, a sync of the log on the same disk has to wait
-INCOMPLETE: Final = ".part"  # ends the name of a file until it is verified
+# This much is written and synced at once. Meanwhile, a sync of the log on the same disk has to wait.
+PART_BYTES: Final = 1 << 20
+INCOMPLETE: Final = ".part"  # A file has this suffix until it is verified.
 
-_NOT_SUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)  # some network file systems sync no directories
+# Some network file systems cannot sync directories.
+_NOT_SUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
 _ADVICE: Final = {
     errno.ENOENT: "check its name, create the directory, or mount its file system",
     errno.ENOTDIR: "set --backup-dir to a directory",
@@ -30,24 +32,30 @@ _ADVICE: Final = {
 
 
 class BackupError(Exception):
-    """A backup cannot be written or read; the message says why and what to do. A repeated failure has the same one."""
+    """A backup cannot be written or read.
+
+    The message says why and what to do. A repeated failure has the same message.
+    """
 
 
 class BackupStore(Protocol):
-    """Named objects in folders. Methods raise :class:`BackupError`, and may block for ever. ``str`` is the location."""
+    """A store of named objects in folders.
+
+    Methods raise :class:`BackupError`, and may block for ever. ``str()`` returns the backup location.
+    """
 
     @property
     def wants_compression(self) -> bool:
         """Whether snapshots are compressed here. Snapshots of the other kind are restored, but never deleted."""
 
     def names(self, folder: str = "", after: str = "") -> list[str]:
-        """The names above ``after`` in a folder, ascending. ``folder`` is empty or ends with a slash."""
+        """The names in a folder that sort after ``after``, ascending. ``folder`` is empty or ends with a slash."""
 
     def size(self, name: str) -> int | None:
         """The bytes that an object takes; None if it does not exist."""
 
     def write(self, name: str, parts: Iterable[bytes], reread: bool = True) -> None:
-        """Store an object durably, and verify it. Nobody ever reads a part of it.
+        """Store an object durably, and verify it. Readers never see a partly written object.
 
         Args:
             reread: if false, a checksum that the server verifies is enough.
@@ -61,9 +69,12 @@ class BackupStore(Protocol):
 
 
 class DirectoryStore:
-    """A :class:`BackupStore` in an existing directory. It is not created: its file system may be unmounted."""
+    """A :class:`BackupStore` in an existing directory.
 
-    wants_compression = False  # so that etcd's tools can read the snapshots
+    The directory is never created, because its file system may be unmounted.
+    """
+
+    wants_compression = False  # Without compression, etcd's tools can read the snapshots.
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -88,13 +99,13 @@ class DirectoryStore:
         with explained(self.path):
             self._create_folders(name)
             try:
-                incomplete.unlink(missing_ok=True)  # of a process that was killed
+                incomplete.unlink(missing_ok=True)  # A process that was killed may have left the file.
                 written = _write_durably(incomplete, parts)
-                if digest_of(self.read(name + INCOMPLETE)) != written:  # there is no server that verifies a checksum
+                if digest_of(self.read(name + INCOMPLETE)) != written:  # There is no server that verifies a checksum.
                     raise BackupError(f"{self} returns other data than was written; check the disk")
                 incomplete.replace(path)
             finally:
-                with suppress(OSError):  # it would hide the first error
+                with suppress(OSError):  # An error here would hide the first error.
                     incomplete.unlink()
             _sync(path.parent)
 
@@ -145,14 +156,14 @@ def explained(directory: Path) -> Iterator[None]:
 def _write_durably(path: Path, parts: Iterable[bytes]) -> bytes:
     """Create a file, and return the SHA-256 of what was written to it."""
     digest = hashlib.sha256()
-    with open(path, "xb", opener=opener) as file:  # NFS may report a failed write only at the close
+    with open(path, "xb", opener=opener) as file:  # NFS may report a failed write only at the close.
         for part in parts:
             digest.update(part)
             file.write(part)
             file.flush()
             getattr(os, "fdatasync", os.fsync)(file.fileno())
-    with suppress(OSError):  # it is only advice
-        drop_cache(path)  # or the caller would verify the cache
+    with suppress(OSError):  # Dropping the cache is only advice to the kernel.
+        drop_cache(path)  # Otherwise the caller would verify the cache instead of the disk.
     return digest.digest()
 
 

@@ -38,8 +38,9 @@ from twistedkv.storage.encryption.streams import AUTHORITY_KEY
 
 CHECK_S: Final = 1.0
 RETRY_S: Final = 2.0
-RECHECK_S: Final = 600.0  # between two checks that the file is still there; a rule of the bucket may delete old objects
-STOP_S: Final = 2.0  # for the last file
+# The time between two checks that the file still exists. A rule of the bucket may delete old objects.
+RECHECK_S: Final = 600.0
+STOP_S: Final = 2.0  # The time allowed for writing the last file.
 
 REVOKED: Final = "revoked"
 MEMBER_CERTIFICATES: Final = ("server.crt", "peer.crt")
@@ -55,13 +56,13 @@ _log = Logger()
 class TrustCopy:
     """The CAs and revocations of a cluster, as known to one member, snapshot or directory."""
 
-    records: Mapping[bytes, Record]  # of the registry, by their keys in the database
-    files: Mapping[str, str]  # some of those that pki_files() returns
+    records: Mapping[bytes, Record]  # The records of the certificate registry, by their keys in the database.
+    files: Mapping[str, str]  # Some of the files that pki_files() returns.
     feature_level: int = FIRST_LEVEL
 
     @classmethod
     def in_snapshot(cls, file: EtcdFile, authority: Mapping[str, str]) -> TrustCopy:
-        """The trust data as of a snapshot. ``authority`` has the files in the head of an encrypted one."""
+        """The trust data as of a snapshot. ``authority`` has the files from the head of an encrypted snapshot."""
         stored = dict(file.items("cluster"))
         try:
             level = int(stored.get(FEATURE_LEVEL, FIRST_LEVEL))
@@ -73,8 +74,8 @@ class TrustCopy:
 class TrustFile(NamedTuple):
     """The name of a trust file. The files of a series sort by their position in the log."""
 
-    last: int  # index of the last applied entry
-    member: int  # the ID of its writer
+    last: int  # The index of the last applied entry.
+    member: int  # The ID of the member that wrote the file.
     series: str
 
     @property
@@ -87,7 +88,7 @@ def pki_files(directory: Path) -> dict[str, str]:
     """The files of the CA in a directory, the revoked keys, and the member's certificates, as far as they exist.
 
     Raises:
-        OSError: one cannot be read.
+        OSError: a file cannot be read.
     """
     files = authority_files(directory)
     for name in (REVOKED, *MEMBER_CERTIFICATES):
@@ -136,10 +137,10 @@ def read_trust(archive: BackupArchive, file: TrustFile) -> TrustCopy:
 
 
 def latest_trust(archive: BackupArchive, series: str) -> list[TrustCopy]:
-    """The trust files of a series. Only the latest has to be readable, because others may have a former key.
+    """Read the trust files of a series. Only the latest has to be readable, because others may use a former key.
 
     Raises:
-        BackupError: it is not.
+        BackupError: the latest file is not readable.
     """
     listed = trust_files(archive, series)
     if not listed:
@@ -147,7 +148,7 @@ def latest_trust(archive: BackupArchive, series: str) -> list[TrustCopy]:
     try:
         latest = read_trust(archive, listed[-1])
     except BackupError as error:
-        if listed[-1] not in trust_files(archive, series):  # a running member has replaced it during a verification
+        if listed[-1] not in trust_files(archive, series):  # A running member has replaced it during a verification.
             return latest_trust(archive, series)
         advice = "it has the latest CA and revocations, so move it away only if you can do without them"
         raise BackupError(f"{error}; {advice}") from error
@@ -168,7 +169,7 @@ class _TrustInputs:
 
     series: str
     registry_changes: int
-    encryption_key: str | None  # its ID
+    encryption_key: str | None  # The ID of the encryption key.
     files: Mapping[str, str]
 
 
@@ -193,9 +194,11 @@ class TrustBackup(PeriodicTask):
     def __post_init__(self) -> None:
         super().__init__(self.clock, CHECK_S)
         self._written: TrustFile | None = None
-        self._has_earlier = False  # than that file; a store that refuses to delete them gets no new one at each retry
+        # Whether files before _written are still to be deleted. With this flag, a store that refuses to delete them
+        # does not get a new file at each retry.
+        self._has_earlier = False
         self._written_in: _TrustInputs | None = None
-        self._seen_s = 0.0  # when the backup store last had that file
+        self._seen_s = 0.0  # When the backup store was last seen to have _written.
 
     def startService(self) -> None:
         """Start the task, and write the first file now."""
@@ -259,7 +262,10 @@ class TrustBackup(PeriodicTask):
             return pki_files(self.directory)
 
     def _delete_earlier(self, file: TrustFile, other_members: Collection[int]) -> None:
-        """Delete the earlier files of this member and of removed ones. Another member may have a key that we lack."""
+        """Delete the earlier trust files of this member and of removed members.
+
+        The files of other members stay, because they may have a key that this member lacks.
+        """
         for older in trust_files(self.archive, file.series):
             if older.last < file.last and older.member not in other_members:
                 self.archive.store.delete(older.name)

@@ -14,7 +14,7 @@ from twistedkv.server.backup.names import Backup, LogSegment
 class RestorePoint(NamedTuple):
     """A state of a cluster that can be restored. Restore points sort by their position in the log."""
 
-    last: int  # index of the last applied entry; 0 for a snapshot without a base
+    last: int  # The index of the last applied entry, or 0 for a snapshot without a base.
     revision: int
     time_ms: int
 
@@ -60,7 +60,7 @@ class RestoreTarget(NamedTuple):
     def can_start_from(self, snapshot: RestorePoint) -> bool:
         """Whether a snapshot has nothing that came after the target."""
         if self.revision is not None:
-            return self.is_after(snapshot)  # one with the same revision may have later leases and users
+            return self.is_after(snapshot)  # A snapshot with the same revision may have later leases and users.
         return not self.is_before(snapshot)
 
     def _distance_to(self, point: RestorePoint) -> int:
@@ -70,7 +70,7 @@ class RestoreTarget(NamedTuple):
             return point.revision - self.revision
         if self.last is not None:
             return point.last - self.last
-        return -1  # a newer restore point is always wanted
+        return -1  # A newer restore point is always wanted.
 
 
 class WindowSnapshot(NamedTuple):
@@ -83,8 +83,8 @@ class WindowSnapshot(NamedTuple):
 class RecoveryWindow(NamedTuple):
     """Snapshots of a series, and the segments that lead from the first one to the end without a gap."""
 
-    series: str  # for backups without one, the cluster ID
-    snapshots: list[WindowSnapshot]  # none if the segments follow a gap, and cannot be restored
+    series: str  # For backups without a series, this is the cluster ID.
+    snapshots: list[WindowSnapshot]  # This is empty if the segments follow a gap, and cannot be restored.
     segments: list[LogSegment]
 
     @property
@@ -145,7 +145,8 @@ def time_text(time_ms: int) -> str:
 def _windows_of_series(series: str, backups: list[Backup], changes: SeriesListing) -> list[RecoveryWindow]:
     bases = {base.plain_name: base for base in changes.bases}
     with_base = []
-    without_base = []  # of an earlier release, or the writer was killed before it wrote the base
+    # These snapshots are from an earlier release, or their writer was killed before it wrote the base.
+    without_base = []
     for backup in backups:
         base = bases.get(backup.plain_name)
         if base is None:
@@ -170,12 +171,12 @@ def _windows_of_series(series: str, backups: list[Backup], changes: SeriesListin
 
 
 def _rank(point: RestorePoint) -> tuple[int, int]:
-    """The sort key for restore points of which one has no index. The time only decides between equal revisions."""
+    """The sort key for comparing restore points if one has no index. The time only decides between equal revisions."""
     return point.revision, point.time_ms
 
 
 def _in_order(windows: list[RecoveryWindow]) -> list[RecoveryWindow]:
-    """Sort the snapshots without a base in among the other windows, which keep their order."""
+    """Merge the windows of snapshots without a base into the other windows, which keep their order."""
     with_base = [window for window in windows if window.start.last]
     without_base = sorted((window for window in windows if not window.start.last), key=lambda lone: _rank(lone.start))
     return list(merge(with_base, without_base, key=lambda window: _rank(window.start)))

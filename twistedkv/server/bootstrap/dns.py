@@ -32,11 +32,11 @@ from twistedkv.scheduling.reactor import Reactor
 from twistedkv.server.bootstrap.plan import BootstrapError
 
 RESOLVER_FILE: Final = "/etc/resolv.conf"
-TIMEOUTS_S: Final = (1, 3, 6)  # of each attempt of one query
-LOCAL_NAME_SERVER: Final = "127.0.0.1"  # the default according to resolv.conf(5)
+TIMEOUTS_S: Final = (1, 3, 6)  # The timeouts of the successive attempts of one query.
+LOCAL_NAME_SERVER: Final = "127.0.0.1"  # The default according to resolv.conf(5).
 
 _SERVICES: Final = (("https", "etcd-server-ssl"), ("http", "etcd-server"))
-_NOTHING: Final = (AuthoritativeDomainError, DNSNameError)  # the server answered that the name does not exist
+_NOTHING: Final = (AuthoritativeDomainError, DNSNameError)  # The server answered that the name does not exist.
 _FAILURES: Final = (AuthoritativeDomainError, DomainError, ResolverError, TimeoutError, OSError)
 
 _log = Logger()
@@ -76,7 +76,8 @@ async def discover_members(config: Config, resolver: IResolver) -> InitialCluste
             targets += await _targets(resolver, name, scheme)
         except _FAILURES as error:
             reason = "no such name" if isinstance(error, _NOTHING) else str(error) or type(error).__name__
-            reason = "no answer" if isinstance(error, TimeoutError) else reason  # its text is the query
+            # The text of a TimeoutError is only the query.
+            reason = "no answer" if isinstance(error, TimeoutError) else reason
             reasons.append(f"{name}: {reason}")
             _log.info("no SRV records of {name}: {reason}", name=name, reason=reason)
     if not targets:
@@ -154,7 +155,7 @@ async def _addresses(resolver: IResolver, host: str) -> list[str]:
     """The host's name and its IP addresses, normalized for comparison."""
     with suppress(ValueError):
         return [str(ip_address(host))]
-    found = [host.lower()]  # equal names match even if they cannot be resolved
+    found = [host.lower()]  # Equal names match even if they cannot be resolved.
     for lookup in (resolver.lookupAddress, resolver.lookupIPV6Address):
         try:
             records = await _records(lookup, host)

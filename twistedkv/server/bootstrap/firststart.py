@@ -70,8 +70,8 @@ async def bootstrap_or_join(
     waits for them.
 
     Args:
-        client_tls: for https URLs of peers; must offer only the protocol ``http/1.1``.
-        resolver: for ``--discovery-srv``; the system's by default.
+        client_tls: the TLS context for https URLs of peers; it must offer only the protocol ``http/1.1``.
+        resolver: the resolver for ``--discovery-srv``; the system's by default.
 
     Raises:
         BootstrapError: the member cannot start with this configuration.
@@ -83,12 +83,12 @@ async def bootstrap_or_join(
         )
     cluster, token = config.initial_cluster, config.initial_cluster_token
     if config.discovery_token:
-        from twistedkv.server.bootstrap.token import register  # only this needs the client library
+        from twistedkv.server.bootstrap.token import register  # Only this needs the client library.
 
         cluster, token = await register(config, reactor), config.discovery_token
         _log.info("discovered the members {cluster}", cluster=str(cluster))
     if config.discovery_srv:
-        from twistedkv.server.bootstrap.dns import discover_members, system_resolver  # only this needs twisted.names
+        from twistedkv.server.bootstrap.dns import discover_members, system_resolver  # Only this needs twisted.names.
 
         cluster = await discover_members(config, resolver or system_resolver(reactor))
         _log.info("discovered the members {cluster} from {domain}", domain=config.discovery_srv, cluster=str(cluster))
@@ -109,7 +109,7 @@ async def bootstrap_or_join(
                 member=plan.member_id,
             )
         return plan
-    if not config.discovery_srv:  # discovery has already matched our URLs
+    if not config.discovery_srv:  # Discovery has already matched our URLs.
         check_advertised(cluster, config.name, config.initial_advertise_peer_urls)
     plan = new_cluster(cluster, config.name, token)
     check_not_started(plan.member_id, await others(everything=False))
@@ -136,7 +136,7 @@ async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord)
 
 
 def check_encryption(plan: BootstrapPlan, keyring: Keyring | None) -> None:
-    """Compare the keys of a new member with those of the cluster that it joins. Another key only gets a warning.
+    """Compare the keys of a new member with those of the cluster that it joins. A different key causes only a warning.
 
     Raises:
         BootstrapError: the member would store the data of an encrypted cluster in the clear.
@@ -165,7 +165,7 @@ def create_wal(location: WALLocation, plan: BootstrapPlan, begin: SnapshotMeta |
 
 
 def continue_from_database(wal: DurableWAL, recovered: RecoveredLog, applied: SnapshotMeta) -> RecoveredLog:
-    """Make a WAL that ends before the state in the database begin after it, and return its new contents. Blocks.
+    """Restart a WAL that is behind the database after the database's state, and return its new contents. Blocks.
 
     Only for ``--force-new-cluster``: other members may rely on the entries and the vote that this WAL has lost.
 
@@ -246,7 +246,7 @@ async def _ask(
         return read(reply.fields.get("x-etcd-cluster-id", ""), reply.body)
     except CancelledError:
         raise
-    except Exception as error:  # any error of the connection, TLS or the parser
+    except Exception as error:  # This catches any error of the connection, TLS or the parser.
         _log.info("no answer from {url}{path}: {error}", url=str(url), path=path, error=connection_reason(error))
         return None
 

@@ -24,9 +24,9 @@ from twistedkv.state.cluster.levels import FIRST_LEVEL
 from twistedkv.state.cluster.members import MemberInfo, Membership, bootstrap_changes, cluster_id, member_id, promotion
 from twistedkv.state.cluster.versions import MIN_PEER_VERSION, is_too_old, major_minor, too_old
 
-FIRST_TERM: Final = 1  # of the initial membership changes (etcd raft/bootstrap.go)
+FIRST_TERM: Final = 1  # The term of the initial membership changes (etcd raft/bootstrap.go).
 
-_OLDEST: Final = (3, 0)  # cluster versions that this release supports
+_OLDEST: Final = (3, 0)  # The oldest and the newest cluster version that this release supports.
 _NEWEST: Final = (3, 7)
 
 
@@ -39,29 +39,31 @@ class BootstrapPlan(NamedTuple):
 
     member_id: int
     cluster_id: int
-    entries: Sequence[Entry]  # the initial log, all committed; empty if it joins a running cluster
+    # The initial log, which is all committed. It is empty if the member joins a running cluster.
+    entries: Sequence[Entry]
     hard_state: HardState
-    remotes: Mapping[int, tuple[str, ...]]  # the other members' peer URLs, by id
-    history: bytes = b""  # see twistedkv.server.ids.new_history
-    encryption_keys: Sequence[str] = ()  # the IDs of the current keys of the members that it joins
+    remotes: Mapping[int, tuple[str, ...]]  # The other members' peer URLs, by id.
+    history: bytes = b""  # See twistedkv.server.ids.new_history.
+    encryption_keys: Sequence[str] = ()  # The IDs of the current encryption keys of the cluster's other members.
 
 
 class VersionResponse(NamedTuple):
     """A member's answer to ``GET /version``."""
 
-    server: str = ""  # such as ``3.5.33``
-    cluster: str = ""  # such as ``3.5.0``, or ``not_decided``
-    feature_level: int = FIRST_LEVEL  # see twistedkv.state.cluster.levels
-    max_learners: int = 0  # its option; 0 if it does not report that
-    encryption_key: str = ""  # the ID of its current key; empty if it has none, or does not report that
+    server: str = ""  # For example, ``3.5.33``.
+    cluster: str = ""  # For example, ``3.5.0`` or ``not_decided``.
+    feature_level: int = FIRST_LEVEL  # See twistedkv.state.cluster.levels.
+    max_learners: int = 0  # The member's --max-learners, or 0 if it does not report that.
+    # The ID of the member's current key. It is empty if the member has none, or does not report it.
+    encryption_key: str = ""
 
 
 class RunningCluster(NamedTuple):
     """A cluster as one of its members describes it. Facts that the member did not report have their default values."""
 
     cluster_id: int
-    members: Sequence[MemberInfo]  # never empty
-    url: str = ""  # at which the member has answered
+    members: Sequence[MemberInfo]  # This is never empty.
+    url: str = ""  # The URL at which the member has answered.
     versions: VersionResponse = VersionResponse()
 
 
@@ -77,7 +79,7 @@ def check_named(cluster: InitialCluster, name: str) -> None:
     """Check that the cluster includes this member.
 
     Raises:
-        BootstrapError: it does not.
+        BootstrapError: the cluster has no member with this name.
     """
     if name not in cluster:
         raise BootstrapError(f"--initial-cluster is '{cluster}': expected it to include this member's name, {name}")
@@ -87,7 +89,7 @@ def check_advertised(cluster: InitialCluster, name: str, advertised: Iterable[Me
     """Check that the cluster has the URLs that this member advertises.
 
     Raises:
-        BootstrapError: it has other URLs for this member.
+        BootstrapError: the cluster has other URLs for this member.
     """
     wanted = set(advertised)
     if set(cluster[name]) != wanted:
@@ -162,7 +164,7 @@ def joined(cluster: InitialCluster, name: str, answers: Sequence[RunningCluster]
 
 
 def lacks_key(key_id: str, own_ids: Sequence[str]) -> str:
-    """Tell a new member, whose keys have ``own_ids``, that it lacks the cluster's encryption key, and what to do."""
+    """The message for a new member that lacks the cluster's encryption key. ``own_ids`` are the IDs of its own keys."""
     return (
         f"the cluster encrypts its data with the key {key_id}, but this member has "
         f"{'only ' + ', '.join(own_ids) if own_ids else 'no key'}; copy the other members' key file, and pass it with "
@@ -176,7 +178,7 @@ def check_replica(me: int, answers: Iterable[RunningCluster], max_learners: int)
     With another limit it would refuse a learner that the others accept, possibly itself.
 
     Raises:
-        BootstrapError: one of these is not so.
+        BootstrapError: the member is a voter, or its limit on learners differs.
     """
     for running in answers:
         for member in running.members:
@@ -227,7 +229,7 @@ def _check_cluster_version(versions: Set[str]) -> None:
     """Check that this release supports the cluster's version. During a change, members may report different ones.
 
     Raises:
-        BootstrapError: it does not, or the version is unknown.
+        BootstrapError: the version is unsupported or unknown.
     """
     known = [version for version in map(major_minor, versions) if version is not None]
     if not known:
@@ -293,7 +295,7 @@ def _remotes(members: Iterable[MemberInfo], me: int) -> dict[int, tuple[str, ...
 class ForcedNewCluster(NamedTuple):
     """The changes to the log that make this member the only one."""
 
-    entries: Sequence[Entry]  # the new end of the log; replaces all entries from the first one's index on
+    entries: Sequence[Entry]  # The new end of the log. It replaces all entries from its first index on.
     hard_state: HardState
 
 
@@ -369,7 +371,7 @@ def _apply_if_valid(members: Membership, change: ConfChange) -> bool:
     try:
         members.check(change)
     except (KVError, ValueError):
-        return False  # all members ignore it
+        return False  # All members ignore an invalid change.
     members.apply(change)
     return True
 
@@ -383,7 +385,8 @@ def _to_be_alone(members: Membership, me: int, urls: Sequence[str]) -> Iterator[
     if ours is None or ours.is_learner:
         context = MemberInfo(me, tuple(urls)).to_json() if ours is None else promotion(me)
         become = ConfChange(type=ConfChangeAddNode, node_id=me, context=context)
-        changes.insert(max(len(changes) - 1, 0), become)  # before the last other voter is removed
+        # This member becomes a voter before the last other voter is removed.
+        changes.insert(max(len(changes) - 1, 0), become)
     for change in changes:
         if not _apply_if_valid(members, change):
             raise BootstrapError(

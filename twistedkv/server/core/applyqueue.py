@@ -53,9 +53,10 @@ _OPERATIONS: Final = {
     for field in InternalRaftRequest.DESCRIPTOR.fields
     if field.message_type is not None and field.name != "header"
 }
-RETRY_S: Final = 1.0  # after the database was unavailable
+RETRY_S: Final = 1.0  # The delay before a retry after the database was unavailable.
 _TRUNCATION_CHECK_S: Final = 0.5
-_SLOW_APPLY_S: Final = 0.1  # etcd server/etcdserver/apply.go, warnApplyDuration; there per entry, here per batch
+# etcd applies this limit to each entry (server/etcdserver/apply.go, warnApplyDuration). Here it applies to a batch.
+_SLOW_APPLY_S: Final = 0.1
 _MERGED_SLICES: Final = 5
 _ENDED: Final = object()
 _PUT: Final = ApplyLabels("v3", "Put", True)
@@ -72,7 +73,7 @@ class ApplyQueue:
 
     Args:
         write_batch: entered when entries are applied after a pause.
-        slicer: only for this queue, so that writes do not wait behind the slices of many reads.
+        slicer: a slicer only for this queue, so that writes do not wait behind the slices of many reads.
     """
 
     applier: Applier
@@ -89,11 +90,14 @@ class ApplyQueue:
     halt: Callable[[Failure], None]
 
     def __post_init__(self) -> None:
-        self.last_batch_s = 0.0  # duration of the last batch; timing each entry would add 2 to 3 µs to a put
-        self.steps = 0  # grows with each batch, and with each slice or database read of an entry that has several
-        self._applied: dict[ApplyLabels, int] = defaultdict(int)  # counts per kind, not in the metrics yet
+        self.last_batch_s = 0.0  # The duration of the last batch. Timing each entry would add 2 to 3 µs to a put.
+        # A progress counter. It grows with each batch, and with each slice or database read of an entry that has
+        # several.
+        self.steps = 0
+        # The counts of applied requests that are not in the metrics yet.
+        self._applied: dict[ApplyLabels, int] = defaultdict(int)
         self._entries: deque[Entry] = deque()
-        self._holds: list[tuple[Deferred[None], Deferred[None]]] = []  # the result of each hold(), and its argument
+        self._holds: list[tuple[Deferred[None], Deferred[None]]] = []  # The result of each hold(), and its argument.
         self._paused = self._is_adding = False
         self._continuing: Deferred[None] = succeed(None)
         self._outage = RepeatedError()
@@ -123,11 +127,15 @@ class ApplyQueue:
                 self._pause(pause)
 
     def hold(self, until: Deferred[None]) -> Deferred[None]:
-        """Fires between two entries. No later entry is applied before ``until`` has fired."""
+        """Pause the queue between two entries until ``until`` fires.
+
+        The returned Deferred fires when the pause begins.
+        """
         held: Deferred[None] = Deferred()
-        self._holds = [(hold, end) for hold, end in self._holds if not hold.called]  # without the cancelled ones
+        self._holds = [(hold, end) for hold, end in self._holds if not hold.called]  # This drops the cancelled holds.
         self._holds.append((held, until))
-        if not self._paused and not self._is_adding:  # a reply may lead here; add() then pauses
+        # A reply may call this method from within add(), which then pauses the queue itself.
+        if not self._paused and not self._is_adding:
             self._pause(_next_slice())
         return held
 
@@ -157,7 +165,7 @@ class ApplyQueue:
                 self._notify(complete=False)
                 yield self.database.flush()
             while self.compactor.behind:
-                self._notify(complete=False)  # starts the truncation, or repeats one that has failed
+                self._notify(complete=False)  # This starts the truncation, or repeats one that has failed.
                 if self.compactor.behind:
                     yield deferLater(self.clock, _TRUNCATION_CHECK_S)
             with self.write_batch:
@@ -216,7 +224,7 @@ class ApplyQueue:
         self.events.batch_applied(complete=complete)
 
     def _apply(self, entry: Entry) -> Steps[None] | None:
-        """Apply one entry and answer its waiter, or return the steps that do. Their first step waits for nothing."""
+        """Apply one entry and answer its waiter, or return the steps that do so. The first step waits for nothing."""
         applier = self.applier
         if entry.type is not EntryType.NORMAL:
             applier.applied_index, applier.applied_term = entry.index, entry.term
@@ -263,7 +271,10 @@ class ApplyQueue:
         return answering
 
     def _commit(self, entry: Entry, request_id: int, kind: ApplyLabels, steps: Steps[ApplyResult]) -> Steps[None]:
-        """Run the steps of an entry. It counts as applied in the turn of the last one, which makes the change."""
+        """Run the steps of an entry.
+
+        The entry counts as applied in the turn of the last step, which makes the change.
+        """
         applier = self.applier
         applier.is_applying = True
         done: ApplyResult | KVError
@@ -288,7 +299,10 @@ class ApplyQueue:
             waiting.fail(error)
 
     def _answer(self, request_id: int, kind: ApplyLabels, done: ApplyResult) -> Steps[None] | None:
-        """Reply to the waiter of an applied entry, or return the steps that do. Only its member encodes a response."""
+        """Reply to the waiter of an applied entry, or return the steps that do so.
+
+        Only the member that has the waiter encodes a response.
+        """
         self._applied[kind] += 1
         revision, body = done
         if type(body) is not bytes:
@@ -299,16 +313,19 @@ class ApplyQueue:
         return None
 
     def _answer_later(self, request_id: int, revision: int, body: Steps[list[bytes]]) -> Steps[None]:
-        """Later entries wait for this, because a compaction could delete the rows that it reads."""
+        """Build a response in steps, and reply to the waiter.
+
+        Later entries wait for this, because a compaction could delete the rows that it reads.
+        """
         yield
         self._notify(complete=False)
         header = self.header.field(revision, self.events.term)
         try:
             parts = [header, *(yield from self._while_awaited(request_id, body))]
-        except BackendError as error:  # such as a full disk, on which the index by key cannot be completed
+        except BackendError as error:  # One cause is a full disk, on which the index by key cannot be completed.
             _log.error("cannot read the response to a change that was made: {error}", error=error)
             if (waiting := self.waiting.take(request_id)) is not None:
-                waiting.fail(RequestTimeoutError())  # any other error would say that nothing has changed
+                waiting.fail(RequestTimeoutError())  # Any other error would say that nothing has changed.
             return
         waiting = self.waiting.take(request_id)
         if hasattr(waiting, "reply_parts"):
@@ -317,7 +334,7 @@ class ApplyQueue:
             waiting.reply(b"".join(parts))
 
     def _while_awaited(self, request_id: int, body: Steps[list[bytes]]) -> Steps[list[bytes]]:
-        """The parts of a response; none as soon as its request has timed out."""
+        """Build the parts of a response. Returns an empty list as soon as the request has timed out."""
         answer = None
         while request_id in self.waiting:
             try:
@@ -328,12 +345,15 @@ class ApplyQueue:
         return []
 
     def _ask(self, query: StorageQuery, is_needed: Callable[[], bool] = lambda: True) -> Steps[Any]:
-        """Read from the database. All attempts together are one step, because one that fails is no progress."""
+        """Read from the database. All attempts together count as one step, because a failed attempt is no progress."""
         yield
         return (yield Deferred.fromCoroutine(self._ask_until_answered(query, is_needed)))
 
     async def _ask_until_answered(self, query: StorageQuery, is_needed: Callable[[], bool]) -> Any:
-        """Wait while the database or its disk is away. An entry must not fail, because other members apply it."""
+        """Repeat a query while the database or its disk is unavailable.
+
+        An entry must not fail, because other members apply it.
+        """
         while is_needed():
             try:
                 answer = await self.database.ask(query)
@@ -362,7 +382,8 @@ class ApplyQueue:
         applier = self.applier
         if len(applier.store.batch.records) + len(applier.v2.changed) > _MERGED_SLICES * self.slicer.size.items:
             yield
-            yield self.database.flush()  # or the entry's last step would have to merge its records with all these
+            # Otherwise the entry's last step would have to merge its records with all the unflushed ones.
+            yield self.database.flush()
         event = yield from applier.apply_large_v2(request)
         applier.applied_index, applier.applied_term = entry.index, entry.term
         self.events.entry_applied(len(entry.data))
@@ -392,7 +413,7 @@ class ApplyQueue:
 
     def _apply_conf_change(self, entry: Entry) -> None:
         if entry.type is EntryType.CONF_CHANGE_V2:
-            return  # concerns only Raft: it has no URLs or names, and members do not propose it
+            return  # Such an entry concerns only Raft: it has no URLs or names, and members do not propose it.
         change = ConfChange.FromString(entry.data)
         waiting = self.waiting.take(change.id)
         try:
@@ -411,7 +432,7 @@ def _next_slice() -> Steps[None]:
 
 
 def _kind(request: InternalRaftRequest) -> ApplyLabels:
-    """The label under which a request is counted if it succeeds."""
+    """The labels under which a request is counted if it succeeds."""
     if request.HasField("put"):
         return _PUT
     if request.HasField("txn"):

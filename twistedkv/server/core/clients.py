@@ -12,7 +12,10 @@ from twistedkv.state.apply import Applier
 
 @dataclass(kw_only=True, eq=False)
 class ClientActivity:
-    """A member has clients from their first watch, read or write until an election timeout has passed without any."""
+    """Tracks whether this member has clients.
+
+    It has clients from their first watch, read or write until an election timeout has passed without any.
+    """
 
     node: RaftNode
     applier: Applier
@@ -22,7 +25,7 @@ class ClientActivity:
 
     def __post_init__(self) -> None:
         self._quiet_ticks = 0
-        self._served_reads = 0  # at the last check
+        self._served_reads = 0  # The number of served reads at the last check.
 
     def tick(self) -> None:
         """Advance the time by one tick."""

@@ -32,9 +32,9 @@ from twistedkv.server.waiters import ApplyWait
 from twistedkv.server.watch.hub import WatchHub
 from twistedkv.state.apply import Applier, LoadedState
 
-_REMOVED_DELAY_S: Final = 1.0  # time to send the removal to the others; etcd server.go, stopWithDelay
-_PEERS_WAIT_S: Final = 5.0  # for peers to connect after the start; etcd rafthttp/peer.go, ConnReadTimeout
-_PEERS_CHECK_S: Final = 0.05  # interval of the check for them; etcd server.go, adjustTicks
+_REMOVED_DELAY_S: Final = 1.0  # The time to send the removal to the other members (etcd server.go, stopWithDelay).
+_PEERS_WAIT_S: Final = 5.0  # The time for peers to connect after the start (etcd rafthttp/peer.go, ConnReadTimeout).
+_PEERS_CHECK_S: Final = 0.05  # The interval of the check for connected peers (etcd server.go, adjustTicks).
 
 
 @dataclass(kw_only=True, eq=False)
@@ -83,12 +83,12 @@ class MemberEvents:
             self.reads.fail_all(error)
 
     def observe_leader(self, observer: Callable[[], None]) -> Callable[[], None]:
-        """Call ``observer`` after each change of leader, role or members. Returns the function that ends this."""
+        """Call ``observer`` after each change of leader, role or members. Returns a function that unsubscribes it."""
         self.leader_changes.append(observer)
         return partial(self.leader_changes.remove, observer)
 
     def observe_batches(self, observer: Callable[[], None]) -> Callable[[], None]:
-        """Call ``observer`` after each applied batch, while the log has it. Returns the function that ends this."""
+        """Call ``observer`` after each applied batch, while the log has it. Returns a function that unsubscribes it."""
         self._batch_observers.append(observer)
         return partial(self._batch_observers.remove, observer)
 

@@ -18,8 +18,8 @@ from twistedkv.raft.messages import EntryType, Message, Role
 from twistedkv.raft.node import RaftNode
 from twistedkv.server.versions.v2guard import V2Guard
 
-# Election timeouts for which a proposal is held: the longest wait for an election. After a transfer, its proposer waits
-# as long before it reports a timeout, so that a client's next write is not followed by the one that has failed.
+# A proposal is held for this many election timeouts, the longest wait for an election. After a transfer, its proposer
+# waits as long before it reports a timeout, so that a client's next write is not followed by the one that has failed.
 HOLD_TIMEOUTS: Final = 2
 
 
@@ -39,13 +39,16 @@ class ForwardedProposals:
     election_s: float
 
     def __post_init__(self) -> None:
-        self.held: deque[_Held] = deque()  # in the order of arrival
+        self.held: deque[_Held] = deque()  # The held proposals, in the order of arrival.
         self.held_bytes = 0
 
     def add(self, proposal: Message) -> None:
-        """Take a message of the type ``PROPOSE``. It is dropped if more is held than a leader may have uncommitted."""
+        """Pass on a ``PROPOSE`` message, or hold it.
+
+        The message is dropped if the held proposals would exceed what a leader may have uncommitted.
+        """
         if self.held:
-            self.pass_on()  # first, so that it does not overtake them
+            self.pass_on()  # The held proposals go first, so that the new one does not overtake them.
         if self._can_pass_on and not self._has_to_wait(proposal):
             self._step(proposal)
         else:
@@ -76,7 +79,8 @@ class ForwardedProposals:
     def _has_to_wait(self, proposal: Message) -> bool:
         """Whether the proposal changes the members before the leader has applied all earlier terms, and would be lost.
 
-        It does not wait for another change: it was checked against the old members, so it is ignored, as in etcd.
+        The proposal does not wait for another membership change. It was checked against the old members, so it is
+        ignored, as in etcd.
         """
         raft_log = self.node.log
         has_begun = raft_log.term(raft_log.applied) == self.node.term
@@ -88,6 +92,7 @@ class ForwardedProposals:
             self.held_bytes += held.size_bytes
 
     def _step(self, proposal: Message) -> None:
-        # Not on arrival: a member that would crash on an entry may have joined since then, or have become the leader.
+        # The proposal is screened now, not on arrival: a member that would crash on an entry may have joined since
+        # then, or have become the leader.
         if self.guard.screen(proposal):
             self.node.step(proposal)

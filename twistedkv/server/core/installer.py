@@ -37,7 +37,7 @@ from twistedkv.storage.backend import Backend, BackendError
 from twistedkv.storage.wal.base import DurableWAL, WALUnavailableError
 from twistedkv.storage.wal.format import RecoveredLog
 
-RETRY_S: Final = 5.0  # after an error of database or log
+RETRY_S: Final = 5.0  # The delay before a retry after an error of the database or the log.
 
 _log = Logger()
 
@@ -61,7 +61,7 @@ class SnapshotInstaller:
 
     def __post_init__(self) -> None:
         self.busy = False
-        self.count = 0  # number of installed snapshots
+        self.count = 0  # The number of installed snapshots.
         self._retry: Deferred[None] | None = None
         self._stopped = False
 
@@ -112,9 +112,10 @@ class SnapshotInstaller:
         self.database.restored(loaded.last_second)
         self.sweeper.restored(loaded.compaction_done)
         if len(self.apply_queue.applier.quotas):
-            # If the snapshot is from etcd, they are only in memory now, and no entry would bring them back.
+            # If the snapshot is from etcd, the quotas are only in memory now, and no entry would bring them back.
             self.database.changed()
-            with suppress(BackendError):  # a write that fails is repeated; this member is stopping, or needs a repair
+            # A failed write is repeated, so an error means that this member is stopping, or needs a repair.
+            with suppress(BackendError):
                 await self.database.run_after_flush(lambda backend: backend.sync())
             if self._stopped:
                 return
@@ -144,7 +145,7 @@ class SnapshotInstaller:
 
     async def _pause(self) -> None:
         self._retry = deferLater(self.clock, RETRY_S)
-        with suppress(CancelledError):  # by stop(), which the caller checks
+        with suppress(CancelledError):  # stop() cancels the pause, and the caller checks for that.
             await self._retry
 
 
@@ -185,7 +186,7 @@ def finish_installation(wal: DurableWAL, recovered: RecoveredLog, installed: int
         raise InvariantError(f"a snapshot at {installed} was installed, and the database is at {meta.index}")
     _log.info("completing the interrupted installation of the snapshot at index {index}", index=installed)
     state = recovered.hard_state
-    if state.term < meta.term:  # the crash came before the leader's term was saved; no message was sent meanwhile
+    if state.term < meta.term:  # The crash came before the leader's term was saved. No message was sent meanwhile.
         state = HardState(meta.term, 0, meta.index)
         wal.append(state, ())
     wal.save_snapshot(meta)

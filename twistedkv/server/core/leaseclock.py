@@ -9,8 +9,8 @@ renewal is safe until T + extension. After that, for example because the process
 :attr:`LeaseClock.is_certain` is false, and a quorum must confirm the leader again. etcd 3.5 renews without confirmation
 (etcd-io/etcd#20813, #20418).
 
-Whatever concerns all leases runs in slices. Until a new leader has reached a lease that way, the lease's deadline is
-computed from the time at which the leader began.
+Work on all leases runs in slices. Until a new leader's pass has reached a lease, the lease's deadline is computed from
+the time at which the leader began.
 
 Source: etcd ``server/lease/lessor.go`` (Promote, Renew, runLoop) and ``server/etcdserver/server.go``, run.
 """
@@ -43,7 +43,7 @@ SCAN_S = 0.5  # etcd lessor.go, runLoop
 MAX_REVOKED_PER_SCAN = 1_000  # etcd takes 500 (lessor.go, leaseRevokeRate / 2)
 CHECKPOINT_S = 300.0  # etcd lessor.go, defaultLeaseCheckpointInterval
 CHECKPOINTS_PER_REQUEST = 1_000  # etcd lessor.go, maxLeaseCheckpointBatchSize
-_PROPOSAL_ITEMS = 4  # a proposal counts as so many items of a slice
+_PROPOSAL_ITEMS = 4  # A proposal counts as this many items of a slice.
 
 _log = Logger()
 
@@ -58,7 +58,7 @@ class LeaseClock:
         extension_s: added to every lease's TTL when this member becomes leader.
         checkpoints: whether to replicate the remaining TTLs regularly, so that a new leader does not restart long
             leases with their full TTL.
-        ownership: of this member's WAL; None if no other process can take it over.
+        ownership: the ownership of this member's WAL; None if no other process can take the WAL over.
     """
 
     lessor: Lessor
@@ -74,14 +74,16 @@ class LeaseClock:
 
     def __post_init__(self) -> None:
         self.leading = False
-        self.changes: list[Callable[[], None]] = []  # called when this member becomes or stops being leader
-        self.renewed = 0  # since the start
+        # These are called when this member becomes or stops being the leader.
+        self.changes: list[Callable[[], None]] = []
+        self.renewed = 0  # The number of renewals since the start.
         self.expired = 0
-        self._deadlines = LeaseDeadlines()  # a new object for each time of leading; work for an earlier one ends
-        self._restarted_s = 0.0  # when this member began to lead, plus the extension
-        self._confirmed_s: float | None = None  # when a quorum last confirmed this member as leader
-        self._waiting: dict[int, DeferredGroup[None]] = {}  # by lease; see when_revoked()
-        self._refused = 0  # revocations that have failed since the last check
+        # Each period as leader has a new object, so that work for an earlier period ends.
+        self._deadlines = LeaseDeadlines()
+        self._restarted_s = 0.0  # When this member began to lead, plus the extension.
+        self._confirmed_s: float | None = None  # When a quorum last confirmed this member as leader.
+        self._waiting: dict[int, DeferredGroup[None]] = {}  # The waiting requests by lease ID; see when_revoked().
+        self._refused = 0  # The number of revocations that have failed since the last check.
         self._refusal: BaseException | None = None
         self._scan = LoopingCall(self._check)
         self._checkpoint = LoopingCall(lambda: self._run(self._checkpoint_all()))
@@ -102,7 +104,7 @@ class LeaseClock:
         self.follow()
 
     def lead(self) -> None:
-        """This member leads and has applied all entries of earlier leaders: restart the time of all leases."""
+        """Restart the TTLs of all leases, because this member leads and has applied all entries of earlier leaders."""
         self._drop_deadlines()
         self.leading = True
         self._restarted_s = self.now_s() + self.extension_s
@@ -111,7 +113,7 @@ class LeaseClock:
         self._notify_of_change()
 
     def follow(self) -> None:
-        """This member does not lead: forget all deadlines."""
+        """Forget all deadlines, because this member does not lead."""
         self.leading = False
         self._confirmed_s = None
         self._drop_deadlines()
@@ -158,7 +160,7 @@ class LeaseClock:
     # --- confirmed leadership ----------------------------------------------------------------------------
 
     def confirm(self, led_s: float) -> None:
-        """A quorum has confirmed that this member led at ``led_s`` on the lease clock."""
+        """Record that a quorum has confirmed that this member led at ``led_s`` on the lease clock."""
         if self.leading and (self._confirmed_s is None or led_s > self._confirmed_s):
             self._confirmed_s = led_s
 
@@ -209,8 +211,8 @@ class LeaseClock:
         if self._end_s(lease) <= now_s:
             return None
         if lease.remaining_ttl_s and self.checkpoints:
-            # At most once per checkpoint, not per renewal. Until it is committed, a new leader gives less time, as in
-            # etcd.
+            # This happens at most once per checkpoint, not per renewal. Until it is committed, a new leader gives less
+            # time, as in etcd.
             self._propose_checkpoints([LeaseCheckpoint(ID=lease_id, remaining_TTL=0)])
         self._deadlines.set(lease_id, now_s + lease.ttl_s)
         self.renewed += 1
@@ -225,11 +227,11 @@ class LeaseClock:
         return self._end_s(self.lessor.get(lease_id)) - self.now_s()
 
     def by_end(self) -> Steps[Iterator[int]]:
-        """The ids of the leases that exist at the first slice, sorted by expiry; by TTL if this member does not lead.
+        """Sort the ids of the leases that exist at the first slice by expiry, or by TTL if this member does not lead.
 
         Read the result in slices.
         """
-        ends = ((self._end_s(lease), lease.id) for lease in list(self.lessor))  # a follower has no deadlines
+        ends = ((self._end_s(lease), lease.id) for lease in list(self.lessor))  # A follower has no deadlines.
         ordered = yield from sort_in_slices(ends, self.slicer.size.items, itemgetter(0))
         return map(itemgetter(1), ordered)
 
@@ -262,17 +264,17 @@ class LeaseClock:
         self.expired += 1
 
     def _count_refused(self, failure: Failure) -> None:
-        if not failure.check(LeaseNotFoundError):  # otherwise a client has revoked it meanwhile
+        if not failure.check(LeaseNotFoundError):  # A lease that is not found was revoked by a client meanwhile.
             self._refused += 1
             self._refusal = failure.value
 
     def _checkpoint_all(self) -> Steps[None]:
-        """Propose one request after the other, so that a turn does not have to apply them all."""
+        """Propose checkpoints for all leases, one request at a time, so that no turn has to apply them all."""
         deadlines = self._deadlines
         for leases in in_slices(list(self.lessor), min(self.slicer.size.items, CHECKPOINTS_PER_REQUEST)):
             if deadlines is not self._deadlines or not self.leading:
                 return
-            self._restart(leases)  # or the checkpoint would shorten a deadline that is computed later
+            self._restart(leases)  # Otherwise the checkpoint would shorten a deadline that is computed later.
             remaining = ((lease.id, self.remaining_s(lease.id)) for lease in leases if lease.id in self.lessor)
             due = [
                 LeaseCheckpoint(ID=lease_id, remaining_TTL=int(left_s))

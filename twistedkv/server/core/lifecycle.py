@@ -26,8 +26,8 @@ class Lifecycle:
         self, clock: IReactorTime, on_failure: Callable[[BaseException], None], drive: Callable[[], None]
     ) -> None:
         self.stopped = False
-        self.at_end: list[Callable[[], None]] = []  # called in this order; none of them blocks
-        self.at_halt: list[Callable[[], None]] = []  # called after those, but only by halt()
+        self.at_end: list[Callable[[], None]] = []  # These are called in order, and none of them blocks.
+        self.at_halt: list[Callable[[], None]] = []  # These are called after at_end, but only by halt().
         self._clock = clock
         self._on_failure = on_failure
         self._drive = drive

@@ -54,14 +54,18 @@ from twistedkv.state.cluster.members import Membership
 from twistedkv.state.operations import Transaction
 from twistedkv.state.v2.requests import ValueSet, encode_entry, is_v2_entry
 
-MAX_PENDING_BYTES = 64 << 20  # of requests not proposed yet; above this, new ones are refused
-MAX_WAITING_BYTES = 128 << 20  # the same for all requests without an answer, also those sent to the leader
-MAX_BATCH_BYTES = 4 << 20  # of requests proposed at once; a batch can exceed Raft's limits by its own size
-V2_MAX_BYTES: Final = 12 << 20  # of a v2 request: Go accepts forms of 10 MiB, and etcd has no other limit
+MAX_PENDING_BYTES = 64 << 20  # New requests are refused while those not proposed yet exceed this size.
+MAX_WAITING_BYTES = 128 << 20  # The same limit for all requests without an answer, including those sent to the leader.
+# The maximum size of the requests proposed at once. A batch can exceed Raft's limits by its own size.
+MAX_BATCH_BYTES = 4 << 20
+# The maximum size of a v2 request. Go accepts forms of 10 MiB, and etcd has no other limit.
+V2_MAX_BYTES: Final = 12 << 20
 
-_MAX_UNAPPLIED = 5_000  # entries; etcd server/etcdserver/v3_server.go, maxGapBetweenApplyAndCommitIndex
+# The limit on unapplied entries (etcd server/etcdserver/v3_server.go, maxGapBetweenApplyAndCommitIndex).
+_MAX_UNAPPLIED = 5_000
 _HEADER_TAG: Final = varint(100 << 3 | 2)  # InternalRaftRequest.header
-_HEADER_STARTS: Final = tuple(_HEADER_TAG + bytes((size + 1, 0x08)) for size in range(11))  # by the length of the ID
+# These are indexed by the length of the ID.
+_HEADER_STARTS: Final = tuple(_HEADER_TAG + bytes((size + 1, 0x08)) for size in range(11))
 
 
 @dataclass(kw_only=True, eq=False)
@@ -89,16 +93,17 @@ class ProposalQueue:
     v2_refusal: Callable[[], KVError | None]
 
     def __post_init__(self) -> None:
-        self._has_v2 = False  # _pending contains v2 requests
-        self._pending: dict[int, bytes] = {}  # encoded requests that are not proposed yet, by ascending id
-        self.pending_bytes = 0  # their total size
-        self._leader_only: dict[int, int] = {}  # the ids that are only valid while this member leads, with the term
-        self._last_proposed = 0  # the id of the last proposed request
-        self._before_leader = (0, 0)  # the current leader's term, and the last request proposed before it
-        self._doubtful: tuple[float, int, Container[int]] | None = None  # see _fail_lost(), and when to call it
+        self._has_v2 = False  # Whether _pending contains v2 requests.
+        self._pending: dict[int, bytes] = {}  # Encoded requests that are not proposed yet, by ascending id.
+        self.pending_bytes = 0  # The total size of _pending.
+        # The ids of the requests that are only valid while this member leads, each with its term.
+        self._leader_only: dict[int, int] = {}
+        self._last_proposed = 0  # The id of the last proposed request.
+        self._before_leader = (0, 0)  # The current leader's term, and the last request proposed before it.
+        self._doubtful: tuple[float, int, Container[int]] | None = None  # When to call _fail_lost(), and its arguments.
         self._leader_since_s = 0.0
-        self._changes: deque[ConfChange] = deque()  # membership changes without an answer
-        self._change_proposed = False  # the first of them is proposed
+        self._changes: deque[ConfChange] = deque()  # Membership changes without an answer.
+        self._change_proposed = False  # Whether the first of _changes is proposed.
 
     @property
     def has_pending(self) -> bool:
@@ -204,14 +209,16 @@ class ProposalQueue:
         if self._leader_only:
             self._fail_leader_only()
         while self._has_v2 and self.node.leader and (refusal := self.v2_refusal()):
-            self._refuse_v2(refusal)  # which lets further writes leave their queues
+            self._refuse_v2(refusal)  # Refusing lets further writes leave their queues.
         try:
             while self.pending_bytes > MAX_BATCH_BYTES:
                 self._propose_oldest()
             if self._pending:
                 self._propose_all()
         except ProposalDropped:
-            return  # no leader, a leadership transfer, or too many entries that are not applied: try again later
+            # There is no leader, a leadership transfer is running, or too many entries are not applied. Try again
+            # later.
+            return
         if self._changes and not self._change_proposed and not self.node.change_is_pending:
             # While another change is pending, the leader would ignore this one, and its client would time out.
             try:
@@ -300,7 +307,8 @@ class ProposalQueue:
         self._doubtful = None
         for waiter in self.waiting.up_to(last, kept):
             self.metrics.proposals_failed += 1
-            waiter.fail(LeaderFailureTimeoutError())  # a timeout: a delayed message may still get it committed
+            # The error is a timeout, because a delayed message may still get the request committed.
+            waiter.fail(LeaderFailureTimeoutError())
 
     def fail_all(self, error: KVError) -> None:
         """Fail all requests, because this member stops."""
@@ -316,7 +324,7 @@ class ProposalQueue:
         if not expired:
             return
         for request_id, _ in expired:
-            self.pending_bytes -= len(self._pending.pop(request_id, b""))  # if it was not proposed yet
+            self.pending_bytes -= len(self._pending.pop(request_id, b""))  # The request may not be proposed yet.
             self._leader_only.pop(request_id, None)
         for _, waiter in expired:
             self.metrics.proposals_failed += 1

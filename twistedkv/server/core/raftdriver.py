@@ -35,7 +35,7 @@ from twistedkv.server.core.watchdog import Watchdog
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.storage.backend import BackendError
 
-DEFER_MS: Final = 5  # for which a busy leader holds back the messages that no client waits for
+DEFER_MS: Final = 5  # For this long, a busy leader holds back the messages that no client waits for.
 
 _log = Logger()
 
@@ -62,9 +62,10 @@ class RaftDriver:
         self._incoming = self.installer.incoming
         self._ownership = self.writer.ownership
         self._forwarded = self.replication.forwarded
-        self._applied_early: Ready | None = None  # the current batch, if its committed entries are being applied
-        self._is_upkeep_due = True  # the apply queue gets the next batch even if it has nothing to apply
-        self._is_deferring = False  # _send_deferred() is scheduled
+        self._applied_early: Ready | None = None  # The current batch, if its committed entries are being applied.
+        # If this is true, the apply queue gets the next batch even if it has nothing to apply.
+        self._is_upkeep_due = True
+        self._is_deferring = False  # Whether _send_deferred() is scheduled.
         self._ticker = LoopingCall(self.tick)
         self._ticker.clock = self.clock
 
@@ -103,7 +104,7 @@ class RaftDriver:
     def run(self) -> None:
         """Process batches until there are no more, or until the next one has to wait for the disk."""
         if self._ownership is not None and not self._ownership.is_certain:
-            return  # the next confirmation or tick continues
+            return  # The next confirmation or tick continues the loop.
         try:
             if not self.node.has_clients:
                 self.clients.check()
@@ -123,7 +124,7 @@ class RaftDriver:
             if self._forwarded.held:
                 self._forwarded.pass_on()
             if self.proposals.has_pending:
-                # Before ready(), so that one message has both the entries and the commit index.
+                # This comes before ready(), so that one message has both the entries and the commit index.
                 self.proposals.propose_pending()
             if not node.has_ready():
                 break
@@ -169,7 +170,7 @@ class RaftDriver:
             self._note_members(committed)
             self.apply_queue.add(committed)
             self._applied_early = ready
-        self.write_batch.flush()  # send the answers so far without waiting for the disk
+        self.write_batch.flush()  # Send the answers so far without waiting for the disk.
         if self.writer.append(ready, self._durable):
             self._handle(ready)
 
@@ -191,7 +192,7 @@ class RaftDriver:
     def _send_unsynced(self) -> None:
         soft_state = self.node.take_soft_state()
         if soft_state is not None:
-            self._on_soft_state(soft_state)  # or a leader that was replaced would go on renewing leases
+            self._on_soft_state(soft_state)  # Otherwise a leader that was replaced would go on renewing leases.
         if self.reads.waiting:
             self._continue_reads()
         if self._forwarded.held:
@@ -215,7 +216,7 @@ class RaftDriver:
             try:
                 self.node.read_index(context)
             except ProposalDropped:
-                self.reads.cancel_round()  # no leader; the next tick tries again
+                self.reads.cancel_round()  # There is no leader. The next tick tries again.
 
     def _handle(self, ready: Ready) -> None:
         """Finish a batch that is on disk: send its responses and apply its committed entries."""
@@ -254,6 +255,6 @@ class RaftDriver:
             return
         with self.write_batch:
             self.replication.restored()
-            self._is_upkeep_due = True  # reads may wait for the new state
+            self._is_upkeep_due = True  # Reads may wait for the new state.
             self._handle(ready)
             self._run()

@@ -38,26 +38,27 @@ from twistedkv.scheduling.slices import Steps
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
 
-SMALL_READ_BYTES = 1 << 20  # a read that needs more is large
-SMALL_READS_BYTES = 128 << 20  # for the small reads of a member that are running or unread
-LARGE_READS_BYTES = 256 << 20  # likewise
+SMALL_READ_BYTES = 1 << 20  # A read that needs more than this is large.
+SMALL_READS_BYTES = 128 << 20  # The limit for a member's small reads that are running or unread.
+LARGE_READS_BYTES = 256 << 20  # The same limit for its large reads.
 
-# For the reads of one connection, half for the small and half for the large ones. It must not exceed
+# The limit for the reads of one connection, half for the small and half for the large ones. It must not exceed
 # ``HTTP2Limits.unsent_bytes``, or a connection would be closed while its further reads only have to wait.
 CONNECTION_BYTES = 64 << 20
 
 # These apply to the small reads and to the large reads separately.
-CONNECTION_READS = 8  # that run at a time; more would only delay those of other connections
-WAITING_BYTES = 128 << 20  # for the requests that wait for their turn
+CONNECTION_READS = 8  # At most this many reads of a connection run at a time. More would only delay other connections.
+WAITING_BYTES = 128 << 20  # The limit for the requests that wait for their turn.
 
-POLL_S = 0.02  # between two measurements of the unread responses
-# A client is too slow if it reads less than this part of its responses in so many measurements, because it would need
-# more than a minute for them. Measurements are counted instead of seconds: a member that pauses must not blame clients.
+POLL_S = 0.02  # The time between two measurements of the unread responses.
+# A client is too slow if it reads less than this fraction of its responses in READ_RATE_POLLS measurements, because it
+# would need more than a minute for them. Measurements are counted instead of seconds, so that a pause of the member
+# does not count against its clients.
 MIN_READ_FRACTION = 1 / 30
 READ_RATE_POLLS = 100
 
-_CALL_BYTES: Final = 2_000  # memory of a call, without its request
-_REQUEST_COPIES: Final = 4  # a request is held as it came and decoded, which takes several times as much
+_CALL_BYTES: Final = 2_000  # The memory of a call, without its request.
+_REQUEST_COPIES: Final = 4  # A request is held both as received and decoded, which takes several times its size.
 
 _log = Logger()
 
@@ -99,7 +100,7 @@ class MemoryAccount(Generic[K]):
         if total_bytes <= limit_bytes:
             return True
         largest_bytes = max(self.sizes.values(), default=0)
-        if present_bytes == largest_bytes:  # it may always grow, so reads cannot all wait for each other
+        if present_bytes == largest_bytes:  # The largest item may always grow, so reads cannot all wait for each other.
             return True
         return total_bytes - max(largest_bytes, size_bytes) <= limit_bytes
 
@@ -114,7 +115,7 @@ class MemoryAccount(Generic[K]):
 
 
 class _Phase(Enum):
-    """The phases of a reservation, in order. It may skip any."""
+    """The phases of a reservation, in order. A reservation may skip any phase."""
 
     WAITING = auto()
     RUNNING = auto()
@@ -127,7 +128,7 @@ class ReadReservation:
     """The memory of one read.
 
     Attributes:
-        turn: None if the read has the memory that it has asked for. Otherwise it must wait for this.
+        turn: None if the read has the memory that it has asked for. Otherwise the read must wait for this Deferred.
     """
 
     pool: ReadPool
@@ -139,12 +140,12 @@ class ReadReservation:
 
     @property
     def request_bytes(self) -> int:
-        """What the read holds while it waits."""
+        """The memory that the read holds while it waits."""
         return _CALL_BYTES + _REQUEST_COPIES * len(self.call.message)
 
     @property
     def running_bytes(self) -> int:
-        """What the read holds while it runs."""
+        """The memory that the read holds while it runs."""
         return self.request_bytes + self.wanted_bytes
 
     def grow(self, size_bytes: int) -> Steps[None]:
@@ -164,9 +165,10 @@ class _Connection:
     waiting_bytes: int = 0
     running: int = 0
     unread: dict[ReadCall, ReadReservation] = field(default_factory=dict)
-    held: MemoryAccount[ReadReservation] = field(default_factory=MemoryAccount)  # by the running and the unread ones
-    polls: int = 0  # since the client's read rate was last checked
-    read_bytes: int = 0  # by the client, in that time
+    # The memory held by running and unread reads.
+    held: MemoryAccount[ReadReservation] = field(default_factory=MemoryAccount)
+    polls: int = 0  # The number of polls since the client's read rate was last checked.
+    read_bytes: int = 0  # The bytes that the client has read since that check.
     is_too_slow: bool = False
 
     def has_room(self, reservation: ReadReservation) -> bool:
@@ -182,7 +184,7 @@ class ReadPool:
         limit: returns the limit in bytes.
 
     Attributes:
-        waiting_bytes: what the waiting reads hold; at most :data:`WAITING_BYTES`.
+        waiting_bytes: the memory that the waiting reads hold; at most :data:`WAITING_BYTES`.
     """
 
     def __init__(self, clock: IReactorTime, limit: Callable[[], int]) -> None:
@@ -191,11 +193,12 @@ class ReadPool:
         self._limit = limit
         self._held = MemoryAccount[ReadReservation]()
         self._connections: dict[int, _Connection] = {}
-        self._queue: dict[Client, dict[_Connection, None]] = {}  # those with waiting reads, in the order of turns
-        self._growing: dict[ReadReservation, None] = {}  # running reads that wait for more memory
-        self._is_full = False  # a read waits for the limit of the pool, not only for that of its connection
+        # The connections with waiting reads, by client, in the order of their turns.
+        self._queue: dict[Client, dict[_Connection, None]] = {}
+        self._growing: dict[ReadReservation, None] = {}  # Running reads that wait for more memory.
+        self._is_full = False  # Whether a read waits for the pool's limit, not only for its connection's.
         self._is_granting = False
-        self._timer: IDelayedCall | None = None  # runs while a response is unread
+        self._timer: IDelayedCall | None = None  # The timer runs while a response is unread.
         self._stopped = False
 
     @property
@@ -205,12 +208,12 @@ class ReadPool:
 
     @property
     def held_bytes(self) -> int:
-        """What running reads have reserved and what clients have not read, without the largest read."""
+        """The memory of running reads and unread responses, without the largest read."""
         return self._held.counted_bytes
 
     def reserve(self, call: ReadCall, size_bytes: int) -> ReadReservation:
         """Ask for the memory of a read. The caller must wait for its ``turn``, and must call :meth:`release`."""
-        key = id(call.peer)  # each connection has its own, but those of a Unix socket are equal
+        key = id(call.peer)  # Each connection has its own peer object, but the peers of a Unix socket compare equal.
         connection = self._connections.get(key)
         if connection is None:
             connection = self._connections[key] = _Connection(key, call.peer.sender.client)
@@ -238,7 +241,10 @@ class ReadPool:
             self._is_full = True
 
     def release(self, reservation: ReadReservation) -> None:
-        """The read has ended, in whatever way. What its client has not read still counts."""
+        """Release the memory of a read that has ended in any way.
+
+        A response that the client has not read still counts.
+        """
         connection = reservation.connection
         if reservation.phase is _Phase.WAITING:
             self._dequeue(reservation)
@@ -274,7 +280,8 @@ class ReadPool:
         self.waiting_bytes += reservation.request_bytes
         self._queue.setdefault(connection.client, {})[connection] = None
         while self.waiting_bytes > WAITING_BYTES:
-            # Not simply the new read, or one client could have those of all others refused.
+            # Refuse a read of the busiest client. If the new read were refused, one client could have the reads of all
+            # others refused.
             of_client = max(self._queue.values(), key=lambda queue: sum(read.waiting_bytes for read in queue))
             busiest = max(of_client, key=lambda read: read.waiting_bytes)
             error = RPCError(Code.RESOURCE_EXHAUSTED, "twistedkv: too many reads are waiting; send fewer at a time")
@@ -305,7 +312,7 @@ class ReadPool:
 
     def _grant(self) -> None:
         """Give memory to the reads that wait for it, as far as there is room."""
-        if self._is_granting or self._stopped:  # a read may end at once, which leads here again
+        if self._is_granting or self._stopped:  # A read may end at once, which re-enters this method.
             return
         self._is_granting = True
         try:
@@ -330,7 +337,7 @@ class ReadPool:
             if not connection.has_room(reservation):
                 continue
             if not self._has_room(reservation):
-                return False  # if later reads could overtake it, the largest ones would never begin
+                return False  # If later reads could overtake this one, the largest reads would never begin.
             queue = self._queue[connection.client] = self._queue.pop(connection.client)
             queue[connection] = queue.pop(connection)
             self._dequeue(reservation)
@@ -367,7 +374,7 @@ class ReadPool:
     def _keep_unread(self, reservation: ReadReservation) -> None:
         call, connection = reservation.call, reservation.connection
         earlier_part = connection.unread.get(call)
-        if earlier_part is not None:  # of a stream, which goes on only when its client has read that part
+        if earlier_part is not None:  # A stream continues only when its client has read the earlier part.
             connection.read_bytes += connection.held.sizes[earlier_part]
             self._end(earlier_part)
         reservation.phase = _Phase.UNREAD
@@ -390,7 +397,7 @@ class ReadPool:
 
     def _measure(self, connection: _Connection) -> None:
         """Note what the client has read since the last call, and check its read rate when that is due."""
-        unread_bytes = 0  # of the responses that wait only for the client
+        unread_bytes = 0  # This counts the responses that wait only for the client.
         for call, reservation in list(connection.unread.items()):
             unsent_bytes = call.unsent_bytes
             size_bytes = reservation.request_bytes + unsent_bytes
@@ -433,7 +440,8 @@ class ReadMemory:
     """All memory that the reads of one member may hold.
 
     Attributes:
-        views: what each open RangeStream may keep of its revision; see :mod:`twistedkv.api.services.rangestream`.
+        views: the memory that each open RangeStream may keep for its revision; see
+            :mod:`twistedkv.api.services.rangestream`.
     """
 
     def __init__(self, clock: IReactorTime) -> None:

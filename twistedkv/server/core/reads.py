@@ -21,8 +21,8 @@ from twistedkv.errors import KVError, RequestTimeoutError, StoppedError, TooMany
 from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.persistence.walownership import WALOwnership
 
-RETRY_S = 0.5  # after this time the request is sent again; etcd readIndexRetryTime
-MAX_READERS = 100_000  # waiting reads; above this, new ones are refused
+RETRY_S = 0.5  # After this time, the request is sent again (etcd readIndexRetryTime).
+MAX_READERS = 100_000  # New reads are refused while this many are waiting.
 
 
 class PendingRead(NamedTuple):
@@ -31,7 +31,7 @@ class PendingRead(NamedTuple):
     deadline_s: float
     ready: Callable[[], None]
     fail: Callable[[KVError], None]
-    needs_state: bool = True  # False: it only waits for the quorum
+    needs_state: bool = True  # If this is false, the read only waits for the quorum.
 
 
 @dataclass(eq=False)
@@ -40,7 +40,7 @@ class ReadIndexQueue:
 
     Args:
         new_id: creates ids that are unique in the cluster, because the leader gets requests from all members.
-        ownership: of this member's WAL; None if no other process can take it over.
+        ownership: the ownership of this member's WAL; None if no other process can take the WAL over.
 
     Attributes:
         is_alone: whether this member leads as the only voter, so that no other member can have committed a write.
@@ -55,15 +55,16 @@ class ReadIndexQueue:
 
     def __post_init__(self) -> None:
         self.is_alone = self.at_once = False
-        self.count = 0  # of waiting reads
+        self.count = 0  # The number of waiting reads.
         self._is_current: Callable[[], bool] | None = None
-        self._next_round: list[PendingRead] = []  # wait for the next round
-        self._round: list[PendingRead] = []  # wait for the current round
+        self._next_round: list[PendingRead] = []  # The reads that wait for the next round.
+        self._round: list[PendingRead] = []  # The reads that wait for the current round.
         self._context = b""
         self._sent_s = 0.0
-        self.retries = 0  # number of retries
-        self.lost_rounds = 0  # rounds interrupted by a change of leader
-        self._confirmed: deque[tuple[int, list[PendingRead]]] = deque()  # wait until this index is applied; ascending
+        self.retries = 0
+        self.lost_rounds = 0  # The number of rounds interrupted by a change of leader.
+        # The reads that wait until an index is applied, by ascending index.
+        self._confirmed: deque[tuple[int, list[PendingRead]]] = deque()
 
     @property
     def waiting(self) -> bool:
@@ -101,7 +102,8 @@ class ReadIndexQueue:
             self._add(PendingRead(self.clock.seconds() + self.timeout_s, ready, fail, needs_state=False))
 
     def _add(self, reader: PendingRead) -> None:
-        if reader.needs_state and self.count >= MAX_READERS:  # the others are the member's own, for its leases
+        # Reads that need no state are the member's own, for its leases.
+        if reader.needs_state and self.count >= MAX_READERS:
             reader.fail(TooManyRequestsError())
             return
         self.count += 1
@@ -145,7 +147,7 @@ class ReadIndexQueue:
                     reader.ready()
 
     def applied(self, index: int) -> None:
-        """The state has applied the log up to ``index``."""
+        """Serve the confirmed reads up to ``index``, which has been applied."""
         confirmed = self._confirmed
         while confirmed and confirmed[0][0] <= index:
             _, readers = confirmed.popleft()
@@ -176,7 +178,7 @@ class ReadIndexQueue:
             self.count -= len(expired)
             for reader in expired:
                 reader.fail(RequestTimeoutError())
-        if self._confirmed:  # a member that applies nothing would keep one empty list for each round
+        if self._confirmed:  # Otherwise a member that applies nothing would keep one empty list for each round.
             self._confirmed = deque((index, readers) for index, readers in self._confirmed if readers)
 
     def fail_all(self, error: KVError) -> None:

@@ -48,7 +48,7 @@ class Replicator:
 
     def __post_init__(self) -> None:
         self.committed = self.applier.membership.copy()
-        self._recently_served: set[int] = set()  # voters that have asked this learner for its state
+        self._recently_served: set[int] = set()  # Voters that have asked this learner for its state.
 
     def connect(
         self, peers: PeerTransport, forwarded: ForwardedProposals, release: ReportedRelease, outgoing: OutgoingSnapshots
@@ -65,7 +65,7 @@ class Replicator:
             self._set_peer(member.id, member.peer_urls)
 
     def stop(self) -> None:
-        """Stop sending snapshots. The owner of the transport has to stop that."""
+        """Stop sending snapshots. The transport is stopped by its owner."""
         self._outgoing.stop()
 
     # --- from Raft ---------------------------------------------------------------------------------
@@ -146,7 +146,8 @@ class Replicator:
                 self.forwarded.add(message)
             elif learnersnapshot.is_request(message):
                 self._share_state(message)
-            elif not learnersnapshot.is_state(message):  # too late for a repair; the drive loop deletes its file
+            # A learner's state that arrives here is too late for a repair. The drive loop deletes its file.
+            elif not learnersnapshot.is_state(message):
                 self.node.step(message)
         except Exception:
             self.life.halt(Failure())
@@ -209,7 +210,7 @@ def _without_overtaken(messages: Sequence[Message]) -> list[Message]:
     index, and then another with the entries. The follower would have to answer both.
     """
     kept: list[Message] = []
-    last: dict[int, int] = {}  # position of the last append to each member
+    last: dict[int, int] = {}  # The position of the last append to each member.
     for message in messages:
         if message.type is MessageType.APPEND:
             place = last.get(message.to)

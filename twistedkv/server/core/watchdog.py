@@ -35,10 +35,10 @@ from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.server.persistence.writebehind import SLOWEST_BYTES_PER_S
 
-STUCK_TIMEOUTS: Final = 2  # election timeouts without progress, after which a member is stuck
-MIN_STUCK_S: Final = 1.0  # with a short election timeout, one slow sync must not be enough
-SYNCS_PER_OPERATION: Final = 4  # a new segment of the WAL, or its truncation, needs several syncs
-IDLE_S: Final = 2.0  # after this time without a write, a health check tries one
+STUCK_TIMEOUTS: Final = 2  # A member is stuck after this many election timeouts without progress.
+MIN_STUCK_S: Final = 1.0  # With a short election timeout, one slow sync must not make a member stuck.
+SYNCS_PER_OPERATION: Final = 4  # A new segment of the WAL, or its truncation, needs several syncs.
+IDLE_S: Final = 2.0  # After this time without a write, a health check tries one.
 
 _log = Logger()
 
@@ -76,10 +76,10 @@ class Watchdog:
         self._writing = _Wait()
         self._applying = _Wait()
         self._committing = _Wait()
-        self._idling = _Wait()  # since the last operation on the WAL
-        self._probes = DeferredGroup[None]()  # callers of probe()
+        self._idling = _Wait()  # This counts the ticks since the last operation on the WAL.
+        self._probes = DeferredGroup[None]()  # The callers of probe().
         self._is_probing = False
-        self._successor = NO_MEMBER  # the last one that was logged
+        self._successor = NO_MEMBER  # The last successor that was logged.
 
     # --- what it has found ---------------------------------------------------------------------------
 
@@ -122,7 +122,7 @@ class Watchdog:
     def probe(self) -> Deferred[None]:
         """Fires when :attr:`stuck` is up to date. An idle member first has to write something to find out."""
         if self.is_stuck or self._idling.ticks * self.tick_s < IDLE_S or self.writer.wal.is_remote:
-            return succeed(None)  # the server of a remote WAL is asked regularly anyway
+            return succeed(None)  # The server of a remote WAL is asked regularly anyway.
         known = self._probes.add()
         if not self._is_probing:
             self._is_probing = True

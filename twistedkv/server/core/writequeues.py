@@ -18,12 +18,13 @@ from twistedkv.errors import RequestTimeoutError, StoppedError, TooManyRequestsE
 from twistedkv.scheduling.fairness import MEMBER, Client, ContentionDetector
 from twistedkv.server.waiters import RequestWaiters, Waiter
 
-SHARED_LOG_BYTES = 2 << 20  # of writes that are proposed and not applied; clients that wait share this equally
-SMALL_BYTES = 64 << 10  # so much of a client is proposed at once, however busy the log and the database are
-MAX_HELD_BYTES = 128 << 20  # of all queued writes; above this, the client with the most is refused
+SHARED_LOG_BYTES = 2 << 20  # The limit for writes that are proposed but not applied. Waiting clients share it equally.
+SMALL_BYTES = 64 << 10  # This much of a client's writes is proposed at once, however busy the log and the database are.
+MAX_HELD_BYTES = 128 << 20  # If all queued writes exceed this size, the client with the most is refused.
 
-_ENTRY_BYTES: Final = 4 << 10  # added to the size of each write: even an empty one takes as long as so many bytes
-_CHECK_S: Final = 0.01  # while writes wait, for timeouts and for room in the database
+# This is added to the size of each write, because even an empty write takes as long as this many bytes.
+_ENTRY_BYTES: Final = 4 << 10
+_CHECK_S: Final = 0.01  # While writes wait, timeouts and room in the database are checked at this interval.
 
 Propose = Callable[[Waiter[Any]], None]
 
@@ -39,8 +40,8 @@ class _Write(NamedTuple):
 class _Queue:
     client: Client
     writes: deque[_Write] = field(default_factory=deque)
-    held_bytes: int = 0  # of these writes
-    proposed_bytes: int = 0  # of those that have left the queue, and have no answer yet
+    held_bytes: int = 0  # The size of the queued writes.
+    proposed_bytes: int = 0  # The size of the writes that have left the queue, and have no answer yet.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -50,7 +51,7 @@ class WriteQueues:
     Args:
         waiting: the requests that are proposed.
         is_backlog_high: whether the database is so far behind that more large writes would soon pause all of them.
-        timeout_s: for the wait in a queue.
+        timeout_s: the longest wait in a queue.
     """
 
     contention: ContentionDetector
@@ -93,7 +94,7 @@ class WriteQueues:
             self._timer = None
 
     def answered(self, queue: _Queue, size_bytes: int) -> None:
-        """A write that has left its queue has an answer."""
+        """Record that a proposed write of ``queue`` was answered, and propose the next ones."""
         queue.proposed_bytes -= size_bytes
         self._advance(queue)
 
@@ -103,7 +104,7 @@ class WriteQueues:
 
     def _advance(self, queue: _Queue) -> None:
         """Propose what the client may have in the log now."""
-        if not self._is_advancing:  # a proposal that is refused at once leads here again
+        if not self._is_advancing:  # A proposal that is refused at once re-enters this method.
             self._is_advancing = True
             try:
                 while queue.writes and self._has_turn(queue):

@@ -23,12 +23,13 @@ from twistedkv.server.persistence.quota import DatabaseQuota
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.state.apply import Applier
 
-LIMIT_S: Final = 3600.0  # for one verification
-HANGS_S: Final = LIMIT_S + 60  # a process that waits for a lost file system cannot even be killed
-RECENT_S: Final = 3600.0  # for so long, a slow verification's result is given to callers that would not wait for it
-MIN_FREE_DISK_BYTES: Final = 256 << 20  # are left to the member's WAL and database
-MIN_FREE_MEMORY_BYTES: Final = 64 << 20  # are left to the member
-DIRECTORY_NAME: Final = "twistedkv.rehearsal"  # in the data directory
+LIMIT_S: Final = 3600.0  # The time limit for one verification.
+HANGS_S: Final = LIMIT_S + 60  # A process that waits for a lost file system cannot even be killed.
+# For this long, the result of a slow verification is given to callers that would not wait for a new one.
+RECENT_S: Final = 3600.0
+MIN_FREE_DISK_BYTES: Final = 256 << 20  # A verification leaves this much disk space to the member's WAL and database.
+MIN_FREE_MEMORY_BYTES: Final = 64 << 20  # A verification leaves this much memory to the member.
+DIRECTORY_NAME: Final = "twistedkv.rehearsal"  # This directory is in the data directory.
 
 _log = Logger()
 
@@ -40,7 +41,7 @@ class VerifyJob(NamedTuple):
     series: str
     key_file: str
     key_command: str
-    directory: str  # for temporary files; the worker creates and deletes it
+    directory: str  # The directory for temporary files. The worker creates and deletes it.
     database_bytes: int
     member_pid: int
 
@@ -73,7 +74,7 @@ class BackupVerifier(Service):
         self._current: Deferred[None] = succeed(None)
         self._is_verifying = False
         self._last: Rehearsal | None = None
-        self._ended_s = 0.0  # of the last one
+        self._ended_s = 0.0  # When the last verification ended.
 
     def startService(self) -> None:
         """Start the thread, and delete the files of a verification that a power cut has ended."""
@@ -125,7 +126,7 @@ class BackupVerifier(Service):
         try:
             result = await self._try()
         except CancelledError:
-            pass  # the member stops
+            pass  # The member stops.
         else:
             self._ended_s = self.clock.seconds()
             result.took_seconds = self._ended_s - began_s
@@ -136,7 +137,7 @@ class BackupVerifier(Service):
 
     async def _try(self) -> Rehearsal:
         config = self.config
-        if not self.applier.series:  # without one, the backups of another cluster could be restored
+        if not self.applier.series:  # Without a series, the backups of another cluster could be restored.
             return not_tested("the cluster has not begun its backups yet")
         job = VerifyJob(
             place=config.backup_dir,
@@ -153,7 +154,7 @@ class BackupVerifier(Service):
             return not_tested(f"it hangs; check that {config.backup_dir} responds")
         except CancelledError:
             raise
-        except Exception as error:  # the callers would wait for ever
+        except Exception as error:  # If the error were not caught, the callers would wait for ever.
             _log.failure("cannot rehearse a restore")
             return not_tested(f"{type(error).__name__}: {error}")
 

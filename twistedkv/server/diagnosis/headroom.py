@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 class _Controller(NamedTuple):
     """The files of the memory controller in one version of cgroups."""
 
-    name: str  # in /proc/self/cgroup
+    name: str  # The controller's name in /proc/self/cgroup.
     mount: str
     limit: str
-    used: tuple[str, ...]  # the lines of memory.stat that count memory which the kernel cannot reclaim
+    used: tuple[str, ...]  # The lines of memory.stat that count memory which the kernel cannot reclaim.
 
 
 _CONTROLLERS: Final = (
@@ -23,7 +23,7 @@ _CONTROLLERS: Final = (
 
 
 def free_memory_bytes(root: Path = Path("/")) -> int | None:
-    """The least that the machine or one of the cgroups of this process has left; None if the system does not tell."""
+    """The free memory of the machine or of a cgroup of this process, whichever is least; None if it is unknown."""
     found: list[int | None] = []
     with suppress(OSError, ValueError, KeyError):
         found.append(_numbers_in(root / "proc/meminfo")["MemAvailable:"] * 1024)
@@ -40,7 +40,7 @@ def free_memory_bytes(root: Path = Path("/")) -> int | None:
 def _left_in(cgroup: Path, controller: _Controller) -> int | None:
     """The bytes left in a cgroup; None if it has no limit, or is not visible from this container."""
     try:
-        limit_bytes = int((cgroup / controller.limit).read_text())  # "max" without a limit
+        limit_bytes = int((cgroup / controller.limit).read_text())  # Without a limit, the file contains "max".
         used = _numbers_in(cgroup / "memory.stat")
     except (OSError, ValueError):
         return None

@@ -1,9 +1,9 @@
 """Tests whether this member can reach each other member at the peer URLs that the cluster has recorded.
 
-Each test opens a new connection. One that is open would still work after its certificate has expired or its address has
-changed, and the Raft messages of both directions can travel on connections that only one side is able to open.
+Each test opens a new connection. An open connection would still work after its certificate has expired or its address
+has changed, and the Raft messages of both directions can travel on connections that only one side is able to open.
 
-Of a member that runs etcd or a release without this test, only the cluster ID is compared, not the member ID.
+For a member that runs etcd or a release without this test, only the cluster ID is compared, not the member ID.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from twistedkv.server.peersite import PeerRequest
 
 MEMBER_ID_PATH: Final = "/twistedkv/member-id"
 
-_IDENTIFY_S: Final = 3.0  # delays the start of a member whose old address drops packets
+_IDENTIFY_S: Final = 3.0  # This timeout delays the start of a member whose old address drops packets.
 _CLOSED: Final = "it closed the connection without a response, as it does if it refuses a certificate; see its log"
 
 
@@ -38,14 +38,14 @@ async def answer_member_id(request: PeerRequest, *, member_id: int) -> CompleteR
 
 
 async def responder_at(dialler: PeerDialer, url: MemberURL) -> tuple[int, int] | None:
-    """The cluster ID and the member ID of the server at a peer URL; None if no member tells them."""
+    """The cluster ID and the member ID of the server at a peer URL; None if it does not report both."""
     connection = PersistentConnection(dialler, UrlPicker([url]))
     try:
         members = await connection.ask(partial(get_request, MEMBERS_PATH), _IDENTIFY_S)
         member = await connection.ask(partial(get_request, MEMBER_ID_PATH), _IDENTIFY_S)
     except CancelledError:
         raise
-    except Exception:  # any network error
+    except Exception:  # This catches any network error.
         return None
     finally:
         connection.close()
@@ -83,7 +83,7 @@ class LinkTester:
             error = await self._why_not_reached(member_id, url)
         except CancelledError:
             raise
-        except Exception as failure:  # any error of the network or of TLS
+        except Exception as failure:  # This catches any error of the network or of TLS.
             error = _explained(failure)
         return Link(member=member_id, url=url, error=error)
 

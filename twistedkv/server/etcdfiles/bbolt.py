@@ -25,12 +25,12 @@ PAGE_BYTES: Final = 4096
 # A leaf spans several pages, as bbolt's do for large values. Compared with one page, that takes a third less time to
 # write, half as long to read, and less padding. bbolt splits such a leaf when it first changes it.
 LEAF_BYTES: Final = 8 * PAGE_BYTES
-HEAD_BYTES: Final = 3 * PAGE_BYTES  # written last: two meta pages and the free list
+HEAD_BYTES: Final = 3 * PAGE_BYTES  # The two meta pages and the free list, which are written last.
 
 _HEADER: Final = Struct("<QHHI")  # page number, flags, elements, additional pages
 _LEAF_ELEMENT: Final = Struct("<IIII")  # flags, distance to the key, length of the key, of the value
 _BRANCH_ELEMENT: Final = Struct("<IIQ")  # distance to the key, length of the key, page
-_ELEMENT_BYTES: Final = 16  # of both
+_ELEMENT_BYTES: Final = 16  # The size of both kinds of element.
 _META: Final = Struct(
     "<IIIIQQQQQ"
 )  # magic, version, page size, flags, root, its sequence, free list, pages, transaction
@@ -38,13 +38,13 @@ _CHECKSUM: Final = Struct("<Q")
 _BUCKET: Final = Struct("<QQ")  # root page, sequence
 
 _BRANCH, _LEAF, _META_PAGE, _FREE_LIST = 1, 2, 4, 16
-_IS_BUCKET: Final = 1  # a flag of leaf elements
+_IS_BUCKET: Final = 1  # A flag of leaf elements.
 _MAGIC: Final = 0xED0CDAED
 _VERSION: Final = 2
 _FREE_LIST_PAGE: Final = 2
-_MAX_DEPTH: Final = 64  # a deeper tree must have a cycle
+_MAX_DEPTH: Final = 64  # A deeper tree must have a cycle.
 
-Leaf = tuple[list[bytes], list[bytes]]  # the keys of a page, and their values
+Leaf = tuple[list[bytes], list[bytes]]  # The keys of a page, and their values.
 
 
 class BoltError(ValueError):
@@ -60,7 +60,7 @@ class BoltWriter:
 
     def __init__(self, write: Callable[[bytes], object]) -> None:
         self._pages = _Pages(write)
-        self._buckets: dict[bytes, int] = {}  # root page by name
+        self._buckets: dict[bytes, int] = {}  # The root page of each bucket, by name.
         self._name: bytes | None = None
         self._tree = _Tree(self._pages)
         write(bytes(HEAD_BYTES))
@@ -124,15 +124,15 @@ class _Tree:
     """A B+tree that grows at its right edge.
 
     Args:
-        flags: of all elements of its leaves.
+        flags: the flags of all elements of the leaves.
     """
 
     def __init__(self, pages: _Pages, flags: int = 0) -> None:
         self._pages = pages
         self._flags = flags
-        self._keys: list[bytes] = []  # of the last leaf, which is not written yet
+        self._keys: list[bytes] = []  # The keys of the last leaf, which is not written yet.
         self._values: list[bytes] = []
-        self._branches: list[_Branch] = []  # the last one of each level, lowest first; not written yet
+        self._branches: list[_Branch] = []  # The last branch of each level, lowest first. These are not written yet.
 
     def extend(self, keys: list[bytes], values: list[bytes]) -> None:
         """Append pairs, and write the leaves that are full."""
@@ -147,7 +147,7 @@ class _Tree:
         self._write_leaves(self._keys, self._values, is_last=True)
         level = 0
         while level + 1 < len(self._branches) or len(self._branches[level].children) > 1:
-            self._write_branch(level)  # may create the level above
+            self._write_branch(level)  # This may create the level above.
             level += 1
         return self._branches[level].children[0][1]
 
@@ -155,8 +155,10 @@ class _Tree:
         """Divide pairs into leaves and write them. Unless ``is_last``, the last leaf stays open."""
         key_bytes, value_bytes = list(map(len, keys)), list(map(len, values))
         sizes = list(map(add, key_bytes, value_bytes))
-        starts = [0, *accumulate(map(add, sizes, repeat(_ELEMENT_BYTES)))]  # of each pair, if all were in one leaf
-        steps = list(map(add, sizes, repeat(-_ELEMENT_BYTES)))  # by which the distance to the next key is greater
+        # The offset of each pair, if all were in one leaf.
+        starts = [0, *accumulate(map(add, sizes, repeat(_ELEMENT_BYTES)))]
+        # How much the distance to the key grows from each element to the next.
+        steps = list(map(add, sizes, repeat(-_ELEMENT_BYTES)))
         parts = interleaved(keys, values)
         first = 0
         while first < len(keys):
@@ -199,8 +201,8 @@ class _Branch:
     """An open branch of a tree."""
 
     def __init__(self) -> None:
-        self.children: list[tuple[bytes, int]] = []  # first key, page
-        self.bytes = 0  # of its elements and keys
+        self.children: list[tuple[bytes, int]] = []  # The first key and the page of each child.
+        self.bytes = 0  # The size of the elements and keys.
 
 
 def ascend(before: bytes, keys: list[bytes]) -> bool:
@@ -233,7 +235,7 @@ class ByteSource(Protocol):
 class _Page(NamedTuple):
     flags: int
     elements: int
-    start: int  # of its elements, in the file
+    start: int  # The offset of the page's elements in the file.
     end: int
 
 
@@ -253,7 +255,7 @@ class BoltReader:
         if not metas:
             raise BoltError("no valid meta page")
         _, self._page_bytes, root, pages = metas[-1]
-        self.size_bytes = pages * self._page_bytes  # of the database; the file may be longer
+        self.size_bytes = pages * self._page_bytes  # The size of the database. The file may be longer.
         if len(data) < self.size_bytes:
             raise BoltError(f"the file ends after {len(data)} of {self.size_bytes} bytes")
         self._buckets: dict[bytes, bytes] = {}
@@ -280,7 +282,7 @@ class BoltReader:
         root, _ = _unpack(_BUCKET, value, 0)
         if root:
             page, data = self._page(root), self._data
-        else:  # a small bucket is stored inline, as a page in the value
+        else:  # A small bucket is stored inline, as a page in the value.
             data = value
             _, flags, elements, _ = _unpack(_HEADER, value, _BUCKET.size)
             page = _Page(flags, elements, _BUCKET.size + _HEADER.size, len(value))
@@ -335,7 +337,7 @@ def _read_leaf(elements: bytes, content: bytes, kind: int) -> Leaf:
         start = at + distance
         middle = start + key_bytes
         end = middle + value_bytes
-        room -= end - start  # elements that overlap could otherwise fill the memory
+        room -= end - start  # Elements that overlap could otherwise fill the memory.
         if end > size or room < 0:
             raise BoltError("an element extends beyond its page")
         if flags & _IS_BUCKET == kind:

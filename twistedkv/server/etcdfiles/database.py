@@ -54,14 +54,14 @@ from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, M
 
 T = TypeVar("T")
 
-BATCH_ROWS: Final = 2_048  # a multiple of the rows in one SQL statement
-BATCH_BYTES: Final = 4 << 20  # a batch ends at either limit
+BATCH_ROWS: Final = 2_048  # This is a multiple of the rows in one SQL statement.
+BATCH_BYTES: Final = 4 << 20  # A batch ends at either limit.
 
 KEYS: Final = "key"
 _META: Final = "meta"
 _MEMBERS: Final = "members"
 _REMOVED: Final = "members_removed"
-RECORDS: Final = {  # buckets with the same content as ours
+RECORDS: Final = {  # The buckets that have the same content as ours.
     "alarm": Bucket.ALARMS,
     "auth": Bucket.AUTH,
     "authRoles": Bucket.AUTH_ROLES,
@@ -93,9 +93,9 @@ V2_NODES: Final = "twistedkv_v2"
 """Only in a backup: the records of ``Bucket.DIRECTORY``, except the cluster's own nodes."""
 
 NUMBER: Final = Struct(">Q")
-_ROW_BYTES: Final = 100  # approximate memory of a row, in addition to key and value
+_ROW_BYTES: Final = 100  # The approximate memory of a row, in addition to key and value.
 
-_SHOWN: Final = 200  # bytes of bad input shown in an error message
+_SHOWN: Final = 200  # An error message shows this many bytes of bad input.
 
 
 class SnapshotDamagedError(Exception):
@@ -106,10 +106,10 @@ class SnapshotDamagedError(Exception):
 class ClusterPart:
     """The part of a member's state that is not in etcd's database file."""
 
-    meta: SnapshotMeta  # the state's position in the log
+    meta: SnapshotMeta  # The state's position in the log.
     membership: Membership
-    cluster_version: str  # empty: the cluster has not decided on one yet
-    directory: V2Store  # the v2 store
+    cluster_version: str  # This is empty if the cluster has not decided on a version yet.
+    directory: V2Store  # The v2 store.
 
 
 class EtcdFile:
@@ -119,7 +119,7 @@ class EtcdFile:
         data: the whole file; a checksum after the database is ignored.
 
     Raises:
-        SnapshotDamagedError: it is corrupt or not an etcd database. All methods may raise this.
+        SnapshotDamagedError: the file is corrupt or not an etcd database. All methods may raise this.
     """
 
     def __init__(self, data: ByteSource) -> None:
@@ -132,7 +132,7 @@ class EtcdFile:
             raise SnapshotDamagedError(f"the database has no bucket {missing[0]}")
         self._marks = {key.decode("latin-1"): value for key, value in self.items(_META)}
         self.compaction_done, begun = (self._compaction(name) for name in ("finishedCompactRev", "scheduledCompactRev"))
-        self.compacted = max(self.compaction_done, begun)  # the compact revision; -1 if there was no compaction
+        self.compacted = max(self.compaction_done, begun)  # The compact revision, or -1 if there was no compaction.
 
     @property
     def buckets(self) -> list[str]:
@@ -245,7 +245,7 @@ class EtcdFile:
             batch.rows.append(_without_key(last))
         for name, text in {**meta_records(cluster, main_of(last), compacted, self.compaction_done), **marks}.items():
             batch.records[Bucket.META, name] = text
-        if self.series and META_SERIES not in marks:  # the data goes to a new series
+        if self.series and META_SERIES not in marks:  # The data goes to a new series.
             batch.records[Bucket.META, META_PARENT + self.series.encode()] = b"%d" % self.index
         yield batch
 
@@ -344,7 +344,7 @@ def meta_records(cluster: ClusterPart, last: int, compacted: int, compaction_don
     index, term, _ = cluster.meta
     marks = {
         META_DIRECTORY_INDEX: cluster.directory.index,
-        # etcd mvcc/kvstore.go, restore: all rows of the last revisions may have been compacted
+        # All rows of the last revisions may have been compacted (etcd mvcc/kvstore.go, restore).
         META_REVISION: max(last, compacted, 1),
         META_APPLIED_INDEX: index,
         META_APPLIED_TERM: term,
@@ -366,7 +366,7 @@ def parse_rows(keys: list[bytes], values: list[bytes], before: int = 0) -> list[
     Raises:
         SnapshotDamagedError: a row is corrupt.
     """
-    pair = KeyValue()  # one for all rows, because creating it costs as much as parsing
+    pair = KeyValue()  # All rows share one message, because creating it costs as much as parsing.
     parse, unpack, new, size = pair.ParseFromString, REVISION.unpack_from, tuple.__new__, REVISION.size
     rows = []
     for name, value in zip(keys, values, strict=True):
@@ -377,7 +377,7 @@ def parse_rows(keys: list[bytes], values: list[bytes], before: int = 0) -> list[
         if mark != b"_" or not 0 < main <= MAX_MAIN or sub > SUB_MASK:
             raise _corrupt(KEYS, name, f"is not a valid revision: {main}, {sub}")
         revision = main << SUB_BITS | sub
-        if revision <= before:  # possible even with ascending keys, because a tombstone's key is longer
+        if revision <= before:  # This is possible even with ascending keys, because a tombstone's key is longer.
             raise _corrupt(KEYS, name, "is duplicated")
         before = revision
         try:

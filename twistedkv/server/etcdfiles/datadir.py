@@ -38,13 +38,13 @@ def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Bootstr
     """Read the member's identity, the end of its log, and the cluster's state as of its database.
 
     Args:
-        snapshots: its directory ``member/snap``.
+        snapshots: the member's directory ``member/snap``.
         wal_dir: usually ``member/wal``.
-        file: its database.
+        file: the member's database.
 
     Raises:
-        SnapshotDamagedError: a file is corrupt, or they do not belong together.
-        OSError: they cannot be read.
+        SnapshotDamagedError: a file is corrupt, or the files do not belong together.
+        OSError: a file cannot be read.
     """
     applier = Applier(Store(KeyIndex(0)), Lessor(), Alarms(), Membership())
     _load_snapshot(snapshots, applier, file.index)
@@ -66,7 +66,7 @@ def read_member(snapshots: Path, wal_dir: Path, file: EtcdFile) -> tuple[Bootstr
         wal.metadata.NodeID,
         wal.metadata.ClusterID,
         wal.entries[count:],
-        HardState(term, vote, max(commit, file.index)),  # etcd writes it with the next entries
+        HardState(term, vote, max(commit, file.index)),  # etcd writes the commit index only with the next entries.
         {},
     )
     version = applier.cluster_version or file.cluster_version

@@ -25,14 +25,14 @@ _ENCRYPTED: Final = "encrypted"
 _SIGNATURES: Final = (  # format, offset, bytes
     (_DATABASE, 16, b"\xed\xda\x0c\xed"),
     (_ENCRYPTED, 0, MAGIC),
-    ("tar", 257, b"ustar"),  # before the others, because it begins with any file name
+    ("tar", 257, b"ustar"),  # This comes before the following formats, because a tar file begins with any file name.
     ("zip", 0, b"PK\x03\x04"),
     ("gzip", 0, b"\x1f\x8b"),
     ("bzip2", 0, b"BZh"),
     ("xz", 0, b"\xfd7zXZ\0"),
     ("lzma", 0, b"\x5d\0\0"),
     ("zstd", 0, b"\x28\xb5\x2f\xfd"),
-    ("zstd", 0, b"\x50\x2a\x4d\x18"),  # as pzstd writes it
+    ("zstd", 0, b"\x50\x2a\x4d\x18"),  # pzstd writes this signature.
     ("lz4", 0, b"\x04\x22\x4d\x18"),
     ("7z", 0, b"7z\xbc\xaf\x27\x1c"),
     ("rar", 0, b"Rar!\x1a\x07"),
@@ -45,31 +45,31 @@ _SIGNATURES: Final = (  # format, offset, bytes
 _MODULES: Final = {"gzip": "gzip", "bzip2": "bz2", "xz": "lzma", "lzma": "lzma", "zstd": "compression.zstd"}
 _HEAD_BYTES: Final = 512
 _PART_BYTES: Final = 1 << 20
-_MAX_LAYERS: Final = 4  # an archive can contain itself
+_MAX_LAYERS: Final = 4  # An archive can contain itself.
 
 
 @contextmanager
 def unpacked(
     file: IO[bytes], name: str, keyring: Keyring | None, authority: dict[str, str] | None = None
 ) -> Iterator[Path]:
-    """The path of the snapshot in ``file``, which may be a pipe. Blocks.
+    """Unpack the snapshot in ``file``, which may be a pipe, and provide its path. Blocks.
 
     What had to be unpacked or copied is in a temporary file without a name, so a killed process leaves nothing behind.
 
     Args:
-        name: of the file, for messages.
-        authority: gets the files of the CA in an encrypted snapshot.
+        name: the name of the file, for messages.
+        authority: is filled with the files of the CA in an encrypted snapshot.
 
     Raises:
-        SnapshotDamagedError: it cannot be unpacked; the message says why.
-        OSError: it cannot be read, or the temporary file cannot be written.
+        SnapshotDamagedError: the file cannot be unpacked; the message says why.
+        OSError: the file cannot be read, or the temporary file cannot be written.
     """
     with ExitStack() as opened:
         if not file.seekable() or not _can_reopen(file):
             file = opened.enter_context(_copy(_parts(file), keyring))
         for _ in range(_MAX_LAYERS):
             kind = _kind(file)
-            if kind in (_DATABASE, ""):  # the reader of the database explains what is wrong with anything else
+            if kind in (_DATABASE, ""):  # The reader of the database explains what is wrong with anything else.
                 yield Path(f"/dev/fd/{file.fileno()}")
                 return
             file.seek(0)
@@ -85,7 +85,7 @@ def _can_reopen(file: IO[bytes]) -> bool:
     """Whether this process may open the file itself; a shell of another user may have opened its standard input."""
     try:
         return os.access(f"/dev/fd/{file.fileno()}", os.R_OK)
-    except io.UnsupportedOperation:  # it is in memory
+    except io.UnsupportedOperation:  # The file is in memory.
         return False
 
 
@@ -143,7 +143,7 @@ def _copy(parts: Iterator[bytes], keyring: Keyring | None) -> IO[bytes]:
         copy.writelines(parts)
         copy.seek(0)
     except BaseException as error:
-        with suppress(OSError):  # it tries to write again
+        with suppress(OSError):  # Closing tries to write again.
             copy.close()
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
             text = f"no space for a copy of the snapshot in {tempfile.gettempdir()}; set TMPDIR to another directory"
@@ -159,12 +159,13 @@ def _explained(name: str, kind: str) -> Iterator[None]:
         yield
     except (MissingKeyError, SnapshotDamagedError):
         raise
-    except RuntimeError as error:  # zipfile: a password, or a method of compression that Python lacks
+    except RuntimeError as error:  # zipfile raises this for a password, or for a compression method that Python lacks.
         why = "it is encrypted" if "encrypted" in str(error) else error
         raise SnapshotDamagedError(f"cannot read the {kind} file {name}: {why}; unpack it first") from error
     except Exception as error:
-        if isinstance(error, OSError) and error.errno not in (None, errno.EINVAL):  # EINVAL: a seek to a wrong offset
+        # EINVAL comes from a seek to a wrong offset.
+        if isinstance(error, OSError) and error.errno not in (None, errno.EINVAL):
             raise
-        if "requires too much memory" in str(error):  # zstd --long: the file is intact
+        if "requires too much memory" in str(error):  # The file is intact, but was made with zstd --long.
             raise SnapshotDamagedError(f"cannot read the {kind} file {name}: {error}; unpack it first") from error
         raise SnapshotDamagedError(f"the {kind} file {name} is damaged or incomplete: {error}") from error

@@ -65,7 +65,7 @@ class SnapshotReader:
                 then skipped, because parsing them costs as much as writing them to the database.
 
         Raises:
-            SnapshotDamagedError: it is corrupt.
+            SnapshotDamagedError: the snapshot is corrupt.
         """
         for _ in self._file.batches(self._cluster, {}, with_rows=not (is_intact and self._file.has_checked_rows)):
             yield
@@ -77,7 +77,7 @@ class SnapshotReader:
             marks: additional records for ``Bucket.META``.
 
         Raises:
-            SnapshotDamagedError: it is corrupt; may be raised after some batches.
+            SnapshotDamagedError: the snapshot is corrupt; may be raised after some batches.
         """
         series = {META_SERIES: self._file.series.encode()} if self._file.series else {}
         return self._file.batches(self._cluster, {**series, **marks})

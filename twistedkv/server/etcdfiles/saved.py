@@ -20,21 +20,21 @@ from twistedkv.storage.encryption.scratch import open_content
 from twistedkv.storage.mvcc.encoding import interleaved
 from twistedkv.storage.mvcc.hashkv import hash_rows
 
-OnProgress = Callable[[int, int], None]  # called with the bytes done so far, and the total
+OnProgress = Callable[[int, int], None]  # It is called with the bytes done so far, and the total.
 
 _DIGEST_BYTES: Final = 32
 _PART_BYTES: Final = 1 << 20
-_SECTOR_BYTES: Final = 512  # the size of a database is a multiple of it
+_SECTOR_BYTES: Final = 512  # The size of a database is a multiple of this.
 
 
 class SnapshotStatus(NamedTuple):
     """The result of ``snapshot status``."""
 
-    hash: int  # CRC-32C of the names of all buckets, their keys and values
+    hash: int  # The CRC-32C of the names of all buckets, their keys and values.
     revision: int
-    keys: int  # that exist at this revision
+    keys: int  # The number of keys that exist at this revision.
     size_bytes: int
-    version: str  # of the schema; empty before etcd 3.6
+    version: str  # The version of the schema. It is empty before etcd 3.6.
 
 
 class HashKV(NamedTuple):
@@ -60,7 +60,7 @@ def verify_checksum(path: Path, progress: OnProgress) -> None:
         )
     digest = hashlib.sha256()
     with open_content(path) as file:
-        file.seek(0)  # on some systems, a path in /dev/fd shares its position
+        file.seek(0)  # On some systems, a path in /dev/fd shares its position.
         done = 0
         while part := file.read(min(total - done, _PART_BYTES)):
             digest.update(part)

@@ -23,7 +23,7 @@ from twistedkv.raft.messages import Entry, HardState
 from twistedkv.raft.wire import decode_entry
 from twistedkv.server.etcdfiles.database import SnapshotDamagedError
 
-_METADATA, _ENTRY, _HARD_STATE, _CHECKSUM = 1, 2, 3, 4  # types of records; 5 marks a snapshot
+_METADATA, _ENTRY, _HARD_STATE, _CHECKSUM = 1, 2, 3, 4  # The types of records. Type 5 marks a snapshot.
 
 _LENGTH_BYTES: Final = 8
 _SECTOR_BYTES: Final = 512
@@ -35,7 +35,7 @@ class EtcdWAL:
 
     metadata: Metadata = field(default_factory=Metadata)
     hard_state: HardState = field(default_factory=HardState)
-    entries: list[Entry] = field(default_factory=list)  # consecutive
+    entries: list[Entry] = field(default_factory=list)  # The entries are consecutive.
 
 
 def read_wal(directory: Path, after: int, keep: Callable[[Entry], Entry]) -> EtcdWAL:
@@ -46,8 +46,8 @@ def read_wal(directory: Path, after: int, keep: Callable[[Entry], Entry]) -> Etc
         keep: returns what to keep of an entry in memory.
 
     Raises:
-        SnapshotDamagedError: it is corrupt, or incomplete.
-        OSError: it cannot be read.
+        SnapshotDamagedError: the log is corrupt or incomplete.
+        OSError: the log cannot be read.
     """
     wal = EtcdWAL()
     for kind, data in _records(sorted(directory.glob("*.wal"))):
@@ -60,7 +60,7 @@ def read_wal(directory: Path, after: int, keep: Callable[[Entry], Entry]) -> Etc
             expected = after + len(wal.entries) + 1
             if entry.index > expected:
                 raise SnapshotDamagedError(f"the log in {directory} has no entry {expected}")
-            del wal.entries[entry.index - after - 1 :]  # a new leader has replaced them
+            del wal.entries[entry.index - after - 1 :]  # A new leader has replaced any entries from this index on.
             wal.entries.append(keep(entry))
     if not wal.metadata.NodeID:
         raise SnapshotDamagedError(f"{directory} has no write-ahead log of etcd; if it is elsewhere, set --wal-dir")

@@ -44,23 +44,25 @@ from twistedkv.storage.mvcc.encoding import REVISION, encode_columns, revision_k
 from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, META_REVISION
 from twistedkv.storage.paging import RowColumns, scan_columns
 
-ROWS_AT_A_TIME: Final = 2_000  # or records, or times; takes about 10 ms, during which other calls have to wait
-BYTES_AT_A_TIME: Final = 2 << 20  # likewise
+# One step copies this many rows, records or times. That takes about 10 ms, during which other calls have to wait.
+ROWS_AT_A_TIME: Final = 2_000
+BYTES_AT_A_TIME: Final = 2 << 20  # One step copies at most about this many bytes.
 
-_SORTED_KEYS: Final = 10_000  # at a time
-_BUFFER_BYTES: Final = 256 << 10  # saves a system call for each page
+_SORTED_KEYS: Final = 10_000  # This many keys are sorted at a time.
+_BUFFER_BYTES: Final = 256 << 10  # The buffer saves a system call for each page.
 _BUCKETS: Final = {**RECORDS, "members": Bucket.MEMBERS, "members_removed": Bucket.MEMBERS_REMOVED}
 _STORAGE_VERSION_SINCE: Final = (3, 6)  # etcd server/storage/schema
 _AUTH_REVISION: Final = b"authRevision"
-_FIRST_AUTH_REVISION: Final = (1).to_bytes(8, "big")  # etcd writes this to a new database
+_FIRST_AUTH_REVISION: Final = (1).to_bytes(8, "big")  # etcd writes this to a new database.
 
 
 class StateCopy:
-    """A copy of the state, complete or in progress. Its methods except ``discard`` block. Use the storage thread until
-    it is complete, and then any single thread.
+    """A copy of the state, complete or in progress.
+
+    All methods except ``discard`` block. Use the storage thread until the copy is complete, and then any single thread.
 
     Args:
-        directory: for the file; needs room for the whole state.
+        directory: the directory for the file; it needs room for the whole state.
         with_times: include the series and, if the database has it, when revisions were reached.
         for_member: include the versions of cluster and data if they are above 3.5. Earlier releases of etcd can only
             restore a file without them. Otherwise the file is a backup, and includes the v2 keys.
@@ -69,16 +71,17 @@ class StateCopy:
     def __init__(
         self, directory: Path, with_times: bool = True, for_member: bool = False, *, is_encrypted: bool
     ) -> None:
-        self.size_bytes = 0  # of the complete file
-        self.crc32c = 0  # of the complete file; only in a copy for a member
-        self.meta = SnapshotMeta()  # index, term and members of the copied state
-        self.v2_store = b""  # the v2 store as JSON; only in a copy for a member
-        self.v2_cluster = b""  # the same without clients' keys, for members without the v2 API
+        self.size_bytes = 0  # The size of the complete file.
+        self.crc32c = 0  # The checksum of the complete file. It is only set in a copy for a member.
+        self.meta = SnapshotMeta()  # Index, term and members of the copied state.
+        self.v2_store = b""  # The v2 store as JSON. It is only set in a copy for a member.
+        self.v2_cluster = b""  # Like v2_store, but without clients' keys, for members without the v2 API.
         self.revision = 0
         self.series = ""
         self._file: IO[bytes] = temporary_file(is_encrypted, directory, _BUFFER_BYTES)
         self._writer = BoltWriter(self._file.write)
-        self._installed: bytes | None = None  # META_INSTALLED at the start; if it changes, the state was replaced
+        # The value of META_INSTALLED at the start. If it changes, the state was replaced.
+        self._installed: bytes | None = None
         self._with_times = with_times
         self._for_member = for_member
         self._steps: Iterator[None] = iter(())
@@ -87,7 +90,7 @@ class StateCopy:
         """Read everything except revisions, and record up to which revision to copy.
 
         Args:
-            now_ns: since 1970, for the remaining TTLs in the v2 store's events.
+            now_ns: the time since 1970, for the remaining TTLs in the v2 store's events.
 
         Raises:
             BackendError: the v2 store in the database is corrupt.
@@ -140,12 +143,12 @@ class StateCopy:
     def close(self) -> None:
         """Close and thereby delete the file, which takes long if it is large. May be called twice."""
         self._steps = iter(())
-        with suppress(OSError):  # on a full disk, it fails to write its buffer, but is closed
+        with suppress(OSError):  # On a full disk, the file fails to write its buffer, but is closed.
             self._file.close()
 
     def discard(self, database: MemberDatabase) -> None:
         """Call :meth:`close` on the storage thread, after a step that may be running. Does not block."""
-        database.run(lambda _: self.close()).addErrback(lambda _: self.close())  # the thread may have stopped
+        database.run(lambda _: self.close()).addErrback(lambda _: self.close())  # The thread may have stopped.
 
     def _copy(self, backend: Backend, buckets: dict[str, dict[bytes, bytes]], own: dict[bytes, bytes]) -> Steps[None]:
         for name, records in buckets.items():
@@ -225,7 +228,7 @@ async def copy_state(
     try:
         await state.sweeper.hold_in_turn()
     except BaseException:
-        copy.close()  # the storage thread has not used it yet
+        copy.close()  # The storage thread has not used it yet.
         raise
     try:
         await state.database.run_after_flush(copy.begin, int(state.wall_s() * 1e9))
@@ -270,7 +273,7 @@ def _are_consistent(columns: RowColumns) -> bool:
 def _etcd_meta(meta: dict[bytes, bytes], stands_for: SnapshotMeta) -> dict[bytes, bytes]:
     """The ``meta`` bucket as etcd 3.5 writes it."""
     state = stands_for.conf_state
-    fields: dict[str, object] = {}  # as in Go, empty lists are left out, but not false
+    fields: dict[str, object] = {}  # As in Go, empty lists are left out, but false values are not.
     if state.voters:
         fields["voters"] = list(state.voters)
     if state.learners:

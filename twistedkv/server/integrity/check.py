@@ -34,7 +34,7 @@ from twistedkv.storage.sql.backend import SQLBackend
 from twistedkv.storage.sql.reader import SQLReader
 from twistedkv.storage.wal.format import RecoveredLog, WALDamagedError
 
-OnRevision = Callable[[int, int], None]  # called with the revision reached so far, and the last one
+OnRevision = Callable[[int, int], None]  # It is called with the revision reached so far, and the last revision.
 
 _ROWS_AT_A_TIME: Final = 1_000
 _TIMES_AT_A_TIME: Final = 10_000
@@ -44,7 +44,7 @@ class DatabaseSummary(NamedTuple):
     """A summary of a database's content, as found by the integrity check."""
 
     keys: int
-    rows: int  # one for each change of a key that is left
+    rows: int  # There is one row for each change of a key that is still stored.
     revision: int
     size_bytes: int
 
@@ -57,14 +57,14 @@ def check_database(
     An SQL database is read in one transaction, so its member may be running. Others are locked meanwhile.
 
     Args:
-        name: of the database, for errors.
-        backend: not open.
+        name: the name of the database, for errors.
+        backend: a backend that is not open yet.
 
     Returns:
         None if the database is so badly corrupted that it cannot be read to the end.
 
     Raises:
-        BackendError: it cannot be opened, or has no data.
+        BackendError: the database cannot be opened, or has no data.
     """
     try:
         return _check_database(name, backend, faults, progress, keyring)
@@ -124,7 +124,7 @@ def _check_content(
     history.finish(records[Bucket.LEASES])
     if getattr(source, "scan_times", None):
         _check_times(cast(TimedBackend, source), meta, faults)
-    if not faults.count:  # else the cause is known already
+    if not faults.count:  # After a fault, the cause is known already.
         check_live_keys(meta, revision, history.revision_sum)
         check_last_row(cast(Backend, source), meta)
     return DatabaseSummary(history.keys, history.rows, revision, size_bytes)
@@ -137,7 +137,8 @@ def _check_index(reader: SQLReader, faults: FaultCollector) -> None:
         faults.add(RepairAction.INDEX, f"key_revisions: missing rows: {gaps.missing:,}, the first for revision {first}")
     if gaps.surplus:
         faults.add(RepairAction.INDEX, f"key_revisions: rows that are not in revisions: {gaps.surplus:,}")
-    if not faults.count and (wrong := reader.wrong_entries()):  # otherwise the rows may be the ones that are wrong
+    # After another fault, the rows may be wrong rather than the index.
+    if not faults.count and (wrong := reader.wrong_entries()):
         faults.add(RepairAction.INDEX, f"key_revisions: rows that differ from those in revisions: {wrong:,}")
 
 
@@ -161,7 +162,7 @@ def _check_wal(name: str, reader: SQLReader, faults: FaultCollector, keyring: Ke
             )
         return
     meta = reader.records(Bucket.META)
-    if not meta and not wal.snapshot.index:  # the member was killed within its first second
+    if not meta and not wal.snapshot.index:  # The member was killed within its first second.
         raise BackendError(f"{name}: the member's data is only in its Raft log so far; start it, and check again")
     mismatch = log_mismatch(meta, wal)
     if mismatch is not None:
@@ -181,7 +182,7 @@ def log_mismatch(meta: Mapping[bytes, bytes], wal: RecoveredLog) -> str | None:
     if meta.get(META_HISTORY, identity.History) != identity.History:
         return "it is from another restore or first start than the other tables"
     if applied == installed > wal.snapshot.index:
-        return None  # a snapshot was just installed; the log notes that afterwards, if necessary at the next start
+        return None  # A snapshot was just installed. The log notes that afterwards, if necessary at the next start.
     if not wal.snapshot.index <= applied <= wal.last_index:
         return f"it has entries {wal.snapshot.index + 1} to {wal.last_index}, but the other tables are at {applied}"
     position = applied - wal.snapshot.index

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Final
 
-_SHOWN: Final = 5  # faults with the same repair
+_SHOWN: Final = 5  # This many faults are shown for each kind of repair.
 _KEY_BYTES: Final = 100
 
 
@@ -26,15 +26,16 @@ class RepairAction(Enum):
     LEASES = "These keys will never expire. Delete them, or put them again with a new lease."
 
 
+# These faults may be a result of corruption, and then disappear with its repair.
 _LESSER: Final = (
     RepairAction.INDEX,
     RepairAction.TIMES,
     RepairAction.LEASES,
-)  # such faults may follow from corruption, and end with it
+)
 
 
 class FaultCollector:
-    """Collects faults. Only the first ones of each repair are kept, because there can be one for each row."""
+    """Collects faults. Only the first few for each repair are kept, because every row may have a fault."""
 
     def __init__(self) -> None:
         self.count = 0

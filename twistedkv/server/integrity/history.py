@@ -13,7 +13,7 @@ class _LiveKey(NamedTuple):
     version: int
     create_revision: int
     lease: int
-    revision: int  # packed
+    revision: int  # The packed revision.
 
 
 class HistoryCheck:
@@ -27,11 +27,11 @@ class HistoryCheck:
     """
 
     def __init__(self, revision: int, compacted: int, faults: FaultCollector) -> None:
-        self.rows = 0  # checked so far
+        self.rows = 0  # The number of rows checked so far.
         self._revision = revision
         self._faults = faults
-        self._border = last_of(max(compacted, 1))  # an empty store has revision 1
-        self._last = 0  # packed
+        self._border = last_of(max(compacted, 1))  # An empty store has revision 1.
+        self._last = 0  # The packed revision of the last row.
         self._live: dict[bytes, _LiveKey] = {}
 
     @property
@@ -56,7 +56,7 @@ class HistoryCheck:
                 self._damaged(row, "contradicts itself")
                 continue
             if not key:
-                continue  # it only raises the revision
+                continue  # A row without a key only raises the revision.
             before = live.get(key)
             if tombstone:
                 if before is None and packed > border:
@@ -68,7 +68,7 @@ class HistoryCheck:
             elif packed > border or version == 1:
                 expected = 1, packed >> SUB_BITS
             else:
-                expected = version, create_revision  # earlier rows were compacted
+                expected = version, create_revision  # Earlier rows were compacted.
             if (version, create_revision) != expected:
                 self._damaged(
                     row,

@@ -34,7 +34,7 @@ from twistedkv.storage.mvcc.store import META_COMPACTED, META_COMPACTION_DONE, M
 Records = Mapping[Bucket, Mapping[bytes, bytes]]
 
 _MAX_INDEX: Final = (1 << 64) - 1
-_NUMBERS: Final = {  # in Bucket.META, decimal, with their maximum
+_NUMBERS: Final = {  # The decimal numbers in Bucket.META, each with its maximum.
     META_APPLIED_INDEX: _MAX_INDEX,
     META_APPLIED_TERM: _MAX_INDEX,
     META_INSTALLED: _MAX_INDEX,
@@ -158,7 +158,8 @@ def _decode_cluster(key: bytes, value: bytes) -> None:
         QuotaStore({key: value})
 
 
-DECODERS: Final[Mapping[Bucket, Callable[[bytes, bytes], object]]] = {  # each raises an error for a corrupt record
+# Each decoder raises an error for a corrupt record.
+DECODERS: Final[Mapping[Bucket, Callable[[bytes, bytes], object]]] = {
     Bucket.META: _decode_mark,
     Bucket.LEASES: _decode_lease,
     Bucket.ALARMS: lambda key, value: AlarmMember.FromString(key),

@@ -41,10 +41,12 @@ from twistedkv.server.member import Member
 PROTOBUF: Final = "application/protobuf"
 NOT_FOUND: Final = b"lease not found"  # etcd lessor.go, ErrLeaseNotFound
 
-RETRY_S: Final = 0.05  # between attempts; etcd v3_server.go, LeaseRenew
-MAX_FAST: Final = 4  # concurrent requests, not counting slow ones; equals the number of kept connections (KEPT_ASKERS)
+RETRY_S: Final = 0.05  # The pause between attempts (etcd v3_server.go, LeaseRenew).
+# The limit on concurrent requests, not counting slow ones. It equals the number of kept connections (KEPT_ASKERS).
+MAX_FAST: Final = 4
 SLOW_S: Final = 0.1
-MAX_ALL: Final = 48  # concurrent requests including slow ones; less than MAX_ASKING, which also covers other requests
+# The limit on concurrent requests, including slow ones. It is less than MAX_ASKING, which also covers other requests.
+MAX_ALL: Final = 48
 
 T = TypeVar("T")
 
@@ -114,7 +116,7 @@ class LeaseForward:
             if not leader:
                 await self._until_leader(bool)
             elif leader == self._me:
-                with suppress(NotPrimaryError):  # just elected, and not ready yet
+                with suppress(NotPrimaryError):  # This member may have just been elected, and not be ready yet.
                     return await here()
             else:
                 reply = await self._limit.ask(partial(self._ask, leader, path, body))
@@ -181,13 +183,13 @@ class RequestLimit:
         self._all += 1
 
     def _make_room(self) -> None:
-        """A request is slow or has ended: let the next ones start."""
+        """Let the next requests start, because a request has become slow or has ended."""
         self._fast -= 1
         self._admit()
 
     def _admit(self) -> None:
         if self._admitting:
-            return  # called by a request that has ended immediately
+            return  # A request that has ended immediately has re-entered this method.
         self._admitting = True
         while self._waiting and self._has_room:
             self._enter()
@@ -202,7 +204,7 @@ async def _content(reply: PeerReply, read: Callable[[bytes], Awaitable[T]]) -> T
         LeaseNotFoundError: the leader does not know the lease.
         ValueError: the response is invalid.
     """
-    if reply.status == 404 and reply.body.strip() == NOT_FOUND:  # unlike a 404 for an unknown path
+    if reply.status == 404 and reply.body.strip() == NOT_FOUND:  # A 404 for an unknown path has a different body.
         raise LeaseNotFoundError
     if reply.status != 200:
         raise ValueError(f"status {reply.status} {reply.text}")

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred
 from twistedkv.scheduling.slices import Steps
 from twistedkv.server.member import Member
 
-_KEYS_PER_ITEM: Final = 20  # copying so many keys counts as one item of a slice
+_KEYS_PER_ITEM: Final = 20  # Copying this many keys counts as one item of a slice.
 
 
 class LeaseKeys:
@@ -22,7 +22,7 @@ class LeaseKeys:
         self._slicer = member.host.slicer
 
     async def copy(self, lease_id: int) -> list[bytes]:
-        """The keys of a lease as they are between two log entries; none if there is no such lease."""
+        """Copy the keys of a lease as they are between two log entries. The list is empty if there is no such lease."""
         limit = self._slicer.size.items * _KEYS_PER_ITEM
         if not self._applier.is_applying and len(self._keys(lease_id)) <= limit:
             return list(self._keys(lease_id))

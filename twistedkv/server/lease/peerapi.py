@@ -22,8 +22,8 @@ from twistedkv.server.lease.forward import NOT_FOUND, PROTOBUF
 from twistedkv.server.lease.primary import NotPrimaryError, PrimaryLessor
 from twistedkv.server.peersite import PeerRequest
 
-APPLY_TIMEOUT_S: Final = 1.0  # for applying committed entries; etcd http.go, applyTimeout
-ENDED_TIMEOUT_S: Final = 10.0  # for revoking an expired lease; the other member gives up earlier
+APPLY_TIMEOUT_S: Final = 1.0  # The longest wait for committed entries to be applied (etcd http.go, applyTimeout).
+ENDED_TIMEOUT_S: Final = 10.0  # The longest wait for an expired lease to be revoked. The other member gives up earlier.
 
 _PROTOBUF: Final = HeaderFields([(b"Content-Type", PROTOBUF.encode())])
 _NO_MESSAGE: Final = error_text(400, "error unmarshalling request")
@@ -57,7 +57,7 @@ class LeaseSite:
     async def _time_to_live(self, body: bytes) -> list[bytes]:
         internal = LeaseInternalRequest.FromString(body)
         if not internal.HasField("LeaseTimeToLiveRequest"):
-            raise DecodeError("the request is empty")  # etcd 3.5 closes the connection
+            raise DecodeError("the request is empty")  # etcd 3.5 closes the connection instead.
         request = internal.LeaseTimeToLiveRequest
         await self._caught_up()
         remaining = await self._primary.time_to_live(request.ID, request.keys)

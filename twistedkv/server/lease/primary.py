@@ -28,7 +28,7 @@ class NotPrimaryError(Exception):
     """This member does not lead, so it does not know when leases expire."""
 
     def __str__(self) -> str:
-        return "not a primary lessor"  # etcd's text (lessor.go), which is sent to other members
+        return "not a primary lessor"  # This is etcd's text (lessor.go), which is sent to other members.
 
 
 class PrimaryLessor:
@@ -39,8 +39,8 @@ class PrimaryLessor:
         self._node, self._raft_log, self._applier = node, node.log, member.state.applier
         self._leases, self._reads, self._apply_wait = requests.leases, requests.reads, requests.apply_wait
         self._keys = LeaseKeys(member)
-        self._asking = False  # whether a quorum is being asked to confirm this leader
-        self._waiting = DeferredGroup[None]()  # requests that check their condition again when they are fired
+        self._asking = False  # Whether a quorum is being asked to confirm this leader.
+        self._waiting = DeferredGroup[None]()  # Requests that check their condition again when they are fired.
         self._leases.changes.append(lambda: self._waiting.fire(None))
 
     def renew_at_once(self, lease_id: int) -> int | None:
@@ -77,9 +77,9 @@ class PrimaryLessor:
         """
         await self.up_to_date()
         granted_s = self._applier.lessor.get(lease_id).ttl_s
-        ttl_s = int(self._leases.remaining_s(lease_id))  # rounded towards zero, as in Go
+        ttl_s = int(self._leases.remaining_s(lease_id))  # The TTL is rounded towards zero, as in Go.
         found = await self._keys.copy(lease_id) if keys else []
-        self._applier.lessor.get(lease_id)  # the copy may have waited for its revocation
+        self._applier.lessor.get(lease_id)  # This raises if the lease was revoked while the copy waited.
         return TimeToLive(lease_id, ttl_s, granted_s, found)
 
     async def up_to_date(self, renewed: int | None = None) -> None:
@@ -89,7 +89,7 @@ class PrimaryLessor:
             renewed: only wait for the entries that a renewal of this lease needs.
 
         Raises:
-            NotPrimaryError: it does not lead.
+            NotPrimaryError: this member does not lead.
             KVError: the quorum does not respond.
         """
         await self._until_applied(self._raft_log.durable_commit if renewed is None else self._needed_for(renewed))
@@ -102,7 +102,7 @@ class PrimaryLessor:
         while not self._has_applied(index):
             if not self._leases.leading:
                 raise NotPrimaryError
-            change = self._waiting.add()  # also fires when this member stops leading
+            change = self._waiting.add()  # This also fires when this member stops leading.
             if self._leases.is_certain:
                 reached = partial(self._waiting.fire_one, change, None)
                 self._apply_wait.when_applied(index, reached, partial(self._fail, change))
@@ -119,7 +119,7 @@ class PrimaryLessor:
         if not leases.leading or self._applier.applied_index < index:
             return False
         if leases.wants_confirmation:
-            self._ask_quorum()  # completes immediately if this member is the only voter
+            self._ask_quorum()  # This completes immediately if this member is the only voter.
         return leases.is_certain
 
     # --- waiting -------------------------------------------------------------------------------------
@@ -133,7 +133,7 @@ class PrimaryLessor:
 
         def confirmed() -> None:
             self._asking = False
-            if self._node.term == term:  # otherwise another leader has responded
+            if self._node.term == term:  # In a later term, another leader has responded.
                 self._leases.confirm(asked_s)
             self._waiting.fire(None)
 
@@ -144,4 +144,4 @@ class PrimaryLessor:
             else:
                 self._waiting.fire(Failure(error))
 
-        self._reads.when_confirmed(confirmed, refused)  # leases must not expire while a large entry is applied
+        self._reads.when_confirmed(confirmed, refused)  # Leases must not expire while a large entry is applied.

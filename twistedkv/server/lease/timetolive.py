@@ -9,8 +9,8 @@ from twistedkv.pb.fields import fields
 from twistedkv.pb.rpc_pb2 import LeaseTimeToLiveResponse
 from twistedkv.scheduling.slices import SliceSize, Steps, drained
 
-_RESPONSE: Final = 0x0A  # the tag of LeaseInternalResponse.LeaseTimeToLiveResponse
-_KEY: Final = 0x2A  # the tag of LeaseTimeToLiveResponse.keys
+_RESPONSE: Final = 0x0A  # The tag of LeaseInternalResponse.LeaseTimeToLiveResponse.
+_KEY: Final = 0x2A  # The tag of LeaseTimeToLiveResponse.keys.
 _EMPTY_HEADER: Final = b"\x0a\x00"
 
 

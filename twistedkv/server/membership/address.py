@@ -30,7 +30,7 @@ from twistedkv.server.bootstrap.plan import BootstrapError
 from twistedkv.server.member import Member
 from twistedkv.server.membership.reconfiguration import Reconfiguration
 
-DIAL_WAIT_S: Final = 5.0  # for a connection from another member, which tries at least once a second
+DIAL_WAIT_S: Final = 5.0  # The time to wait for a connection from another member, which tries at least once a second.
 
 _POLL_S: Final = 0.1
 _RETRY_S: Final = 0.5
@@ -72,7 +72,7 @@ class PeerAddress:
         listened = set(map(_comparable, self._config.listen_peer_urls))
         for url in self._recorded():
             if _comparable(url) in listened:
-                continue  # the port was found to be free
+                continue  # The port was found to be free.
             if await responder_at(url) == (self._member.cluster.cluster_id, self._member_id):
                 raise BootstrapError(
                     f"member {self._member_id:x} is still running at {url}, and {self._config.data_dir} is a copy of "
@@ -106,7 +106,7 @@ class PeerAddress:
             self._log_kept()
         elif not obstacle:
             await self._update()
-        elif self._is_alone():  # nobody needs its peer URLs
+        elif self._is_alone():  # Nobody needs the peer URLs of a single member.
             self._log_kept()
         else:
             raise BootstrapError(
@@ -118,7 +118,7 @@ class PeerAddress:
         me = self._membership.members.get(self._member_id)
         try:
             return [parse_url(url) for url in me.peer_urls] if me else []
-        except ValueError:  # etcd accepts more, such as sockets
+        except ValueError:  # etcd accepts more kinds of URL, such as sockets.
             return []
 
     def _differs(self) -> bool:
@@ -143,9 +143,10 @@ class PeerAddress:
         if any(map(self._listens_at, self._recorded())):
             return True
         if self._is_alone():
-            return self._config.standby  # the two processes of a pair would take turns to change the URLs
+            return self._config.standby  # The two processes of a pair would take turns to change the URLs.
         clock = self._member.reactor
-        for _ in range(round(DIAL_WAIT_S / _POLL_S)):  # counted, so that a pause of this process uses up no time
+        # The polls are counted, so that a pause of this process uses up no time.
+        for _ in range(round(DIAL_WAIT_S / _POLL_S)):
             if self._is_dialled():
                 return True
             await deferLater(clock, _POLL_S)

@@ -23,7 +23,7 @@ def members_named(membership: Membership, name: str) -> list[MemberInfo]:
 
 
 class InvitedNames:
-    """Reserves member names for invitations. Propose the records that a method returns without waiting in between."""
+    """Reserves member names for invitations. Propose the returned records at once, without waiting in between."""
 
     def __init__(self, *, membership: Membership, registry: CertificateRegistry) -> None:
         self._membership = membership
@@ -59,7 +59,7 @@ class InvitedNames:
         return [Record(issued=rival) for rival in rivals]
 
     def supersede(self, invitation: Issued) -> list[Record]:
-        """The records with which a new invitation ends the unfinished joins that would keep it from its name."""
+        """The records that revoke the unfinished joins which would block the name of a new invitation."""
         if invitation.use != Issued.MEMBER_INVITATION:
             return []
         return [revocation(rival) for rival in self._rivals(invitation) if self._is_being_redeemed(rival)]

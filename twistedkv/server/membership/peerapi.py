@@ -28,7 +28,7 @@ from twistedkv.server.peersite import PeerRequest
 from twistedkv.state.apply import Applier
 from twistedkv.state.cluster.members import members_json
 
-_ID_DIGITS: Final = 20  # of the largest member id, in decimal
+_ID_DIGITS: Final = 20  # The number of decimal digits of the largest member id.
 _INTERNAL: Final = b'{"message":"Internal Server Error"}'  # etcd api/etcdhttp/types/errors.go
 _STATUSES: Final[Mapping[type[KVError], int]] = {
     MemberNotFoundError: 404,

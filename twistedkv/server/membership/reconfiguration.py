@@ -51,12 +51,14 @@ from twistedkv.server.member import Member
 from twistedkv.state.cluster.members import MemberInfo, promotion
 from twistedkv.state.cluster.members import member_id as make_member_id
 
-PROMOTE_PATH: Final = "/members/promote/"  # on the peer port; followed by the decimal id
-HEALTH_INTERVAL_S: Final = 5.0  # minimum age of a connection to a healthy member; etcd server.go, HealthInterval
-READY_SHARE: Final = 0.9  # share of the leader's log that a learner must have; etcd server.go, readyPercent
-RETRY_S: Final = 0.1  # between attempts to reach the leader; etcd does not pause
+PROMOTE_PATH: Final = "/members/promote/"  # This path is on the peer port, and is followed by the decimal id.
+# A member is healthy if it has been connected for this long (etcd server.go, HealthInterval).
+HEALTH_INTERVAL_S: Final = 5.0
+READY_SHARE: Final = 0.9  # The share of the leader's log that a learner must have (etcd server.go, readyPercent).
+RETRY_S: Final = 0.1  # The pause between attempts to reach the leader. etcd does not pause.
 
-NOT_FOUND_TEXT: Final = "membership: ID not found"  # etcd api/membership/errors.go: texts that gRPC clients do not see
+# gRPC clients do not see these texts (etcd api/membership/errors.go).
+NOT_FOUND_TEXT: Final = "membership: ID not found"
 _REMOVED_TEXT: Final = "membership: ID removed"
 NOT_LEARNER_TEXT: Final = "membership: can only promote a learner member"
 # etcd and earlier releases repeat a promotion until they find a text that they know in the answer.
@@ -83,8 +85,8 @@ class Reconfiguration:
     """
 
     def __init__(self, member: Member, wall_s: Callable[[], float]) -> None:
-        self.promoted = 0  # number of learners promoted while this member was the leader
-        self.not_promoted: Counter[str] = Counter()  # failed promotions by reason, in etcd's words
+        self.promoted = 0  # The number of learners promoted while this member was the leader.
+        self.not_promoted: Counter[str] = Counter()  # Failed promotions by reason, in etcd's words.
         cluster, requests = member.cluster, member.requests
         self._me, self._membership, self._peers = cluster.member_id, cluster.membership, cluster.peers
         self._proposer, self._timeout_s = requests.proposer, requests.timeout_s
@@ -138,7 +140,7 @@ class Reconfiguration:
 
         Args:
             wanted: whether the client still waits for the answer; if not, there are no more attempts.
-            token: the client's, which etcd checks again on the leader.
+            token: the client's token, which etcd checks again on the leader.
 
         Raises:
             LearnerNotReadyError: the learner lags too far behind, or has not published its name.
@@ -170,7 +172,7 @@ class Reconfiguration:
 
     async def _change(self, kind: ConfChangeType, member_id: int, context: bytes = b"") -> Sequence[MemberInfo]:
         change = ConfChange(type=kind, node_id=member_id, context=context)
-        applied: Deferred[None] = Deferred()  # cancelling this does not cancel the change
+        applied: Deferred[None] = Deferred()  # Cancelling this does not cancel the change.
         self._proposer.change_members(change).chainDeferred(applied)
         await applied
         return self._membership.listed()
@@ -184,10 +186,10 @@ class Reconfiguration:
         try:
             self._membership.check(change)
         except TooManyLearnersError:
-            await self._until_readable()  # this member may not know yet that a learner is gone
+            await self._until_readable()  # This member may not know yet that a learner is gone.
             self._membership.check(change)
         except KVError:
-            pass  # for the same reason, the log decides
+            pass  # This member may be behind, so other errors are left to the log.
 
     # --- the strict check --------------------------------------------------------------------------
 
@@ -198,7 +200,7 @@ class Reconfiguration:
             if not is_learner:
                 self._membership.check_add_voter()
             voters = len(self._membership.voters())
-            if voters > 1 and self._connected() < _quorum(voters + 1):  # the new member is not connected yet
+            if voters > 1 and self._connected() < _quorum(voters + 1):  # The new member is not connected yet.
                 raise UnhealthyError
         except KVError as error:
             reason = _explained(error)
@@ -213,7 +215,7 @@ class Reconfiguration:
             voters = self._membership.voters()
             self._membership.check_remove(member_id)
             if member_id != self._me and self._peers.active_since(member_id) is None:
-                return  # removing a disconnected member does not reduce the number of connected ones
+                return  # Removing a disconnected member does not reduce the number of connected ones.
             if self._connected() - 1 < _quorum(len(voters) - 1):
                 raise UnhealthyError
         except KVError as error:
@@ -222,8 +224,9 @@ class Reconfiguration:
 
     async def _check_promote(self, member_id: int) -> None:
         known = self._membership.members.get(member_id)
-        if known is not None and _may_be_replica(known):  # on every member, because the leader may know no replicas
-            await self._until_readable()  # it may have published another name
+        # Every member checks this, because the leader may not know about replicas.
+        if known is not None and _may_be_replica(known):
+            await self._until_readable()  # The learner may have published another name.
             known = self._membership.members.get(member_id)
             if known is not None and _may_be_replica(known):
                 raise ReplicaPromotionError if known.name else LearnerNotReadyError
@@ -275,7 +278,7 @@ class Reconfiguration:
             except KVError as error:
                 if not isinstance(error, NotLeaderError):
                     raise
-            except Exception as error:  # any network error
+            except Exception as error:  # This catches any network error.
                 _log.warn(
                     "cannot forward a promotion to {leader:x}: {error}", leader=leader, error=connection_reason(error)
                 )
@@ -286,7 +289,10 @@ class Reconfiguration:
 
 
 def _may_be_replica(member: MemberInfo) -> bool:
-    """Whether a member may be a replica: only its name tells, and it gets the log before it publishes that."""
+    """Whether a member may be a replica.
+
+    Only the name identifies a replica, and a learner gets the log before it publishes its name.
+    """
     return member.is_replica or (member.is_learner and not member.name)
 
 
@@ -316,7 +322,8 @@ def parse_peer_urls(texts: Iterable[str]) -> list[str]:
         except ValueError:
             raise InvalidMemberURLsError from None
         parts = urlsplit(text.strip())
-        urls.append(f"{parts.scheme}://{parts.netloc}")  # keeps the host's spelling: members compare URLs as text
+        # This keeps the host's spelling, because members compare URLs as text.
+        urls.append(f"{parts.scheme}://{parts.netloc}")
     if not urls:
         raise InvalidMemberURLsError
     return urls

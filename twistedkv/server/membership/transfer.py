@@ -59,7 +59,8 @@ async def hand_over(member: Member, limit_s: float, linger_s: float = 0.0) -> No
     if not connected_s:
         _log.warn("cannot transfer leadership: no other voter is connected and working")
         return
-    target = min(sorted(connected_s), key=connected_s.__getitem__)  # the one with the oldest unbroken connection
+    # The target is the voter with the oldest unbroken connection.
+    target = min(sorted(connected_s), key=connected_s.__getitem__)
     _log.info("transferring leadership to {target:x}", target=target)
     try:
         await transfer(member, target, limit_s)
@@ -67,7 +68,7 @@ async def hand_over(member: Member, limit_s: float, linger_s: float = 0.0) -> No
             await deferLater(member.reactor, linger_s)
     except KVError as error:
         _log.warn("the leadership transfer to {target:x} failed: {error}", target=target, error=error)
-    except Exception:  # must not keep the member from stopping
+    except Exception:  # No error may keep the member from stopping.
         _log.failure("the leadership transfer to {target:x} failed", target=target)
 
 

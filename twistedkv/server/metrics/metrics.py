@@ -53,10 +53,10 @@ CALL_SECONDS: Final[tuple[float, ...]] = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0
 APPLY_SECONDS: Final = tuple(0.0001 * 2**n for n in range(20))
 LEASE_SECONDS: Final = tuple(float(2**n) for n in range(24))
 
-QUICK_S: Final = APPLY_SECONDS[0]  # shorter calls belong to the first bucket of each histogram
+QUICK_S: Final = APPLY_SECONDS[0]  # Shorter calls belong to the first bucket of each histogram.
 
 _RANGE: Final = "Range"
-_REQUEST_TYPES: Final = {  # in etcd's metric for the duration of requests, by the path of the method
+_REQUEST_TYPES: Final = {  # The request types in etcd's metric for the duration of requests, by the path of the method.
     RANGE.path: _RANGE,
     PUT.path: "Put",
     DELETE_RANGE.path: "DeleteRange",
@@ -67,11 +67,11 @@ _REQUEST_TYPES: Final = {  # in etcd's metric for the duration of requests, by t
     ALARM.path: "Alarm",
 }
 _AUTH: Final = "/etcdserverpb.Auth/"
-_CLIENT_VERSION: Final = "client-api-version"  # metadata sent by etcd's clients
+_CLIENT_VERSION: Final = "client-api-version"  # etcd's clients send this metadata.
 _UNKNOWN_VERSION: Final = "unknown"
-_MAX_VERSIONS: Final = 50  # further versions count as unknown, because clients may send anything
+_MAX_VERSIONS: Final = 50  # Further versions count as unknown, because clients may send anything.
 
-_CODE_NAMES: Final = (  # by number, as grpc-go prints them
+_CODE_NAMES: Final = (  # The names of the gRPC codes by number, as grpc-go prints them.
     "OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists", "PermissionDenied",
     "ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange", "Unimplemented", "Internal", "Unavailable",
     "DataLoss", "Unauthenticated",
@@ -83,7 +83,7 @@ _KIND_NAMES: Final = {
     StreamingKind.BIDI: "bidi_stream",
 }
 
-_COUNTED: Final = {  # attribute: (name, help); all are counters
+_COUNTED: Final = {  # The name and help text of each counter, by attribute.
     "leader_changes": ("etcd_server_leader_changes_seen_total", "Leader changes seen by this member."),
     "proposals_failed": ("etcd_server_proposals_failed_total", "Failed proposals."),
     "slow_applies": ("etcd_server_slow_apply_total", "Batches of entries that were slow to apply."),
@@ -94,7 +94,7 @@ _COUNTED: Final = {  # attribute: (name, help); all are counters
     "sent_bytes": ("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to gRPC clients."),
 }
 
-_DISTRIBUTIONS: Final = {  # attribute: (name, help); all are histograms
+_DISTRIBUTIONS: Final = {  # The name and help text of each histogram, by attribute.
     "wal_write": ("etcd_disk_wal_write_duration_seconds", "Duration of log writes, without fsync."),
     "wal_fsync": ("etcd_disk_wal_fsync_duration_seconds", "Duration of the log's fsync calls."),
     "backend_commit": ("etcd_disk_backend_commit_duration_seconds", "Duration of database transactions."),
@@ -120,7 +120,7 @@ _DISTRIBUTIONS: Final = {  # attribute: (name, help); all are histograms
 class ApplyLabels(NamedTuple):
     """Labels of the metric for applied requests."""
 
-    version: str  # of the API, ``v2`` or ``v3``
+    version: str  # The version of the API, ``v2`` or ``v3``.
     operation: str  # etcd's name, such as ``Put``
     success: bool
 
@@ -170,7 +170,7 @@ class OutcomeHistograms:
         self.failed = Histogram(bounds)
 
     def add_to(self, metric: Metric, labels: dict[str, str]) -> None:
-        """Add the samples to ``metric``. Like in etcd, there are none for what never happened."""
+        """Add the samples to ``metric``. As in etcd, an outcome that never occurred has no samples."""
         for success, distribution in (("true", self.succeeded), ("false", self.failed)):
             if distribution.used:
                 distribution.add_to(metric, {**labels, "success": success})
@@ -184,15 +184,17 @@ class _Calls:
         self.labels = {"grpc_method": name, "grpc_service": service, "grpc_type": _KIND_NAMES[method.kind]}
         self.unary = method.kind is StreamingKind.UNARY
         self.one_request = self.unary or method.kind is StreamingKind.SERVER_STREAM
-        self.clients = clients  # calls by client version; shared by all methods of this kind
+        self.clients = clients  # The calls by client version. All methods of this kind share them.
         self.type = _request_type(method.path)
-        self.requests = OutcomeHistograms(DISK_SECONDS)  # etcd's histogram, for requests with a type
-        self.seconds = Histogram(CALL_SECONDS)  # gRPC's histogram
-        self.observed = 0  # successful calls in the histograms; the others took less than QUICK_S each
-        self.quick_s = 0.0  # total duration of the others
+        self.requests = OutcomeHistograms(DISK_SECONDS)  # etcd's histogram, for requests with a type.
+        self.seconds = Histogram(CALL_SECONDS)  # gRPC's histogram.
+        # The number of successful calls in the histograms. The other successful calls took less than QUICK_S each.
+        self.observed = 0
+        self.quick_s = 0.0  # The total duration of the quick calls that are not in the histograms yet.
         self.started = 0
-        self.received = self.sent = 0  # messages on streams; single requests and responses are not included
-        self.handled = [0] * len(_CODE_NAMES)  # by gRPC code
+        # These count messages on streams. Single requests and responses are not included.
+        self.received = self.sent = 0
+        self.handled = [0] * len(_CODE_NAMES)  # The completed calls by gRPC code.
 
 
 class Metrics:
@@ -203,7 +205,7 @@ class Metrics:
 
     Args:
         registry: gets these metrics and those of the process; a new one by default.
-        clock_s: monotonic.
+        clock_s: a monotonic clock.
         extensive: whether the duration of calls is measured for each method (``--metrics=extensive``).
     """
 
@@ -243,7 +245,7 @@ class Metrics:
         self._checks: Counter[tuple[str, str, bool]] = Counter()
         self._last_checks: dict[tuple[str, str], bool] = {}
         self._calls: dict[str, _Calls] = {}
-        self._unary_clients: dict[str, int] = {}  # calls by client version
+        self._unary_clients: dict[str, int] = {}  # Calls by client version.
         self._stream_clients: dict[str, int] = {}
         self._registry = CollectorRegistry() if registry is None else registry
         self._registry.register(self)
@@ -282,7 +284,8 @@ class Metrics:
         if calls is not None:
             calls.handled[code] += 1
             seconds = self._clock_s() - call.began_s
-            if seconds < QUICK_S and not code and not call.readonly_txn:  # most reads; this is twice as fast
+            # Most reads take this path, which is twice as fast.
+            if seconds < QUICK_S and not code and not call.readonly_txn:
                 calls.quick_s += seconds
             else:
                 self._observe(calls, call, code, seconds)
@@ -364,7 +367,7 @@ class Metrics:
         yield self._collect_requests()
         yield from self._collect_calls()
         yield from self._collect_checks()
-        if os.path.isdir("/dev/fd"):  # on Linux, it is a link into /proc, which may not be mounted
+        if os.path.isdir("/dev/fd"):  # On Linux, this is a link into /proc, which may not be mounted.
             yield single("os_fd_used", "gauge", "Open file descriptors.", len(os.listdir("/dev/fd")))
         memory = resource.getrlimit(resource.RLIMIT_AS)[0]
         most = 2.0**64 if memory == resource.RLIM_INFINITY else memory
@@ -389,7 +392,7 @@ class Metrics:
             lines.append(f"# HELP {name} {_escape(metric.documentation)}\n# TYPE {name} {metric.type}\n")
             for sample in metric.samples:
                 if sample.name.endswith("_created"):
-                    continue  # only for OpenMetrics
+                    continue  # These samples are only for OpenMetrics.
                 lines.append(f"{sample.name}{_labels(tuple(sample.labels.items()))} {_number(sample.value)}\n")
         return "".join(lines).encode("utf-8")
 
@@ -455,7 +458,7 @@ def histogram(name: str, text: str, distribution: Histogram) -> Metric:
     return metric
 
 
-@lru_cache(8192)  # halves the time of a scrape
+@lru_cache(8192)  # The cache halves the time of a scrape.
 def _labels(pairs: tuple[tuple[str, str], ...]) -> str:
     text = ",".join(f'{key}="{_escape_value(value)}"' for key, value in sorted(pairs))
     return f"{{{text}}}" if text else ""

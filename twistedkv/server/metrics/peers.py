@@ -29,21 +29,21 @@ class PeerMetrics(PeerObserver, Collector):
     """The peer metrics of one member, for Prometheus and ``/v2/stats``.
 
     Args:
-        clock_s: monotonic; measures how long snapshots and appends take.
+        clock_s: a monotonic clock; it measures how long snapshots and appends take.
     """
 
     def __init__(self, me: int, clock_s: Callable[[], float]) -> None:
         self.clock_s = clock_s
         self.stats = PeerStats(clock_s)
         self._me = me
-        self._sent_bytes: dict[int, int] = defaultdict(int)  # three times as fast as a Counter
+        self._sent_bytes: dict[int, int] = defaultdict(int)  # A defaultdict is three times as fast as a Counter.
         self._received_bytes: dict[int, int] = defaultdict(int)
         self._send_failures: Counter[int] = Counter()
         self._receive_failures: Counter[int] = Counter()
         self._disconnected: Counter[int] = Counter()
-        self._streams: dict[int, set[StreamKind]] = {}  # open streams from each peer
+        self._streams: dict[int, set[StreamKind]] = {}  # The open streams from each peer.
         self._round_trips: defaultdict[int, Histogram] = defaultdict(lambda: Histogram(ROUND_TRIP_SECONDS))
-        self._clock_offsets_s: dict[int, float] = {}  # at the last probe of each peer
+        self._clock_offsets_s: dict[int, float] = {}  # The clock offset of each peer at its last probe.
         self._sending = _Snapshots(clock_s)
         self._receiving = _Snapshots(clock_s)
 
@@ -121,7 +121,7 @@ class PeerMetrics(PeerObserver, Collector):
         for member_id, distribution in self._round_trips.items():
             distribution.add_to(trips, {"To": f"{member_id:x}"})
         yield trips
-        # Only of connected peers, because the offset of a stopped one is out of date.
+        # Only connected peers are reported, because the offset of a stopped peer is out of date.
         offsets_s = {peer: offset_s for peer, offset_s in self._clock_offsets_s.items() if self._streams.get(peer)}
         yield _labelled(
             "twistedkv_peer_clock_offset_seconds", "gauge", "How far a peer's clock is ahead.", "To", offsets_s
@@ -145,7 +145,7 @@ class _Snapshots:
 
     def __init__(self, clock_s: Callable[[], float]) -> None:
         self._clock_s = clock_s
-        self._began_s: dict[int, list[float]] = {}  # of snapshots in progress
+        self._began_s: dict[int, list[float]] = {}  # The start times of the snapshots in progress.
         self._done: Counter[int] = Counter()
         self._failed: Counter[int] = Counter()
         self._seconds: defaultdict[int, Histogram] = defaultdict(lambda: Histogram(SNAPSHOT_SECONDS))
@@ -158,7 +158,7 @@ class _Snapshots:
         """The oldest transfer has succeeded or failed."""
         began_s = self._began_s.get(member_id)
         seconds = self._clock_s() - began_s.pop(0) if began_s else 0.0
-        if not ok:  # it may have failed before it started
+        if not ok:  # A transfer may have failed before it started.
             self._failed[member_id] += 1
             return
         self._done[member_id] += 1

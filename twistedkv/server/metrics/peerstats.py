@@ -16,9 +16,9 @@ from collections.abc import Callable
 from math import sqrt
 from typing import Final, NamedTuple
 
-CAPACITY: Final = 200  # appends included in a rate; etcd v2stats/queue.go, queueCapacity
-STALE_S: Final = 1.0  # rates are 0 after this time without an append
-NO_MINIMUM_MS: Final = float(1 << 63)  # initial minimum of a follower; etcd v2stats/leader.go, Follower
+CAPACITY: Final = 200  # A rate covers this many appends (etcd v2stats/queue.go, queueCapacity).
+STALE_S: Final = 1.0  # Rates are 0 after this time without an append.
+NO_MINIMUM_MS: Final = float(1 << 63)  # The initial minimum latency of a follower (etcd v2stats/leader.go, Follower).
 
 
 class AppendRates(NamedTuple):
@@ -31,7 +31,7 @@ class AppendRates(NamedTuple):
 class AppendLatency(NamedTuple):
     """How long appends took, in milliseconds."""
 
-    current: float  # per append in the last write
+    current: float  # The time per append in the last write.
     average: float
     standard_deviation: float
     minimum: float
@@ -42,13 +42,14 @@ class AppendStats:
     """Statistics of the Raft appends in one direction, sent or received.
 
     Args:
-        clock_s: monotonic.
+        clock_s: a monotonic clock.
     """
 
     def __init__(self, clock_s: Callable[[], float]) -> None:
         self.count = 0
         self._clock_s = clock_s
-        self._writes: deque[tuple[float, int, int]] = deque(maxlen=CAPACITY)  # time, number of appends, bytes
+        # The time, the number of appends and the bytes of each write.
+        self._writes: deque[tuple[float, int, int]] = deque(maxlen=CAPACITY)
 
     def note(self, count: int, size: int) -> None:
         """Record ``count`` appends with ``size`` bytes in total."""
@@ -86,7 +87,7 @@ class FollowerStats:
         self.failed = 0
         self._current_ms = 0.0
         self._sum_ms = 0.0
-        self._square_sum = 0.0  # sum of the squared times of all appends
+        self._square_sum = 0.0  # The sum of the squared times of all appends.
         self._minimum_ms = NO_MINIMUM_MS
         self._maximum_ms = 0.0
 
@@ -119,4 +120,4 @@ class PeerStats:
     def __init__(self, clock_s: Callable[[], float]) -> None:
         self.sent = AppendStats(clock_s)
         self.received = AppendStats(clock_s)
-        self.followers: defaultdict[int, FollowerStats] = defaultdict(FollowerStats)  # by member id
+        self.followers: defaultdict[int, FollowerStats] = defaultdict(FollowerStats)  # The statistics by member id.

@@ -15,7 +15,7 @@ from twistedkv.state.v2.events import V2Counters
 from twistedkv.state.v2.watch import V2Hub
 
 _PREFIX = "etcd_debugging_store_"
-_WRITES = {  # label in these metrics: prefix of the names in V2Counters
+_WRITES = {  # This maps each label in these metrics to the prefix of its names in V2Counters.
     "create": "create",
     "set": "sets",
     "update": "update",

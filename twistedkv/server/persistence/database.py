@@ -42,11 +42,11 @@ from twistedkv.storage.mvcc.consistency import META_LAST_VALUE, add_marks
 from twistedkv.storage.mvcc.fetching import StorageQuery, read_unless_compacted
 from twistedkv.storage.mvcc.store import META_LIVE
 
-MAX_CALLS = 4096  # of run_after_flush() that wait or run
-STALLED_S = 60.0  # a database that accepts no changes for longer makes the member not ready
-SILENT_S = 5.0  # clients stop waiting for a database that has answered no call for this long
-STOP_FLUSH_S = 10.0  # limit in case the database accepts no writes; the WAL has all changes, too
-_MARGIN_S = 0.01  # so that a timer does not fire a rounding error too early
+MAX_CALLS = 4096  # At most this many calls of run_after_flush() may wait or run.
+STALLED_S = 60.0  # A database that accepts no changes for longer makes the member not ready.
+SILENT_S = 5.0  # Clients stop waiting for a database that has answered no call for this long.
+STOP_FLUSH_S = 10.0  # This limits the last flush in case the database accepts no writes. The WAL has all changes, too.
+_MARGIN_S = 0.01  # This margin keeps a timer from firing a rounding error too early.
 
 _log = Logger()
 
@@ -67,24 +67,27 @@ class MemberDatabase:
     metrics: Metrics
     halt: Callable[[Failure], None]
     times: TimeRecorder
-    keyring: Keyring | None  # if data is encrypted at rest
+    keyring: Keyring | None  # This is None unless data is encrypted at rest.
 
     def __post_init__(self) -> None:
         self.is_remote = Capabilities.of(self.backend).is_remote
         self.has_several_primaries = Capabilities.of(self.backend).has_several_primaries
         self._store = self.applier.store
         self._v2 = self.applier.v2
-        self._reported_rows = self._reported_bytes = 0  # part of the store's batch reported to the write-behind
-        self._replacing = False  # the database is being replaced; do not write this store's changes
-        self._before_write = self._after_write = self._store.revision  # in the database, around the last write
+        # The part of the store's batch that was reported to the write-behind.
+        self._reported_rows = self._reported_bytes = 0
+        self._replacing = False  # While the database is being replaced, this store's changes must not be written.
+        # The revision in the database before and after the last write.
+        self._before_write = self._after_write = self._store.revision
         self._stopped = False
-        self._must_drop_last_value = self.keyring is not None  # it may be left from a run without encryption
-        self.open_reads = 0  # database reads that are queued or running
-        self._calls = 0  # see MAX_CALLS
-        self.size_bytes = 0  # at the last measurement
+        # META_LAST_VALUE may be left from a run without encryption.
+        self._must_drop_last_value = self.keyring is not None
+        self.open_reads = 0  # The number of database reads that are queued or running.
+        self._calls = 0  # See MAX_CALLS.
+        self.size_bytes = 0  # The size at the last measurement.
         self._is_measuring = False
-        self._heard_s = self.clock.seconds()  # when the last call succeeded, or the current measurement began
-        self._warned_of_s: float | None = None  # the beginning of the last silence that was logged
+        self._heard_s = self.clock.seconds()  # When the last call succeeded, or the current measurement began.
+        self._warned_of_s: float | None = None  # The beginning of the last silence that was logged.
         self._write_behind = WriteBehind(
             self.backend, self.worker, self._take_batch, self.clock, self.halt, self.metrics.backend_commit.observe
         )
@@ -129,7 +132,7 @@ class MemberDatabase:
         return self._write_behind.backlog_rows > BACKLOG_ROWS or self.backlog_bytes > BACKLOG_BYTES
 
     def is_backlog_high(self) -> bool:
-        """Whether the database is half as far :attr:`behind`. It is being written to then."""
+        """Whether the backlog exceeds half of the limits of :attr:`behind`. A write is in progress in that case."""
         return self._write_behind.backlog_rows > BACKLOG_ROWS // 2 or self.backlog_bytes > BACKLOG_BYTES // 2
 
     def changed(self) -> None:
@@ -142,7 +145,7 @@ class MemberDatabase:
             self._reported_rows, self._reported_bytes = rows, size
             if new_rows > 0:
                 self.times.record(self._store.revision, self.applier.applied_index)
-            self._write_behind.dirty(new_rows, new_bytes)  # last, because it may take the batch
+            self._write_behind.dirty(new_rows, new_bytes)  # This comes last, because it may take the batch.
 
     def record_applied(self) -> None:
         """Add the applied index to the next write, even if nothing else has changed."""
@@ -167,7 +170,7 @@ class MemberDatabase:
     def ask_for_client(self, query: StorageQuery) -> Deferred[Any]:
         """Like :meth:`ask`, but fails with NoDatabaseError if the database hangs, so that the client can move on."""
         if self.silent_s >= SILENT_S:
-            return fail(self._give_up())  # also keeps queries from piling up behind the call that hangs
+            return fail(self._give_up())  # This also keeps queries from piling up behind the call that hangs.
         asking = self.ask(query)
         has_given_up = False
         timer: IDelayedCall
@@ -268,7 +271,8 @@ class MemberDatabase:
             self.abandon()
             return
         self.abandon()
-        if self.is_remote:  # not all backends: older plugins may fail if they are closed twice
+        # Other backends are not closed here, because older plugins may fail if they are closed twice.
+        if self.is_remote:
             await self.worker.run(self.backend.close)
 
     def abandon(self) -> None:
@@ -282,7 +286,10 @@ class MemberDatabase:
         return running.addBoth(self._ended).addCallbacks(self._answered, self._failed)
 
     def _give_up(self) -> NoDatabaseError:
-        """Return the error for a client that stops waiting. It refers to the log, so log each silence once."""
+        """Return the error for a client that stops waiting.
+
+        The error refers to the log, so each hang is logged once.
+        """
         if self._warned_of_s != self._heard_s:
             self._warned_of_s = self._heard_s
             _log.warn(
@@ -305,7 +312,7 @@ class MemberDatabase:
         return result
 
     def _failed(self, failure: Failure) -> Failure:
-        if failure.check(MustStopError):  # the callers would only log it, or try again
+        if failure.check(MustStopError):  # The callers would only log it, or try again.
             self.halt(failure)
         return failure
 
@@ -343,4 +350,4 @@ class MemberState:
     applier: Applier
     database: MemberDatabase
     sweeper: CompactionSweeper
-    wall_s: Callable[[], float]  # the time of day in seconds since 1970
+    wall_s: Callable[[], float]  # The time of day in seconds since 1970.

@@ -23,9 +23,10 @@ from twistedkv.server.waiters import Waiter
 from twistedkv.storage.backend import Size
 
 REFRESH_S = 1.0
-MAX_REFUSED_BYTES = 16 << 20  # of writes that wait for the alarm; further ones are refused without waiting
+# The memory limit for writes that wait for the alarm. Further writes are refused without waiting.
+MAX_REFUSED_BYTES = 16 << 20
 
-_WAITER_BYTES = 1024  # approximate memory of a write that waits, without its request
+_WAITER_BYTES = 1024  # The approximate memory of a waiting write, without its request.
 
 _log = Logger()
 
@@ -48,8 +49,8 @@ class DatabaseQuota:
     clock: IReactorTime
 
     def __post_init__(self) -> None:
-        self.size = Size(0, 0)  # at the last measurement
-        self._refused: list[Waiter[Any]] = []  # until the alarm is raised
+        self.size = Size(0, 0)  # The size at the last measurement.
+        self._refused: list[Waiter[Any]] = []  # The writes that wait until the alarm is raised.
         self._refused_bytes = 0
         self._failure = RepeatedError()
         self._loop = LoopingCall(self.refresh)
@@ -63,7 +64,7 @@ class DatabaseQuota:
         would remain.
         """
         used_bytes = self.size.total - self.size.held + self.backlog_bytes()
-        return max(used_bytes - self.exempt_bytes(), 0)  # a database may compress what is exempt
+        return max(used_bytes - self.exempt_bytes(), 0)  # A database may compress what is exempt.
 
     def start(self) -> None:
         """Measure the size now, and then once a second."""
@@ -78,7 +79,7 @@ class DatabaseQuota:
         """Whether a write of about ``cost_bytes`` fits. If not, ``write`` fails after the alarm was raised."""
         if self.limit_bytes <= 0 or self.estimated_bytes + cost_bytes < self.limit_bytes:
             return True
-        if self._refused_bytes >= MAX_REFUSED_BYTES:  # without a quorum, the alarm takes the whole request timeout
+        if self._refused_bytes >= MAX_REFUSED_BYTES:  # Without a quorum, the alarm takes the whole request timeout.
             write.fail(NoSpaceError())
             return False
         self._refused.append(write)
@@ -95,7 +96,7 @@ class DatabaseQuota:
         try:
             self.size = await self.measure()
             self._failure.clear()
-        except Exception as error:  # of the database
+        except Exception as error:  # This catches any error of the database.
             if self._failure.is_new(error) and self._loop.running:
                 _log.error("cannot measure the size of the database: {error}", error=error)
 

@@ -8,7 +8,7 @@ from typing import Final
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-ALWAYS_FITS_BYTES: Final = 16 << 10  # callers need not ask for such requests
+ALWAYS_FITS_BYTES: Final = 16 << 10  # Callers need not check requests up to this size.
 WARN_EVERY_S: Final = 60.0
 
 _log = Logger()
@@ -37,7 +37,10 @@ class SizeLimit:
             )
 
     def admits(self, size_bytes: int) -> bool:
-        """Whether the database can store this much in one row. If not, the log says why, because the client cannot."""
+        """Whether the database can store this much in one row.
+
+        If not, the reason is logged, as the client is not told.
+        """
         reason = self._size_refusal(size_bytes)
         if not reason:
             return True

@@ -26,13 +26,14 @@ from twistedkv.storage.mvcc.hashkv import KVHash
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 from twistedkv.storage.paging import compact_step
 
-BATCH_ROWS = 25_000  # at most; etcd: 1,000. Here a batch writes a page for each key, and takes about 0.1 s
-HASHED_ROWS = 2_000  # per step, about 10 ms
+# The most rows in a batch (etcd: 1,000). Here a batch writes a page for each key, and takes about 0.1 s.
+BATCH_ROWS = 25_000
+HASHED_ROWS = 2_000  # One step hashes this many rows, which takes about 10 ms.
 MAX_HASHES = 10  # etcd server/mvcc/hash.go, hashStorageMaxSize
-MAX_WAITING = 1024  # callers of swept(), and as many of hold_in_turn()
-MAX_HELD_S = 60.0  # after the sweeper has waited for this long, new holders wait for it
+MAX_WAITING = 1024  # At most this many callers wait in swept(), and as many in hold_in_turn().
+MAX_HELD_S = 60.0  # After the sweeper has waited for this long, new holders wait for the sweeper.
 PAUSE_S = 0.01  # etcd --compaction-sleep-interval
-RETRY_S = 1.0  # after an error of the database
+RETRY_S = 1.0  # The delay before a retry after an error of the database.
 
 _log = Logger()
 
@@ -75,20 +76,21 @@ class CompactionSweeper:
     needs_hashes: Callable[[], bool] = lambda: True
 
     def __post_init__(self) -> None:
-        self.hashes: dict[int, KVHash] = {}  # the newest, by the revision of the compaction, ascending
+        self.hashes: dict[int, KVHash] = {}  # The newest hashes, by the revision of the compaction, ascending.
         self.rows_deleted = 0
-        self.ended_s = 0.0  # when the last compaction ended
-        self._compacted = self.store.compacted  # the store's compact revision at the last sweep()
-        self._hashings: deque[KVHash] = deque()  # to be completed before rows are deleted
+        self.ended_s = 0.0  # When the last compaction ended.
+        self._compacted = self.store.compacted  # The store's compact revision at the last sweep().
+        self._hashings: deque[KVHash] = deque()  # The hashes that must be completed before rows are deleted.
         self._waiting: deque[tuple[int, Deferred[None]]] = deque()
         self._running = False
-        self._sweeping: Deferred[None] = succeed(None)  # the current or last run of _sweep()
-        self._holders = 0  # hold() calls without a release()
-        self._released = DeferredGroup[None]()  # fired by the last release()
-        self._held_since_s: float | None = None  # while the deletion waits for the last release()
-        self._next_holders = DeferredGroup[None]()  # fired when the deletion ends or fails
-        self._pins = Counter[int]()  # the number of running reads, by the compact revision at which they began
-        self._unpinned = DeferredGroup[None]()  # fired when the last read of a compact revision ends
+        self._sweeping: Deferred[None] = succeed(None)  # The current or last run of _sweep().
+        self._holders = 0  # The number of hold() calls without a release().
+        self._released = DeferredGroup[None]()  # The last release() fires this.
+        # Since when the deletion has waited for the last release(), or None if it does not wait.
+        self._held_since_s: float | None = None
+        self._next_holders = DeferredGroup[None]()  # This is fired when the deletion ends or fails.
+        self._pins = Counter[int]()  # The number of running reads, by the compact revision at which they began.
+        self._unpinned = DeferredGroup[None]()  # This is fired when the last read of a compact revision ends.
         self._stopped = False
 
     def sweep(self) -> None:
@@ -100,7 +102,8 @@ class CompactionSweeper:
         if self._compacted > before and self.needs_hashes():
             self._hashings.append(KVHash(self._compacted, before, compacting=True))
             if len(self._hashings) > MAX_HASHES + 1:
-                del self._hashings[1]  # the newer ones would replace its result; the first one may be running
+                # The newer hashes would displace its result anyway. The first one may be running.
+                del self._hashings[1]
         if not self._running and not self._stopped:
             self._running = True
             self._sweeping = Deferred.fromCoroutine(self._sweep()).addBoth(self._ended)
@@ -113,7 +116,7 @@ class CompactionSweeper:
         if self.done >= revision:
             return succeed(None)
         if len(self._waiting) >= MAX_WAITING:
-            _, oldest = self._waiting.popleft()  # its client is the most likely to have given up
+            _, oldest = self._waiting.popleft()  # The oldest client is the most likely to have given up.
             oldest.errback(RequestTimeoutError())
         waiter: Deferred[None] = Deferred()
         self._waiting.append((revision, waiter))
@@ -171,7 +174,7 @@ class CompactionSweeper:
         self.done = done
         self._compacted = self.store.compacted
         self._hashings.clear()
-        self.hashes.clear()  # of data that this member no longer has
+        self.hashes.clear()  # The hashes are of data that this member no longer has.
         self._holders -= 1
         self._answer_swept()
         self.sweep()
@@ -189,8 +192,8 @@ class CompactionSweeper:
                 await self._take_turn()
             except CancelledError:
                 raise
-            except Exception as error:  # of the database
-                if self._stopped:  # by this error, when it was too late to cancel the call
+            except Exception as error:  # This catches any error of the database.
+                if self._stopped:  # This error has stopped the member, when it was too late to cancel the call.
                     return
                 if failure.is_new(error):
                     _log.error("compaction failed, will retry: {error}", error=error)
@@ -207,7 +210,8 @@ class CompactionSweeper:
 
     async def _delete_up_to(self, revision: int) -> None:
         began_s = self.clock.seconds()
-        while self._hashings and self._hashings[0].revision <= revision:  # later ones could go on for ever
+        # Later hashes are left out, or this loop could go on for ever.
+        while self._hashings and self._hashings[0].revision <= revision:
             await self._no_holder()
             if await self.run_after_flush(self._hashings[0].advance, HASHED_ROWS):
                 await deferLater(self.clock, PAUSE_S)

@@ -33,17 +33,17 @@ class TimeRecorder:
         self.wal_commit = wal_commit
         self._wal_end = wal_end
         self._wal_written_s = wal_written_s
-        self._revision = 1  # times are recorded up to this one; the first is that of the empty store
-        self.last_second = 0  # the last one in which the store changed
-        self.beginnings = 0  # the number of calls of begin()
+        self._revision = 1  # Times are recorded up to this revision. Revision 1 is that of the empty store.
+        self.last_second = 0  # The last second in which the store changed.
+        self.beginnings = 0  # The number of calls of begin().
         self._times: list[RevisionTime] = []
 
     def begin(self, revision: int, last_second: int) -> None:
         """Start with another state, as loaded from the database.
 
         Args:
-            last_second: in which the store changed; 0 if no times are known. Then the last revision counts as reached
-                now, so that there is a time from which on the history can be read.
+            last_second: the last second in which the store changed; 0 if no times are known. Then the last revision
+                counts as reached now, so that there is a time from which on the history can be read.
         """
         self._revision = revision if last_second else max(revision - 1, 1)
         self.last_second = last_second

@@ -25,14 +25,15 @@ from twistedkv.scheduling.turns import Slicer
 from twistedkv.server.persistence.walwriter import WALWriter
 from twistedkv.storage.wal.base import DurableWAL
 
-CATCH_UP_BYTES = 16 << 20  # of applied entries kept for followers; one that needs older entries gets a snapshot
-WAL_BYTES = 256 << 20  # the WAL is truncated after this size even if it has few entries
-REMOTE_WAL_BYTES = 16 << 20  # the limit for a WAL on a server, which a standby must read before it can take over
+# This many bytes of applied entries are kept for followers. A follower that needs older entries gets a snapshot.
+CATCH_UP_BYTES = 16 << 20
+WAL_BYTES = 256 << 20  # The WAL is truncated after this size even if it has few entries.
+REMOTE_WAL_BYTES = 16 << 20  # The limit for a WAL on a server, which a standby must read before it can take over.
 # Applying pauses if the WAL has grown by this much and cannot be truncated. Entries that change little do not fill the
 # backlog of the database, so without this limit they could fill the disk while the database is down.
 MAX_WAL_BYTES = 512 << 20
-# A Hold keeps this much of the log in memory, or as much as the database has. Beyond that, the snapshot's receiver is
-# stuck, or a newer snapshot would be smaller than the entries.
+# A LogHold keeps this much of the log in memory, or as much as the database has. Beyond that, the snapshot's receiver
+# is stuck, or a newer snapshot would be smaller than the entries.
 HELD_BYTES = 256 << 20
 
 _log = Logger()
@@ -42,7 +43,7 @@ _log = Logger()
 class LogHold:
     """Keeps entries in memory for a follower that gets a snapshot."""
 
-    index: int  # the entries after it are kept; the holder may raise it
+    index: int  # The entries after this index are kept. The holder may raise it.
 
 
 @dataclass(eq=False)
@@ -70,15 +71,15 @@ class WALCompactor:
         # At the start, the log in memory has the same entries as the WAL.
         entries = self.raft_log.slice(self.raft_log.compacted + 1, self.raft_log.last_index)
         self._holds: list[LogHold] = []
-        self._previous = self._find_previous(entries)  # the WAL still has what this snapshot replaces
-        self._snapshot_index = self.raft_log.compacted  # the WAL starts after it
-        self._snapshot_bytes = -payload_bytes(entries)  # WALWriter.bytes_written at the last snapshot
-        self._truncated_bytes = self._snapshot_bytes  # the same, at the last snapshot that has succeeded
+        self._previous = self._find_previous(entries)  # The WAL still has the entries that this snapshot replaces.
+        self._snapshot_index = self.raft_log.compacted  # The WAL starts after this index.
+        self._snapshot_bytes = -payload_bytes(entries)  # The value of WALWriter.bytes_written at the last snapshot.
+        self._truncated_bytes = self._snapshot_bytes  # The same value at the last snapshot that has succeeded.
         self._snapshotting = False
         self._failure = RepeatedError()
-        self._applied_bytes = 0  # of entries since the log in memory was trimmed
+        self._applied_bytes = 0  # The size of the entries applied since the log in memory was trimmed.
         self._dropping = False
-        self._drop_up_to = 0  # index
+        self._drop_up_to = 0  # The index up to which entries are dropped from memory.
 
     @property
     def _wal_bytes(self) -> int:
@@ -86,7 +87,7 @@ class WALCompactor:
 
     @property
     def untruncated_bytes(self) -> int:
-        """How much was written to the WAL since the state that has last replaced a part of it."""
+        """How much was written to the WAL since the snapshot at which it was last truncated."""
         return self.writer.bytes_written - self._truncated_bytes
 
     @property
@@ -148,7 +149,7 @@ class WALCompactor:
         self._end_large_holds()
         held = min((hold.index for hold in self._holds), default=applied)
         if self._holds and held <= raft_log.compacted:
-            return  # this is called for each batch, so do not search for entries that must stay anyway
+            return  # This is called for each batch, so do not search for entries that must stay anyway.
         self._applied_bytes = 0
         last = min(applied, raft_log.applied)
         first = max(last - self.catch_up_entries, raft_log.compacted)
@@ -166,7 +167,7 @@ class WALCompactor:
 
     def _end_large_holds(self) -> None:
         for hold in list(self._holds):
-            index = min(hold.index, self.raft_log.last_index)  # a new leader may have shortened the log
+            index = min(hold.index, self.raft_log.last_index)  # A new leader may have shortened the log.
             size_bytes = self.raft_log.bytes_after(index)
             if size_bytes > HELD_BYTES and size_bytes > self.database_bytes():
                 _log.warn(
@@ -210,20 +211,21 @@ class WALCompactor:
         try:
             await self.make_durable()
             if meta.index < self._snapshot_index:
-                return  # meanwhile, a snapshot from the leader has replaced the log
+                return  # Meanwhile, a snapshot from the leader has replaced the log.
             replaced = self._previous if keep_previous else meta
             self._previous = meta
             if replaced is not None:
-                # Its members only matter if the database is empty, and then this WAL cannot be used.
+                # The snapshot's members only matter if the database is empty, and then this WAL cannot be used.
                 await self.writer.run(partial(release, meta=replaced._replace(conf_state=meta.conf_state)))
                 _log.info("truncated the log up to index {index}", index=replaced.index)
             self._truncated_bytes = max(self._truncated_bytes, written_bytes)
             self._failure.clear()
         except CancelledError:
-            raise  # the task that has asked for this stops, and must not go on as after a failure
+            raise  # The calling task is stopping, and must not go on as it would after a failure.
         except MustStopError:
-            pass  # the member has stopped, and has logged the reason
-        except Exception as error:  # of the database or the disk; retried after another snapshot_count entries
+            pass  # The member has stopped, and has logged the reason.
+        # This is an error of the database or the disk. The truncation is retried after another snapshot_count entries.
+        except Exception as error:
             if self._failure.is_new(error):
                 _log.error("cannot truncate the log, will retry later: {error}", error=error)
         finally:

@@ -18,11 +18,11 @@ from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.wal.base import NO_ANSWER, NO_ANSWER_S, DurableWAL, WALUnavailableError
 
-CONFIRM_S = 0.5  # interval at which the WAL's server is asked
+CONFIRM_S = 0.5  # The WAL's server is asked at this interval.
 
 
 class _State(Enum):
-    IDLE = auto()  # until the next check
+    IDLE = auto()  # This state lasts until the next check.
     ASKING = auto()
     STOPPED = auto()
 
@@ -47,8 +47,8 @@ class WALOwnership:
 
     def __post_init__(self) -> None:
         self._state = _State.IDLE
-        self._next: IDelayedCall | None = None  # the next check, or the time limit for the answer
-        self._waiting = DeferredGroup[None]()  # see until_certain()
+        self._next: IDelayedCall | None = None  # The next check, or the time limit for the answer.
+        self._waiting = DeferredGroup[None]()  # See until_certain().
 
     @property
     def is_certain(self) -> bool:

@@ -29,10 +29,10 @@ from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.wal.base import DiskFullError, DurableWAL, WALUnavailableError
 from twistedkv.storage.wal.format import APPEND, ENTRY, WALError
 
-INLINE_SYNC_S = 0.002  # if the average sync takes longer, the reactor's thread does not wait for the disk
-INLINE_BYTES = 1 << 20  # nor for a larger batch
+INLINE_SYNC_S = 0.002  # If the average sync takes longer, the reactor's thread does not wait for the disk.
+INLINE_BYTES = 1 << 20  # The reactor's thread does not wait for a larger batch either.
 RETRY_S = 0.5
-_SMOOTHING = 0.1  # weight of the last sync in the average
+_SMOOTHING = 0.1  # The weight of the last sync in the average.
 
 _log = Logger()
 
@@ -60,11 +60,11 @@ class WALWriter:
 
     def __post_init__(self) -> None:
         self.busy = False
-        self.failure: WALUnavailableError | None = None  # why nothing can be written at the moment
-        self._reasons: set[str] = set()  # those that were logged since the last write
+        self.failure: WALUnavailableError | None = None  # Why nothing can be written at the moment.
+        self._reasons: set[str] = set()  # The reasons that were logged since the last write.
         self.average_sync_s = 0.0
-        self.operations = 0  # appends and jobs that have succeeded
-        self.writing_bytes = 0  # of the batch that the WAL's thread is writing
+        self.operations = 0  # The number of appends and jobs that have succeeded.
+        self.writing_bytes = 0  # The size of the batch that the WAL's thread is writing.
         self._jobs: deque[tuple[Callable[[DurableWAL], None], Deferred[None]]] = deque()
         self._retry: IDelayedCall | None = None
         self._stopped = False
@@ -144,7 +144,7 @@ class WALWriter:
         """Write an empty record on the WAL's thread, to see whether the disk answers. Fires when it has."""
 
         def failed(failure: Failure) -> None:
-            if not failure.check(WALUnavailableError):  # a full disk has answered; the next batch will report it
+            if not failure.check(WALUnavailableError):  # A full disk has answered, too. The next batch will report it.
                 self.halt(failure)
 
         return self.run(lambda wal: wal.append(None, ())).addErrback(failed)
@@ -154,7 +154,7 @@ class WALWriter:
         self.abandon()
         try:
             await self.worker.run(self.wal.close)
-        except (WALError, MustStopError) as error:  # it is closed anyway, and no acknowledged entry is missing
+        except (WALError, MustStopError) as error:  # The WAL is closed anyway, and no acknowledged entry is missing.
             _log.warn("the log was closed without its last commit index: {error}", error=error)
 
     def abandon(self) -> None:
@@ -175,13 +175,13 @@ class WALWriter:
             self._measured()
             if self.ownership is None:
                 resume()
-            else:  # this process may have been suspended since the server's answer
+            else:  # This process may have been suspended since the server's answer.
                 self.ownership.until_certain().addCallback(resume).addErrback(self.halt)
 
         def resume(_: None = None) -> None:
             if not self._stopped:
                 self.busy = False
-                self._next_job()  # before the next batch, or jobs would never run under load
+                self._next_job()  # This comes before the next batch, or jobs would never run under load.
                 durable(ready)
 
         def failed(failure: Failure) -> None:
@@ -211,7 +211,8 @@ class WALWriter:
         self.failure = error
 
     def _append_later(self, ready: Ready, durable: Callable[[Ready], None], error: WALUnavailableError) -> None:
-        retry_s = 0.0 if self.wal.is_remote and self.failure is None else RETRY_S  # first, just connect again
+        # After the first failure of a remote WAL, reconnect at once.
+        retry_s = 0.0 if self.wal.is_remote and self.failure is None else RETRY_S
         self._failed(error)
         self.busy = True
         if not self._stopped:

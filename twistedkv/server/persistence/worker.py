@@ -32,14 +32,15 @@ class StorageWorker:
 
     Args:
         reactor: receives the results; :meth:`run` must be called on its thread.
-        name: of the thread.
+        name: the name of the thread.
     """
 
     def __init__(self, reactor: IReactorFromThreads, name: str) -> None:
         self._name = name
         self._reactor = reactor
-        self._queue: OrderedDict[Deferred[Any], Callable[[], Any]] = OrderedDict()  # calls that have not started
-        self._lock = RLock()  # for the queue; a finalizer may ask for a call while the lock is held
+        self._queue: OrderedDict[Deferred[Any], Callable[[], Any]] = OrderedDict()  # The calls that have not started.
+        # This guards the queue. It is reentrant, because a finalizer may ask for a call while the lock is held.
+        self._lock = RLock()
         # None wakes the thread. A function also ends it, and is then called on the reactor's thread.
         self._signals: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread: Thread | None = None
@@ -51,8 +52,9 @@ class StorageWorker:
         self._thread.start()
 
     def run(self, blocking: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Deferred[T]:
-        """Call ``blocking`` on the storage thread, after all earlier calls. The Deferred fires with its result or
-        failure.
+        """Call ``blocking`` on the storage thread, after all earlier calls.
+
+        The Deferred fires with its result or failure.
 
         Cancelling the Deferred removes the call if it has not started, and otherwise discards its result.
         """
@@ -61,7 +63,7 @@ class StorageWorker:
         deferred: Deferred[T] = Deferred(self._remove)
         with self._lock:
             self._queue[deferred] = partial(blocking, *args, **kwargs)
-        if self._signals.empty():  # one signal is enough for all calls, and more would pile up while a call hangs
+        if self._signals.empty():  # One signal is enough for all calls, and more would pile up while a call hangs.
             self._signals.put(None)
         return deferred
 
@@ -105,7 +107,7 @@ class StorageWorker:
 
 
 def _deliver(deferred: Deferred[T], result: T | Failure) -> None:
-    if deferred.called:  # it was cancelled while the call was running
+    if deferred.called:  # The Deferred was cancelled while the call was running.
         return
     if isinstance(result, Failure):
         deferred.errback(result)
@@ -114,5 +116,5 @@ def _deliver(deferred: Deferred[T], result: T | Failure) -> None:
 
 
 def _join(thread: Thread, stopped: Deferred[None]) -> None:
-    thread.join()  # returns immediately: requesting this call was the thread's last action
+    thread.join()  # This returns immediately, because requesting this call was the thread's last action.
     stopped.callback(None)

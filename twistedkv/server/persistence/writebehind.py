@@ -28,9 +28,9 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 # A v2 key that changes several times within the delay is written only once. With 0.1 s, v2 sets were a tenth slower.
-DELAY_S = 1.0  # maximum time that a change stays in the buffer
-FULL_ROWS = 10_000  # a buffer with this many rows is written without delay
-FULL_BYTES = 24 << 20  # likewise
+DELAY_S = 1.0  # The longest time that a change stays in the buffer.
+FULL_ROWS = 10_000  # A buffer with this many rows is written without delay.
+FULL_BYTES = 24 << 20  # A buffer of this size is written without delay, too.
 FIRST_RETRY_S = 0.1
 MAX_RETRY_S = 5.0
 # A write that is slower than these rates is overdue. A healthy database is about ten times as fast.
@@ -61,18 +61,19 @@ class WriteBehind:
     on_commit: Callable[[float], None]
 
     def __post_init__(self) -> None:
-        self.failure = RepeatedError()  # of the last write
-        self.backlog_rows = 0  # number of rows that are not in the database yet
-        self.backlog_bytes = 0  # size of these rows, as given to dirty()
-        self._taken: Batch | None = None  # the batch that is being written
-        self._taken_s = 0.0  # when it was taken
-        self._taken_rows = self._taken_bytes = 0  # its part of the backlog; the rest is in the store's buffer
-        self._delay: IDelayedCall | None = None  # started by the first dirty(); the buffer is due once it has passed
+        self.failure = RepeatedError()  # The error of the last write.
+        self.backlog_rows = 0  # The number of rows that are not in the database yet.
+        self.backlog_bytes = 0  # The size of these rows, as given to dirty().
+        self._taken: Batch | None = None  # The batch that is being written.
+        self._taken_s = 0.0  # When that batch was taken.
+        self._taken_rows = self._taken_bytes = 0  # That batch's part of the backlog. The rest is in the store's buffer.
+        # The first dirty() starts this timer, and the buffer is due once it has passed.
+        self._delay: IDelayedCall | None = None
         self._retry: IDelayedCall | None = None
         self._backoff = Backoff(FIRST_RETRY_S, MAX_RETRY_S)
         self._stopped = False
-        self._wait_for_taken = DeferredGroup[None]()  # fired when _taken is written
-        self._wait_for_buffer = DeferredGroup[None]()  # fired when the current buffer is written
+        self._wait_for_taken = DeferredGroup[None]()  # This is fired when _taken is written.
+        self._wait_for_buffer = DeferredGroup[None]()  # This is fired when the current buffer is written.
 
     @property
     def is_writing(self) -> bool:

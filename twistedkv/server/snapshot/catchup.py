@@ -34,8 +34,8 @@ class _CatchUp:
     """The progress of one member from a snapshot to the end of the log."""
 
     hold: LogHold
-    settled_s: float = 0.0  # for how long it has needed only entries that the log keeps anyway
-    stalled_s: float = 0.0  # for how long it has acknowledged nothing
+    settled_s: float = 0.0  # For how long the member has needed only entries that the log keeps anyway.
+    stalled_s: float = 0.0  # For how long the member has acknowledged nothing.
 
 
 @dataclass(eq=False)
@@ -70,7 +70,7 @@ class CatchUps:
 
     def _check(self, member: int, catch_up: _CatchUp) -> None:
         if self._members.get(member) is not catch_up:
-            return  # it gets another snapshot
+            return  # The member is getting another snapshot, or its catch-up has ended.
         progress = self.node.progress.get(member)
         if progress is None or self.node.role is not Role.LEADER:
             self.end(member)
@@ -79,7 +79,7 @@ class CatchUps:
         # In the other states, the member's log may not yet continue the snapshot.
         is_replicating = progress.state is ProgressState.REPLICATE
         keeps_up = is_replicating and self.compactor.always_keeps_after(progress.match)
-        reached = min(progress.match, self.node.commit)  # another leader may remove later entries from this log
+        reached = min(progress.match, self.node.commit)  # Another leader may remove later entries from this log.
         has_advanced = is_replicating and reached > catch_up.hold.index
         if has_advanced:
             catch_up.hold.index = reached

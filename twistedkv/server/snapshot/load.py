@@ -37,14 +37,15 @@ from twistedkv.storage.mvcc.consistency import check_store
 from twistedkv.storage.mvcc.loading import load
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 
-TAKEOVER_CHECK_ROWS: Final = 50_000  # a standby must take over at once, so it leaves a larger database to the scan
+# A standby must take over at once, so it leaves the check of a larger database to the background scan.
+TAKEOVER_CHECK_ROWS: Final = 50_000
 
 
 def load_state(backend: Backend, config: Config, keys: Store | None = None) -> LoadedState:
     """Load the whole state from an open database.
 
     Args:
-        keys: those in the database, if they are loaded already.
+        keys: the store with the database's keys, if they are loaded already.
 
     Raises:
         BackendError: the database cannot be read.
@@ -52,8 +53,8 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         NewerClusterError: a later release of twistedkv has written it.
     """
     meta = backend.records(Bucket.META)
-    needed_keys(meta, None)  # a backend that has the keys hides their record
-    swept = int(meta.get(META_COMPACTION_DONE, b"0"))  # the rows of an unfinished compaction would be read, too
+    needed_keys(meta, None)  # A backend that has the encryption keys hides their record.
+    swept = int(meta.get(META_COMPACTION_DONE, b"0"))  # The rows of an unfinished compaction would be read, too.
     if keys is None or len(keys.index) + keys.revision - swept <= TAKEOVER_CHECK_ROWS:
         Capabilities.of(backend).quick_check()
     store = keys or load(backend, config.value_cache_bytes)
@@ -99,7 +100,7 @@ def check_snapshot_file(snapshot: Snapshot, path: Path, crc32c: int | None) -> S
         crc32c: the file's checksum; ``None`` if the sender, such as etcd, did not give one.
 
     Raises:
-        SnapshotDamagedError: it is corrupt.
+        SnapshotDamagedError: the snapshot is corrupt.
         OSError: the file cannot be read.
     """
     with open_content(path) as file:

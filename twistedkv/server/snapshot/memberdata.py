@@ -29,8 +29,8 @@ from twistedkv.storage.wal.base import WALLocation
 META_ORIGIN: Final = b"origin"
 """In ``Bucket.META`` after a restore or an import: the applied index then, a space, and a hash of what was restored."""
 
-ROW_BYTES: Final = 50  # approximate size of a row in the file without key and value, for the progress
-_MAX_V2_INDEX: Final = 1 << 63  # it is stored in 64 bits, and has to grow
+ROW_BYTES: Final = 50  # The approximate size of a row in the file without key and value, for progress reports.
+_MAX_V2_INDEX: Final = 1 << 63  # The index is stored in 64 bits, and needs room to grow.
 
 
 class MemberDataSource(Protocol):

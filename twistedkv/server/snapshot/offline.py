@@ -39,7 +39,7 @@ class OfflineApplier:
         """Apply the next entry."""
         applier = self.applier
         applier.applied_index, applier.applied_term = entry.index, entry.term
-        with suppress(KVError, V2Error):  # the members have refused it, too
+        with suppress(KVError, V2Error):  # The members have refused such an entry, too.
             self._carry_out(entry)
         if self._times is not None:
             self._times.record(applier.store.revision, entry.index)
@@ -60,7 +60,7 @@ class OfflineApplier:
         store.index.evict()
 
     def _carry_out(self, entry: Entry) -> None:
-        if entry.type is EntryType.CONF_CHANGE:  # it also counts in the index of the v2 store
+        if entry.type is EntryType.CONF_CHANGE:  # A membership change also counts in the index of the v2 store.
             with suppress(ValueError):
                 self.applier.apply_conf_change(ConfChange.FromString(entry.data))
         elif entry.type is EntryType.NORMAL and entry.data:

@@ -24,9 +24,11 @@ from twistedkv.server.metrics.metrics import Metrics
 from twistedkv.server.persistence.worker import StorageWorker
 from twistedkv.storage.encryption.scratch import create_file
 
-DIRECTORY: Final = "incoming"  # inside the data directory
-MAX_WAITING: Final = 2  # files, each as large as the state; Raft uses the last one
-SYNC_BYTES: Final = 8 << 20  # one sync of the whole file would hold up the storage thread, and syncs of the WAL
+DIRECTORY: Final = "incoming"  # This directory is inside the data directory.
+MAX_WAITING: Final = 2  # At most this many files wait, each as large as the state. Raft uses the last one.
+# The file is synced after this many bytes. One sync of the whole file would hold up the storage thread, and syncs of
+# the WAL.
+SYNC_BYTES: Final = 8 << 20
 
 _log = Logger()
 
@@ -51,7 +53,7 @@ class IncomingSnapshots:
     def __post_init__(self) -> None:
         self._directory = self.data_dir / DIRECTORY
         self._files = 0
-        self.waiting: dict[int, Path] = {}  # files of complete snapshots, by index
+        self.waiting: dict[int, Path] = {}  # The files of complete snapshots, by index.
 
     def start(self) -> None:
         """Delete files from before the restart."""
@@ -82,7 +84,7 @@ class IncomingSnapshots:
 
     def _clear(self) -> None:
         for path in self._directory.glob("*.db"):
-            if path.stem.isdecimal():  # an option may have put the log or the database here
+            if path.stem.isdecimal():  # An option may have put the log or the database here.
                 path.unlink()
 
 
@@ -126,7 +128,8 @@ class IncomingSnapshot:
     def _open(self) -> IO[bytes]:
         if self._file is None:
             make_directory(self.path.parent)
-            self._file = create_file(self.incoming.is_encrypted, self.path)  # open until the last part is written
+            # The file stays open until the last part is written.
+            self._file = create_file(self.incoming.is_encrypted, self.path)
         return self._file
 
     def _write(self, chunk: bytes) -> None:
@@ -157,7 +160,7 @@ class IncomingSnapshot:
     def _discard(self) -> None:
         self._check_steps.close()
         if self._file is not None:
-            with suppress(OSError):  # on a full disk, it fails to write its buffer, but is closed
+            with suppress(OSError):  # On a full disk, the file fails to write its buffer, but is closed.
                 self._file.close()
             self._file = None
         self.path.unlink(missing_ok=True)
@@ -179,6 +182,6 @@ class IncomingSnapshot:
             if former is not None:
                 incoming.delete(former)
             incoming.waiting[index] = self.path
-            while len(incoming.waiting) > MAX_WAITING:  # not counting one that is being installed
+            while len(incoming.waiting) > MAX_WAITING:  # A snapshot that is being installed does not count.
                 incoming.delete(incoming.waiting.pop(next(iter(incoming.waiting))))
             self.arrived(message)

@@ -41,7 +41,7 @@ class OutgoingSnapshots:
     """Creates and sends snapshots, at most one at a time for each member.
 
     Args:
-        directory: for the copies; needs room for the whole state.
+        directory: the directory for the copies; it needs room for the whole state.
         has_v2: whether a member supports the v2 API.
         wanted: whether a message is still valid; the term or the members may have changed.
         failed: called with the member for which no snapshot could be created.
@@ -59,13 +59,13 @@ class OutgoingSnapshots:
 
     def __post_init__(self) -> None:
         self._lock = DeferredLock()
-        self._copies: dict[int, StateCopy | None] = {}  # None while the copy is being made
+        self._copies: dict[int, StateCopy | None] = {}  # A value is None while the copy is being made.
         self._stopped = False
 
     def send(self, message: Message) -> None:
         """Create a snapshot for the receiver of ``message`` and send it."""
         if message.to in self._copies or self._stopped:
-            return  # Raft asks again after that one was delivered or lost
+            return  # Raft asks again after the current snapshot was delivered or lost.
         self._copies[message.to] = None
         self.catch_ups.begin(message.to)
 
@@ -109,7 +109,8 @@ class OutgoingSnapshots:
         try:
             if wanted():
                 # A member of etcd would also store the times, and its ``Hash`` would differ from that of others.
-                # Ours need them at any level, because a member that has lost the series would begin a new one.
+                # Members of twistedkv need them at any level, because a member that has lost the series would begin a
+                # new one.
                 version = self.peers.version(member)
                 is_ours = version is not None and version.is_ours
                 with_times = is_ours or self.state.applier.feature_level > FIRST_LEVEL

@@ -40,7 +40,7 @@ class AutoCompaction(PeriodicTask):
     clock: IReactorTime
 
     expected_errors = (KVError,)
-    _last = 0  # the revision of the last successful compaction
+    _last = 0  # The revision of the last successful compaction.
 
     def report(self, error: BaseException) -> None:
         _log.warn("automatic compaction failed: {error}", error=error)
@@ -54,7 +54,7 @@ class AutoCompaction(PeriodicTask):
         if revision == self._last or self.node.role is not Role.LEADER:
             return False
         request = InternalRaftRequest(compaction=CompactionRequest(revision=revision))
-        with suppress(CompactedError):  # already compacted, for example by a client
+        with suppress(CompactedError):  # The revision may be compacted already, for example by a client.
             await self.proposer.propose_request(request)
         self._last = revision
         return True
@@ -73,7 +73,7 @@ class PeriodicCompaction(AutoCompaction):
         PeriodicTask.__init__(self, self.clock, interval_s / _SAMPLES_PER_PERIOD)
         self._kept = max(1, round(self.retention / self._interval_s))
         self._samples: deque[int] = deque(maxlen=self._kept + 1)
-        self._until_next = 0  # samples to take before the next compaction
+        self._until_next = 0  # The number of samples to take before the next compaction.
 
     def startService(self) -> None:
         """Start the task, and take the first sample now."""

@@ -57,10 +57,11 @@ _log = Logger()
 class ClusterVersion(PeriodicTask):
     """Updates the cluster version while this member is the leader."""
 
-    applier: Applier  # not its version or downgrade, because entries and snapshots replace those
+    # The task keeps the applier, not its version or downgrade, because entries and snapshots replace those.
+    applier: Applier
     cluster: ClusterParts
     node: RaftNode
-    observe_leader: Callable[[Callable[[], None]], Callable[[], None]]  # MemberEvents.observe_leader
+    observe_leader: Callable[[Callable[[], None]], Callable[[], None]]  # See MemberEvents.observe_leader.
     proposer: Proposer
     reads: ReadIndexQueue
     clock: IReactorTime
@@ -70,9 +71,9 @@ class ClusterVersion(PeriodicTask):
 
     def __post_init__(self) -> None:
         super().__init__(self.clock, INTERVAL_S)
-        self._levels: dict[int, int] = {}  # the last known feature level of each member
-        self._level_term = 0  # the last term in which this member has proposed the feature level
-        self._warned: dict[int, str] = {}  # the version that was last warned about, by member
+        self._levels: dict[int, int] = {}  # The last known feature level of each member.
+        self._level_term = 0  # The last term in which this member has proposed the feature level.
+        self._warned: dict[int, str] = {}  # The version that was last warned about, by member.
 
     def startService(self) -> None:
         """Start checking periodically, and whenever this member becomes the leader."""
@@ -92,7 +93,8 @@ class ClusterVersion(PeriodicTask):
         """Check as soon as a new leader has applied everything that its predecessors committed."""
         if self.node.role is Role.LEADER:
             readable = self.reads.until_readable()
-            readable.addCallbacks(lambda _: self.check_now(), lambda _: None)  # the periodic check retries
+            # After a failure, the periodic check retries.
+            readable.addCallbacks(lambda _: self.check_now(), lambda _: None)
 
     async def check(self) -> None:
         """If this member leads, ask all members for their versions, and update the cluster version."""
@@ -104,7 +106,7 @@ class ClusterVersion(PeriodicTask):
         versions[cluster.member_id] = VersionResponse(cluster.release.server, current, OWN_LEVEL)
         versions |= await ask_others(cluster, VERSION_PATH, _decode)
         if node.role is not Role.LEADER or node.term != term or cluster.other_ids() - versions.keys():
-            return  # another member may lead now, or a new one may be older
+            return  # Another member may lead now, or a new one may be older.
         self._warn_of_newer(versions)
         current, downgrade = self.applier.cluster_version, self.applier.downgrade
         wanted = decide(current, versions, downgrade)
@@ -187,8 +189,9 @@ class DowngradeGuard(PeriodicTask):
 
     async def check(self) -> None:
         if self.applier.downgrade.is_unsupported:
-            await self.reads.until_readable()  # it may have ended long ago, in an entry not applied yet
-        while self.applier.downgrade.is_unsupported:  # another one may begin right after the end
+            # The downgrade may have ended long ago, in an entry that is not applied yet.
+            await self.reads.until_readable()
+        while self.applier.downgrade.is_unsupported:  # Another downgrade may begin right after the end.
             target = self.applier.downgrade.target
             _log.warn("ending the downgrade to {target}: {why}", target=target, why=UnsupportedDowngradeError.text)
             # A proposal that the leader has lost must not hold up the next check until the request times out.
@@ -210,7 +213,7 @@ async def propose_level(
     """Propose the feature level, which is at least ``level``, and the series.
 
     Args:
-        random: for the ID of a new series.
+        random: the source of the ID of a new series.
         leading: see :meth:`Proposer.propose`.
         new_series: begin a new series even if the cluster has one.
     """
@@ -233,7 +236,7 @@ def decide(current: str, versions: Mapping[int, VersionResponse | None], downgra
     reported = [answer and major_minor(answer.server) for answer in versions.values()]
     known = [version for version in reported if version]
     if not known or len(known) < len(reported):
-        return "" if current else MIN_CLUSTER_VERSION  # which every member supports
+        return "" if current else MIN_CLUSTER_VERSION  # Every member supports the minimum version.
     has_etcd = any(answer is not None and answer.feature_level == FIRST_LEVEL for answer in versions.values())
     lowest = min(known) if has_etcd else min(*known, _NEW)
     wanted = f"{lowest[0]}.{lowest[1]}.0"

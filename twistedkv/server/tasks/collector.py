@@ -94,7 +94,7 @@ class MemberMetrics(Collector):
             ("etcd_cluster_version", "Cluster version.", "cluster_version", cluster_version),
             ("twistedkv_storage_info", "The scheme of this member's database URL.", "scheme", scheme),
         ):
-            if fact:  # the cluster may not have decided on its version yet
+            if fact:  # The cluster may not have decided on its version yet.
                 yield single(name, "gauge", text, 1, {label: fact})
         yield from hub.metrics.collect()
         me, membership = f"{cluster.member_id:x}", applier.membership

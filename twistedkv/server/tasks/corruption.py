@@ -39,9 +39,9 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mvcc.hashkv import KVHash
 
 HASHKV_PATH: Final = "/members/hashkv"
-HASH_TIMEOUT_S: Final = 60.0  # for another member to hash all its data; etcd uses its normal request timeout
+HASH_TIMEOUT_S: Final = 60.0  # The time for another member to hash all its data. etcd uses its normal request timeout.
 
-_PREFIX: Final = "etcdserver: "  # of a KVError's text; members leave it out in answers to each other
+_PREFIX: Final = "etcdserver: "  # The prefix of a KVError's text. Members leave it out in answers to each other.
 _COMPACTED: Final = CompactedError.text.removeprefix(_PREFIX)
 _FUTURE: Final = FutureRevisionError.text.removeprefix(_PREFIX)
 _NO_MESSAGE: Final = error_text(400, "error unmarshalling request")
@@ -52,12 +52,12 @@ _log = Logger()
 class MemberHash(NamedTuple):
     """The hash of a member's data. Hashes are comparable if they are for the same revision and compact revision."""
 
-    revision: int  # the member's current revision
-    hash: int  # CRC-32C of the data at the requested revision
-    compact_revision: int  # -1 if there was never a compaction
+    revision: int  # The member's current revision.
+    hash: int  # The CRC-32C of the data at the requested revision.
+    compact_revision: int  # This is -1 if there was never a compaction.
 
 
-HashAt = Callable[[int], Awaitable[MemberHash]]  # hash_at() for one member
+HashAt = Callable[[int], Awaitable[MemberHash]]  # This is hash_at() for one member.
 
 
 async def hash_at(member: Member, revision: int) -> MemberHash:
@@ -73,7 +73,7 @@ async def hash_at(member: Member, revision: int) -> MemberHash:
     """
     state, metrics = member.state, member.metrics
     store, kept = state.applier.store, state.sweeper.hashes.get(revision)
-    if revision and kept is not None:  # unlike in etcd, 0 always means the current revision
+    if revision and kept is not None:  # Unlike in etcd, 0 always means the current revision.
         return MemberHash(store.revision, kept.value, kept.compacted)
     while True:
         current, compacted = store.revision, store.compacted
@@ -87,13 +87,13 @@ async def hash_at(member: Member, revision: int) -> MemberHash:
         try:
             hashing = KVHash(revision or current, compacted, pinned=True)
             more = await state.database.run_after_flush(hashing.advance, HASHED_ROWS)
-            while more:  # without a flush, which would cost a transaction for each page
+            while more:  # These steps do not flush, which would cost a transaction for each page.
                 more = await state.database.run(hashing.advance, HASHED_ROWS)
         finally:
             state.sweeper.unpin(pin)
         metrics.hash_rev.observe(member.reactor.seconds() - began_s)
         installed = await state.database.run(installed_in)
-        if installed <= applied_index:  # otherwise, a snapshot has replaced the rows during the hashing
+        if installed <= applied_index:  # A higher index means that a snapshot has replaced the rows during the hashing.
             return MemberHash(current, hashing.value, compacted)
         if installed > state.applier.applied_index:
             raise BackendError("a snapshot is replacing the state")
@@ -215,7 +215,7 @@ class CorruptionCheck(MemberComparison):
         """
         ours = await self.own_hash(0)
         hashes = await ask_hashes(self.cluster, ours.revision)
-        await self.reads.until_readable()  # after this, no other member can be ahead of this one
+        await self.reads.until_readable()  # After this, no other member can be ahead of this one.
         now = await self.own_hash(0)
         if now.hash != ours.hash and (now.revision, now.compact_revision) == (ours.revision, ours.compact_revision):
             _log.error("this member's data changed at revision {revision}", revision=now.revision)
@@ -234,12 +234,13 @@ class CorruptionCheck(MemberComparison):
 class CompactionHashCheck(MemberComparison):
     """Raises the CORRUPT alarm for each member whose hash of a compaction differs from the majority's.
 
-    If one member has this check (``CompactHashCheck``), all hash their data at every compaction. It reads no data.
+    If one member has this check (``CompactHashCheck``), all members hash their data at every compaction. The check
+    itself reads no data.
     """
 
     sweeper: CompactionSweeper
 
-    _checked = 0  # all members had the same hash at this revision
+    _checked = 0  # All members had the same hash at this revision.
 
     async def compare(self) -> None:
         """Compare the hashes of the newest compaction that all members have.
@@ -260,7 +261,8 @@ class CompactionHashCheck(MemberComparison):
         answers = await ask_hashes(self.cluster, ours.revision)
         holders = defaultdict(list, {ours.value: [self.cluster.member_id]})
         for member_id, theirs in answers.items():
-            if theirs.compact_revision == ours.compacted:  # otherwise it is not the hash of this compaction
+            # With another compact revision, the answer is not the hash of this compaction.
+            if theirs.compact_revision == ours.compacted:
                 holders[theirs.hash].append(member_id)
         if len(holders) == 1:
             if len(holders[ours.value]) <= others:

@@ -27,28 +27,28 @@ from twistedkv.storage.encryption.database import PLAIN, EncryptedBackend
 from twistedkv.storage.keyring import Keyring
 from twistedkv.storage.wal.format import WALError
 
-FILE_S: Final = 2.0  # between two readings of the keys
-COMMAND_S: Final = 60.0  # the same for a command, which may call a service that charges for it
-PAUSE_S: Final = 0.02  # between two steps, which take about as long
-WAIT_S: Final = 0.5  # between two attempts to remove old data from the files
-RETRY_S: Final = 60.0  # after erasing has failed; each attempt may hold up requests
+FILE_S: Final = 2.0  # The time between two readings of a key file.
+COMMAND_S: Final = 60.0  # The time between two runs of a key command, which may call a service that charges for it.
+PAUSE_S: Final = 0.02  # The pause between two steps, which take about as long.
+WAIT_S: Final = 0.5  # The time between two attempts to remove old data from the files.
+RETRY_S: Final = 60.0  # The delay after erasing has failed. Each attempt may hold up requests.
 
 _log = Logger()
 
 
 class _FailedErasure(NamedTuple):
     reason: str
-    retry_s: float  # no attempt before this time
+    retry_s: float  # No attempt is made before this time.
 
 
 @dataclass(kw_only=True, eq=False)
 class KeyChanger(PeriodicTask, Collector):
-    """Reads the encryption keys regularly, and encrypts again all data that has another key than the first, or none.
+    """Reads the encryption keys regularly, and re-encrypts all data that is not encrypted with the first key.
 
     Args:
         read_keys: returns the keys of the member's options, or raises BackendError. It blocks.
         worker: a thread for ``read_keys``, which the task starts and stops.
-        interval_s: between two readings of the keys.
+        interval_s: the time between two readings of the keys.
         backend: the backend of ``database``.
         on_changed: called with the ID of a key when existing data has got that key.
     """
@@ -69,10 +69,11 @@ class KeyChanger(PeriodicTask, Collector):
 
     def __post_init__(self) -> None:
         super().__init__(self.clock, self.interval_s)
-        self._keyring = self.backend.keyring  # shared with the WAL and the backups
+        self._keyring = self.backend.keyring  # The keyring is shared with the WAL and the backups.
         self._is_first_check = True
         self._failed_erasure: _FailedErasure | None = None
-        self._keys_error = RepeatedError()  # not an error of the check, which continues with the former keys
+        # An error in the keys does not fail the check, which continues with the former keys.
+        self._keys_error = RepeatedError()
 
     @property
     def is_pending(self) -> bool:
@@ -95,7 +96,7 @@ class KeyChanger(PeriodicTask, Collector):
         is_first_check = self._is_first_check
         self._is_first_check = False
         is_new_member = is_first_check and self.applier.store.revision == 1
-        if not is_first_check:  # the member has read the keys at its start
+        if not is_first_check:  # The member has read the keys at its start.
             await self._adopt_keys()
         if not self.is_pending:
             return
@@ -104,7 +105,7 @@ class KeyChanger(PeriodicTask, Collector):
             self.on_changed(self._keyring.current)
 
     def report(self, error: BaseException) -> None:
-        if not isinstance(error, MustStopError | StoppedError):  # the member stops, and logs the reason itself
+        if not isinstance(error, MustStopError | StoppedError):  # The member stops, and logs the reason itself.
             _log.error("cannot encrypt all data with the current key, will retry: {error}", error=error)
 
     def collect(self) -> Iterator[Metric]:
@@ -119,14 +120,15 @@ class KeyChanger(PeriodicTask, Collector):
         """Encrypt new data with the first of the keys from now on, unless the keys are unusable."""
         try:
             keyring = await self.worker.run(self.read_keys)
-            assert keyring is not None  # the options have a source of keys, or this task would not exist
+            assert keyring is not None  # The options have a source of keys, or this task would not exist.
             self._check_has_needed_keys(keyring)
         except BackendError as error:
             if self._keys_error.is_new(error):
                 _log.error("continuing with the former encryption keys: {error}", error=error)
             return
         self._keys_error.clear()
-        if keyring.current != self._keyring.current:  # on the storage thread, so that no transaction has two keys
+        # The keys change on the storage thread, so that no transaction uses two keys.
+        if keyring.current != self._keyring.current:
             await self.database.run(lambda _: self._keyring.adopt(keyring))
 
     def _check_has_needed_keys(self, keyring: Keyring) -> None:
@@ -139,7 +141,8 @@ class KeyChanger(PeriodicTask, Collector):
 
     async def _change_key(self) -> None:
         if self._failed_erasure is not None and self.clock.seconds() < self._failed_erasure.retry_s:
-            raise BackendError(self._failed_erasure.reason)  # delay_checks() would also delay reading the keys
+            # delay_checks() is not used, because it would also delay reading the keys.
+            raise BackendError(self._failed_erasure.reason)
         key = self._keyring.current
         if not self.is_failing:
             _log.info("encrypting all data with the key {key}", key=key)
@@ -177,7 +180,7 @@ class KeyChanger(PeriodicTask, Collector):
 
     def _forget_former_keys(self) -> bool:
         """Record that only the current key is needed, and return whether that is so. Runs on the storage thread."""
-        is_done = self.backend.rewrite_some()  # a database server may have lost earlier steps
+        is_done = self.backend.rewrite_some()  # A database server may have lost earlier steps.
         if is_done:
             self.backend.forget_former_keys()
         return is_done

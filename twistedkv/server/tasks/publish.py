@@ -56,7 +56,8 @@ async def publish(
             urls = tuple(map(str, config.advertise_client_urls)) if name else ()
             if (me.name, me.client_urls) == (name, urls):
                 choice.report()
-                _log.info("published local member to cluster through raft")  # etcd's message; some tools search for it
+                # This is etcd's message. Some tools search for it.
+                _log.info("published local member to cluster through raft")
                 return
             attributes = Attributes(name=name, client_urls=urls)
             update = ClusterMemberAttrSetRequest(member_ID=member_id, member_attributes=attributes)
@@ -83,8 +84,9 @@ class _NameChoice:
     def __init__(self, config: Config, membership: Membership) -> None:
         self._config = config
         self._membership = membership
-        self._former: str | None = None  # before this start
-        self._holder: MemberInfo | None = None  # once it is set, it stays, or two members could yield forever
+        self._former: str | None = None  # The member's name before this start.
+        # The member that has the wanted name. Once set, it stays, or two members could yield to each other forever.
+        self._holder: MemberInfo | None = None
 
     def name_for(self, me: MemberInfo) -> str:
         """The name to publish, given the member's current record."""
@@ -98,7 +100,10 @@ class _NameChoice:
         return replica_name(name) if name and self._config.replica else name
 
     def report(self) -> None:
-        """If the name was taken, raise a BootstrapError for a new member. The quorum may need any other one."""
+        """Report that the name was taken, if it was.
+
+        A new member gets a BootstrapError. Any other member only logs a warning, because the quorum may need it.
+        """
         if self._holder is None:
             return
         problem = f"member {self._holder.id:x} already has the name {self._config.name}"

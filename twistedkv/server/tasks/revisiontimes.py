@@ -2,7 +2,7 @@
 
 Stored times never decrease. So without a correction, all new revisions would get the wrong time, too, until the real
 time has caught up. But a clock that is behind looks much the same, and must not destroy the times that are right. So
-times are replaced only if they look like a short visit to the far future; see :func:`correct_times`.
+times are replaced only if they suggest that the clock was far ahead for a short time; see :func:`correct_times`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from twistedkv.storage.capabilities import Capabilities
 from twistedkv.storage.mvcc.consistency import META_LAST_TIME
 
 CHECK_S: Final = 1.0
-MIN_STEP_S: Final = 10  # the real time soon catches up with a smaller one
+MIN_STEP_S: Final = 10  # Smaller steps are not corrected, because the real time soon catches up with them.
 LEAP_FACTOR: Final = 4
 
 _log = Logger()
@@ -34,7 +34,7 @@ class TimeCorrection(PeriodicTask):
     def __init__(self, database: MemberDatabase, clock: IReactorTime) -> None:
         super().__init__(clock, CHECK_S)
         self._database = database
-        self._examined_second = 0  # the last second of stored times that were found to be plausible
+        self._examined_second = 0  # The last second of stored times that were found to be plausible.
 
     def startService(self) -> None:
         """Start the task, and check at once, before there are new revisions."""
@@ -45,13 +45,15 @@ class TimeCorrection(PeriodicTask):
         """Correct the times if they are ahead of the clock."""
         times = self._database.times
         now, ahead, beginnings = int(times.wall_s()), times.last_second, times.beginnings
-        # Only once, because a clock that stays behind passes all gaps between the times, and one of them would fit.
+        # Check only once, because a clock that stays behind passes all gaps between the times, and one of them would
+        # fit.
         if ahead < now + MIN_STEP_S or ahead == self._examined_second:
             return
         last = await self._database.run_after_flush(correct_times, now)
         if last is None or last.second >= ahead:
             self._examined_second = ahead
-        elif (times.last_second, times.beginnings) == (ahead, beginnings):  # or a snapshot was installed meanwhile
+        # These values differ if a snapshot was installed meanwhile.
+        elif (times.last_second, times.beginnings) == (ahead, beginnings):
             times.last_second = last.second
             _log.warn("a clock was ahead; the revisions that were dated in the future now have the current time")
 
@@ -78,7 +80,8 @@ def correct_times(backend: Backend, now: int) -> RevisionTime | None:
     after_earliest, after_latest, after_previous = backend.first_after([earliest, latest, now - 1])
     if after_earliest == revision or after_latest != revision:
         return last
-    has_now = after_previous != revision  # each second can have only one time
-    backend.write(Batch(records={(Bucket.META, META_LAST_TIME): None}))  # or the next start would miss that time
+    has_now = after_previous != revision  # Each second can have only one time.
+    # Otherwise the next start would report the last time as missing.
+    backend.write(Batch(records={(Bucket.META, META_LAST_TIME): None}))
     replace_times(revision, [] if has_now else [RevisionTime(revision, now)])
     return backend.last_time()

@@ -30,9 +30,9 @@ from twistedkv.server.persistence.database import MemberDatabase
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.capabilities import Capabilities
 
-STEP_S: Final = 1.0  # a step reads 1,000 rows at most, so a million take 17 minutes
-PAUSE_S: Final = 3600.0  # between two passes
-RETRY_S: Final = 10.0  # after an error
+STEP_S: Final = 1.0  # A step reads 1,000 rows at most, so a million take 17 minutes.
+PAUSE_S: Final = 3600.0  # The pause between two passes.
+RETRY_S: Final = 10.0  # The delay before a retry after an error.
 
 _log = Logger()
 
@@ -46,7 +46,8 @@ class DatabaseScrubber(PeriodicTask):
         self._clock = clock
         self._steps: Iterator[None] | None = None
         self._next_pass_s = 0.0
-        self._error = RepeatedError()  # until a pass is complete, because each attempt may fail at the same row
+        # The error is remembered until a pass is complete, because each attempt may fail at the same row.
+        self._error = RepeatedError()
 
     def startService(self) -> None:
         """Take the first step at once, so that the first pass does not include what clients are about to write."""
@@ -58,12 +59,13 @@ class DatabaseScrubber(PeriodicTask):
         if self._clock.seconds() < self._next_pass_s:
             return
         steps = self._steps or Capabilities.of(self._database.backend).scrub()
-        self._steps = None  # an error ends the iterator, so the pass begins again
+        self._steps = None  # An error ends the iterator, so the pass begins again.
         try:
             is_complete = await self._database.run(lambda _: next(steps, True))
         except BackendError as error:
             self._next_pass_s = self._clock.seconds() + RETRY_S
-            if self._error.is_new(error) and not isinstance(error, MustStopError):  # which is logged as the reason
+            # A MustStopError is logged as the reason why the member stops.
+            if self._error.is_new(error) and not isinstance(error, MustStopError):
                 _log.error("cannot check the database for damage, will retry: {error}", error=error)
             return
         if is_complete:

@@ -61,7 +61,7 @@ class V2Expiry(PeriodicTask):
                 return
             until_ns = self.tree.limit_expiry(self.size.items, now_ns)
             await self._propose_time(until_ns)
-            if until_ns >= now_ns:  # keys that have expired meanwhile wait, and then share one entry
+            if until_ns >= now_ns:  # Keys that have expired meanwhile wait, and then share one entry.
                 return
 
     def report(self, error: BaseException) -> None:

@@ -21,18 +21,19 @@ from twistedkv.state.cluster.versions import MIN_CLUSTER_VERSION, SERVER_VERSION
 from twistedkv.state.v2.requests import decode_entry
 from twistedkv.storage.backend import Bucket
 
-WITHOUT_KEYS: Final = PeerVersion(3, 6)  # from here on, etcd has no keys of the v2 API
-META_LATER_MEMBERS: Final = b"later_members"  # in Bucket.META: members of these releases, such as ``9:3.7 1f:3.6``
+WITHOUT_KEYS: Final = PeerVersion(3, 6)  # From this version on, etcd has no keys of the v2 API.
+# This key in Bucket.META lists the members that run such versions, for example ``9:3.7 1f:3.6``.
+META_LATER_MEMBERS: Final = b"later_members"
 
-_VERSION_FIELD: Final = b"\xa2\x51"  # the tag of InternalRaftRequest.cluster_version_set
+_VERSION_FIELD: Final = b"\xa2\x51"  # The tag of InternalRaftRequest.cluster_version_set.
 _LATER_MEMBER: Final = re.compile(rb"([0-9a-f]+):([0-9]+)\.([0-9]+)")
 
 
 class OtherVersions:
     """The versions of the other members. The last ones are kept while members are disconnected.
 
-    Those without the v2 API are also stored in the database, so that v2 keys cannot be changed after a restart while
-    such a member is still down.
+    The versions of members without the v2 API are also stored in the database, so that v2 keys cannot be changed after
+    a restart while such a member is still down.
 
     Args:
         recorded: the record :data:`META_LATER_MEMBERS`; empty if there is none.
@@ -86,14 +87,14 @@ class OtherVersions:
 
         etcd stops at an entry that sets a cluster version above its own. The log has such entries after a downgrade.
         """
-        version = self._peers.version(member_id) or PeerVersion(0, 0)  # it is still connecting
+        version = self._peers.version(member_id) or PeerVersion(0, 0)  # A member without a version is still connecting.
         return version.is_ours or all(_cluster_version_in(entry) <= version[:2] for entry in entries)
 
 
 def _cluster_version_in(entry: Entry) -> tuple[int, int]:
     """The cluster version that an entry sets; 0.0 if it sets none."""
     if _VERSION_FIELD not in entry.data or entry.type is not EntryType.NORMAL:
-        return (0, 0)  # almost always, and much faster than decoding every entry
+        return (0, 0)  # This is the usual case, and much faster than decoding every entry.
     try:
         request = decode_entry(entry.data)
     except ValueError:

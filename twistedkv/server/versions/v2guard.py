@@ -61,7 +61,8 @@ class V2Guard:
     has_api: bool
 
     def __post_init__(self) -> None:
-        self._warned: set[tuple[int, bool]] = set()  # warnings already logged: member id, and whether it had to wait
+        # The warnings that were logged: the member id, and whether the member had to wait.
+        self._warned: set[tuple[int, bool]] = set()
 
     def refusal(self) -> RPCError | None:
         """The error for changes of v2 keys; ``None`` if they are allowed now."""
@@ -73,7 +74,7 @@ class V2Guard:
                     "`tkv v2 export` copies them to v3 keys"
                 )
         if leader and leader != self.node.config.id and leader not in versions:
-            # It may have joined while this member was away, and would write the entry to its log.
+            # The leader may have joined while this member was away, and would write the entry to its log.
             return _refusal("this member does not know the version of the leader yet; try again")
         if not self._has_quorum():
             # Only a member that has not started yet could commit the entry, and that may be of a later version.
@@ -83,7 +84,7 @@ class V2Guard:
     def screen(self, proposal: Message) -> bool:
         """Convert or remove forwarded entries that would crash a member. Returns whether any entries are left."""
         if self._has_to_wait(proposal.sender):
-            return False  # otherwise it would publish itself and count as started
+            return False  # Otherwise the new member would publish itself and count as started.
         if any(map(_is_old, proposal.entries)):
             entries = [_upgraded(entry) if _is_old(entry) else entry for entry in proposal.entries]
             refusal = self.refusal()
@@ -94,12 +95,12 @@ class V2Guard:
         return bool(proposal.entries)
 
     def has_v2(self, member_id: int) -> bool:
-        """Whether this member is connected and has the v2 API."""
+        """Whether the given member is connected and has the v2 API."""
         version = self.peers.version(member_id)
         return version is not None and version < WITHOUT_KEYS
 
     def can_take(self, member_id: int, entries: Sequence[Entry]) -> bool:
-        """Whether this member can be sent these entries; one whose version is unknown is treated as the latest.
+        """Whether the given member can be sent these entries. An unknown version is treated as the latest.
 
         etcd 3.6 accepts the attributes of members in the old form, but would crash at them after an upgrade to 3.7. So
         it gets a snapshot instead, as soon as they are applied.
@@ -112,15 +113,15 @@ class V2Guard:
         return old[0].index > self.applier.applied_index and not any(_unknown_to(self.peers.version(member_id), old))
 
     def can_take_snapshot(self, member_id: int) -> bool:
-        """Whether this member can receive a snapshot of the current state."""
+        """Whether the given member can receive a snapshot of the current state."""
         version = self.peers.version(member_id)
         if version is None:
-            return False  # it is still connecting
+            return False  # The member is still connecting.
         if version < WITHOUT_KEYS:
             return True
         raft_log, applied, last = self.node.log, self.applier.applied_index, self.node.log.last_index
         if applied < last and any(_unknown_to(version, raft_log.slice(applied + 1, last))):
-            return False  # it would receive these entries after the snapshot
+            return False  # The member would receive these entries after the snapshot.
         waits = self._has_to_wait(member_id)
         if _has_data(self.applier.v2) and (member_id, waits) not in self._warned:
             self._warned.add((member_id, waits))

@@ -1,8 +1,8 @@
 """Limits the events that wait for clients which do not read, for all watch streams of a member together.
 
-A full stream holds at most one batch, which it usually shares with other streams. But each of many streams may have
-become full at another batch. Then those that have been full for the longest time are ended. Their clients lose nothing:
-they watch again from the last revision that they have received.
+A full stream holds at most one batch, which it usually shares with other streams. But many streams may each have become
+full at a different batch. If their events exceed the limit, the streams that have been full for the longest time are
+ended. Their clients lose nothing: they watch again from the last revision that they have received.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from twisted.logger import Logger
 from twistedkv.protocols.rpc import Call
 from twistedkv.state.watch.events import EncodedResponse
 
-BACKLOG_BYTES = 512 << 20  # of unread events; beyond it, the stream that has been full longest ends
+BACKLOG_BYTES = 512 << 20  # The limit for unread events. Beyond it, the stream that has been full longest ends.
 
 _log = Logger()
 
@@ -24,18 +24,22 @@ class WatchBacklog:
     """The responses that full streams hold. A response counts once, however many streams hold it."""
 
     def __init__(self) -> None:
-        self._responses: dict[Call, dict[EncodedResponse, None]] = {}  # in the order in which the streams became full
+        # The responses of each stream, in the order in which the streams became full.
+        self._responses: dict[Call, dict[EncodedResponse, None]] = {}
         self._stream_bytes: dict[Call, int] = {}
         self._holders = Counter[EncodedResponse]()
         self._total_bytes = 0
 
     @property
     def held_bytes(self) -> int:
-        """At most :data:`BACKLOG_BYTES`. The largest stream does not count, because a revision may have any size."""
+        """The size of the held responses, which is at most :data:`BACKLOG_BYTES`.
+
+        The largest stream does not count, because a revision may have any size.
+        """
         return self._total_bytes - max(self._stream_bytes.values(), default=0)
 
     def add(self, call: Call, responses: Iterable[EncodedResponse]) -> None:
-        """A stream holds these responses until its client reads. This may end any stream, even this one."""
+        """Record that a stream holds these responses until its client reads. This may end any stream, even this one."""
         if call.done:
             return
         held = self._responses.setdefault(call, {})
@@ -53,7 +57,7 @@ class WatchBacklog:
             self._abandon(next(iter(self._responses)))
 
     def discard(self, call: Call) -> None:
-        """The client has read everything, or the stream has ended."""
+        """Forget a stream's responses, because the client has read everything, or the stream has ended."""
         self._stream_bytes.pop(call, None)
         for response in self._responses.pop(call, ()):
             self._holders[response] -= 1

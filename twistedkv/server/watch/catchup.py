@@ -19,7 +19,7 @@ from twistedkv.state.watch.recent import RecentChanges, release
 from twistedkv.storage.backend import BackendError
 from twistedkv.storage.mvcc.store import Store
 
-RETRY_S = 1.0  # after reading the database failed
+RETRY_S = 1.0  # The delay before a retry after reading the database has failed.
 
 # When clients reconnect, each round would read the same rows for the watches that came during the last one. So while
 # this many keep arriving, the next read waits for more, but only a few times.
@@ -27,8 +27,8 @@ LARGE_GROUP = 50
 LARGE_GROUP_WAIT_S = 0.1  # etcd watchable_store.go, watchResyncPeriod
 _LARGE_GROUP_WAITS = 10
 
-# Rounds serve the watches that are furthest behind, so that they join the others. Each nth round serves the foremost
-# ones, or they would wait for as long as new watches arrive.
+# Rounds serve the watches that are furthest behind, so that they join the others. Each nth round serves the watches
+# that are least behind, or those would wait for as long as new watches arrive.
 _FOREMOST_EVERY = 8
 
 _log = Logger()
@@ -67,16 +67,17 @@ class CatchUpGroup:
         self._history = history
         self._from_memory = from_memory
         self._budget = feed.delivery.budget
-        self._arrived: dict[Watch, None] = {}  # join between two rounds, because they would miss a part of the batch
+        # These watches join between two rounds, because otherwise they would miss a part of the batch.
+        self._arrived: dict[Watch, None] = {}
         self._watches = WatchGroups()
         self._rounds = 0
-        self.waits = 0  # for a large group, since the last round
+        self.waits = 0  # The number of waits for a large group since the last round.
         self._running = False
         self._timer: IDelayedCall | None = None
         self._failure = RepeatedError()
 
     def add(self, watches: Iterable[Watch]) -> None:
-        """Serve watches that are in no group, from the next turn on, when more may have arrived."""
+        """Add watches that are in no group. They are served from the next turn on, when more may have arrived."""
         self._arrived |= dict.fromkeys(watches)
         self._schedule(0)
 
@@ -142,7 +143,10 @@ class CatchUpGroup:
                 yield
 
     def _round(self) -> Steps[int | None]:
-        """Deliver one batch. Returns its last revision; 0 if there was none; None if the database is of no use now."""
+        """Deliver one batch.
+
+        Returns its last revision; 0 if there was none; None if the database cannot be used now.
+        """
         first = yield from self._choose_first()
         if not first or self._was_dropped(first):
             return 0
@@ -175,13 +179,13 @@ class CatchUpGroup:
         if not self._from_memory:
             yield from release(batch.change_sets, self._budget)
         if lacking := [events for events in found.values() if events.lacks_previous]:
-            self._let_go()  # synced watches never wait for the database
+            self._let_go()  # Synced watches never wait for the database.
             compacted = max(compacted, (yield from self._history.fetch_previous(lacking)))
-            lacking.clear()  # or it would free all events at once
+            lacking.clear()  # Otherwise this list would free all events at once.
         if compacted > feed.store.compacted:
-            return None  # the database already holds a snapshot that the store does not have yet
+            return None  # The database already holds a snapshot that the store does not have yet.
         if first < feed.store.compacted:
-            yield from self._choose_first()  # the batch may be incomplete for some watches, which this removes
+            yield from self._choose_first()  # The batch may be incomplete for some watches, which this call removes.
         yield from feed.delivery.send(found, feed.synced_revision, feed.place, first, feed.store.compacted)
         for watch in self._watches:
             if first <= watch.position <= batch.last + 1:

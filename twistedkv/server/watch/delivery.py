@@ -19,8 +19,10 @@ from twistedkv.state.watch.budget import SliceBudget
 from twistedkv.state.watch.events import SHARED_BYTES, EncodedResponse, EventList, ResponseEncoder
 from twistedkv.state.watch.groups import Watch, WatchGroup
 
-_OBSERVER_ITEMS = 50  # the member's own watches wake locks and elections, which then read keys
-_SHARED_DIVISOR = 5  # of the size of slices while several clients use the member, who all wait for each slice
+# An internal watch costs this many items, because it wakes locks and elections, which then read keys.
+_OBSERVER_ITEMS = 50
+# The slice size is divided by this while several clients use the member, because they all wait for each slice.
+_SHARED_DIVISOR = 5
 _DONE: Any = object()
 
 
@@ -40,11 +42,12 @@ class EventDelivery:
 
     def __post_init__(self) -> None:
         self.budget = SliceBudget(self.slicer.size)
-        self.after_slice: list[Callable[[], None]] = []  # called once, so that streams send what they have collected
-        self.events = 0  # number of events sent to clients
+        # Each is called once after the slice, so that streams send what they have collected.
+        self.after_slice: list[Callable[[], None]] = []
+        self.events = 0  # The number of events sent to clients.
         self.metrics = WatchMetrics()
         self.backlog = WatchBacklog()
-        self.stopped = False  # no further slice runs
+        self.stopped = False  # Once this is true, no further slice runs.
         self._batches = 0
         self._unmeasured_responses = self._measured_events = 0
 
@@ -66,10 +69,10 @@ class EventDelivery:
         first: int = 0,
         compacted: int = 0,
     ) -> Steps[None]:
-        """Give each watch of the groups its events, from its position on, and advance that. Empties ``found``.
+        """Send each watch in ``found`` its events from its position on, and advance the position. Empties ``found``.
 
         Args:
-            revision: for the headers.
+            revision: the revision for the headers.
             refused: gets each watch that does not take its events, or whose events lack previous pairs. The first of
                 these events is then its position.
             first: watches with a lower position need earlier events first, and are skipped.
@@ -83,8 +86,8 @@ class EventDelivery:
             oldest, after, count = revisions[0], revisions[-1] + 1, len(revisions)
             whole: list[EncodedResponse] = []
             responses: list[EncodedResponse] = []
-            prepared = -1  # the position at which ``responses`` begin
-            items, copied_bytes = 1, 0  # their cost for each watch
+            prepared = -1  # The position at which ``responses`` begin.
+            items, copied_bytes = 1, 0  # The cost of ``responses`` for each watch.
             for watch in list(group.watches):
                 start = 0 if watch.position <= oldest else bisect_left(revisions, watch.position)
                 if start != prepared and start < count and not events.lacks_previous and watch.accepts(batch):
@@ -99,7 +102,7 @@ class EventDelivery:
                             responses[:0] = yield from encode(events, places, options, header, compacted, budget)
                         items, copied_bytes = _cost(responses)
                         if watch.position >= after:
-                            continue  # it was in another feed meanwhile, and got the events there
+                            continue  # The watch was in another feed meanwhile, and got the events there.
                 if watch.group is group and watch.position >= first:
                     if start == prepared and watch.deliver(batch, events, start, responses):
                         watch.position = after
@@ -121,7 +124,7 @@ class EventDelivery:
             self.slicer.run(self._slices(steps, awaited, started), client).addErrback(self._failed)
 
     def _slices(self, steps: Steps[None], awaited: Any, started: bool) -> Steps[None]:
-        """Pass on what ``steps`` waits for and what it is sent, and run each of its slices by :meth:`_slice`."""
+        """Run each slice of ``steps`` through :meth:`_slice`, and pass on what it waits for and the results."""
         if not started:
             awaited = self._slice(steps)
         while awaited is not _DONE:
@@ -160,7 +163,7 @@ class EventDelivery:
 
 
 def _from_position(responses: list[EncodedResponse], start: int) -> list[EncodedResponse]:
-    """The responses from the first one on that begins at position ``start`` or later."""
+    """The rest of ``responses``, from the first response that begins at position ``start`` or later."""
     return next((responses[number:] for number, response in enumerate(responses) if response.start >= start), [])
 
 

@@ -78,7 +78,9 @@ class FeedSubscriptions:
 
 
 class WatchFeed:
-    """Watches that get the same batches of changes together. It is subscribed only while it has watches.
+    """A set of watches that get the same batches of changes together.
+
+    The feed is subscribed to the store only while it has watches.
 
     Args:
         recent: keeps recent changes; must be empty.
@@ -86,7 +88,8 @@ class WatchFeed:
         is_urgent: whether the first slice of a delivery runs at once, even if that is before another client's turn.
 
     Attributes:
-        synced_revision: the last one that was taken for delivery. Between two batches, synced watches have received it.
+        synced_revision: the last revision that was taken for delivery. Between two batches, synced watches have
+            received it.
     """
 
     def __init__(
@@ -105,28 +108,31 @@ class WatchFeed:
         self.reactor = reactor
         self.recent = recent
         self.client = client
-        self.pending = recent.pending  # not yet delivered to synced watches; the store appends to it
+        # The changes that are not delivered to synced watches yet. The store appends to this.
+        self.pending = recent.pending
         self.synced_revision = self.store.revision
-        self.held_by: CatchUpGroup | None = None  # is about to sync its watches, so no further batch is taken
-        self.behind = 0  # number of watches that are behind
+        # The group that is about to sync its watches. While it is set, no further batch is taken.
+        self.held_by: CatchUpGroup | None = None
+        self.behind = 0  # The number of watches that are behind.
         self.subscribers: dict[Subscriber, None] = {}
         self._subscriptions = subscriptions
         self._is_urgent = is_urgent
         self._budget = delivery.budget
         self._synced = WatchGroups()
         self._from_memory = CatchUpGroup(self, history, from_memory=True)
-        # A group of its own, because it may wait for the database.
+        # Watches that want previous pairs have a group of their own, because it may wait for the database.
         self._with_previous = CatchUpGroup(self, history, from_memory=True)
         self._from_database = CatchUpGroup(self, history, from_memory=False)
         self._catch_up_groups = (self._from_memory, self._with_previous, self._from_database)
         self._working = False
-        self._delivered = self.synced_revision  # all synced watches have received this one, also in mid-batch
-        self._missed = 0  # the revisions up to this one will not be pending
-        self._tasks: deque[tuple[int, Steps[None]]] = deque()  # each runs before anything after its revision is taken
-        self._is_check_due = False  # a check of permissions has not begun yet
+        self._delivered = self.synced_revision  # All synced watches have received this revision, also in mid-batch.
+        self._missed = 0  # The revisions up to this one will not be pending.
+        # Each task runs before anything after its revision is taken.
+        self._tasks: deque[tuple[int, Steps[None]]] = deque()
+        self._is_check_due = False  # Whether a check of permissions is scheduled, but has not begun yet.
         self._unfinished_checks = 0
         self._progress_due: dict[AnswerProgress, None] = {}
-        self._progress_waiting: dict[AnswerProgress, None] = {}  # for the next batch
+        self._progress_waiting: dict[AnswerProgress, None] = {}  # The progress requests that wait for the next batch.
 
     @property
     def is_subscribed(self) -> bool:
@@ -172,7 +178,7 @@ class WatchFeed:
         """The catch-up group that serves ``watch`` at its position; None if it can be synced."""
         position = watch.position
         if position < self.store.compacted:
-            return self._from_memory  # any catch-up group reports that, but this one never waits
+            return self._from_memory  # Any catch-up group would report the compaction, but this one never waits.
         if position > self.synced_revision:
             return None
         if position < self.recent.first:
@@ -180,8 +186,8 @@ class WatchFeed:
         return self._with_previous if watch.options.prev_kv else self._from_memory
 
     def unpark(self, watches: Iterable[Watch]) -> None:
-        """These parked watches accept events again."""
-        self._from_memory.add(watches)  # which passes them on if they need another catch-up group
+        """Resume delivery to parked watches that accept events again."""
+        self._from_memory.add(watches)  # This group passes the watches on if they need another catch-up group.
 
     def remove(self, watch: Watch) -> None:
         """Stop delivering to ``watch``."""
@@ -202,7 +208,8 @@ class WatchFeed:
             watch.position = max(watch.position, self._delivered + 1)
         self.remove(watch)
         if was_synced and watch.position > other.synced_revision:
-            other._synced.add(watch)  # even if its position is compacted, because the changes are still pending
+            # The watch is synced even if its position is compacted, because the changes are still pending.
+            other._synced.add(watch)
         else:
             other.place(watch)
 
@@ -210,7 +217,7 @@ class WatchFeed:
         """Subscribe with the changes that ``other`` has, so that its watches need not read them from the database."""
         self.synced_revision = self._delivered = other.synced_revision
         self._missed = other._missed
-        self._from_database.waits = other._from_database.waits  # or the watches would wait twice
+        self._from_database.waits = other._from_database.waits  # Otherwise the watches would wait twice.
         self.recent.copy_from(other.recent)
         self._subscriptions.add(self)
 
@@ -244,17 +251,22 @@ class WatchFeed:
             self._skip_pending()
             self.dispatch()
         for group in self._catch_up_groups:
-            group.retry_now()  # it may be waiting for exactly this
+            group.retry_now()  # The group may be waiting for exactly this snapshot.
 
     def between_batches(self, steps: Steps[None]) -> None:
-        """Run ``steps`` after the revisions so far were delivered to synced watches, and before any later one is
-        delivered to any watch of this feed. ``steps`` must not wait for anything.
+        """Run ``steps`` between two batches. ``steps`` must not wait for anything.
+
+        They run after the revisions so far were delivered to synced watches, and before any later revision is delivered
+        to any watch of this feed.
         """
         self._tasks.append((self.store.revision, steps))
         self.dispatch()
 
     def check_permissions(self) -> None:
-        """Users or roles have changed. A check that has not begun yet will see this change, too."""
+        """Schedule a check after users or roles have changed.
+
+        A check that has not begun yet covers this change, too.
+        """
         if not self._is_check_due:
             self._is_check_due = True
             self._unfinished_checks += 1
@@ -294,7 +306,7 @@ class WatchFeed:
                     yield from self.delivery.send(found, self.synced_revision, self.place)
                 self._delivered = self.synced_revision
                 dropped = self.recent.trim()
-                if dropped and (len(dropped) > 1 or len(dropped[0].changes) > 1):  # usually one put replaces another
+                if dropped and (len(dropped) > 1 or len(dropped[0].changes) > 1):  # Usually one put replaces another.
                     yield from release(dropped, budget, self._subscriptions.is_held)
             if not (pending or tasks or self._progress_due or self._missed):
                 break

@@ -24,7 +24,7 @@ from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 from twistedkv.storage.paging import Page, scan_page
 from twistedkv.storage.previous import previous_rows
 
-_MOD_REVISION = b"\x18"  # field of KeyValue
+_MOD_REVISION = b"\x18"  # The tag of KeyValue.mod_revision.
 
 
 class HistoryDatabase(Protocol):
@@ -43,9 +43,9 @@ class HistoryDatabase(Protocol):
 class HistoryBatch(NamedTuple):
     """Past revisions that are delivered together."""
 
-    change_sets: list[ChangeSet]  # may lack the changes that no watch wants
-    last: int  # complete up to this revision
-    compacted: int = -1  # the database's compact revision; changes before it may be missing
+    change_sets: list[ChangeSet]  # These may lack the changes that no watch wants.
+    last: int  # The batch is complete up to this revision.
+    compacted: int = -1  # The database's compact revision. Changes before it may be missing.
 
 
 class HistoryReader:
@@ -54,7 +54,7 @@ class HistoryReader:
     def __init__(self, database: HistoryDatabase, budget: SliceBudget) -> None:
         self._database = database
         self._budget = budget
-        self._written = 0  # the database is known to have all revisions up to this one
+        self._written = 0  # The database is known to have all revisions up to this one.
 
     def read(self, first: int, last: int, wanted: WatchGroups) -> Steps[HistoryBatch]:
         """Read a batch of whole revisions from ``first`` on, at most up to ``last``, which must be applied.
@@ -103,7 +103,8 @@ class HistoryReader:
             there; -1 if there is none.
         """
         budget, compacted = self._budget, -1
-        places: list[tuple[EventList, int, int]] = []  # each with the packed revision of its previous pair
+        # Each item has an event list, a position in it, and the packed revision of the previous pair.
+        places: list[tuple[EventList, int, int]] = []
         size = 0
         for events in lacking:
             for place, change in enumerate(events.changes):

@@ -27,13 +27,14 @@ from twistedkv.state.watch.groups import Watch
 from twistedkv.state.watch.recent import RecentChanges
 from twistedkv.storage.mvcc.store import KeyChange, Store
 
-PROGRESS_INTERVAL_S = 600.0  # between notices to watches that asked for them; etcd server/etcdserver/api/v3rpc/watch.go
-MAX_SHARED_WATCHES = 250  # a client with more leaves the shared feed, and returns with half as many
-MAX_SEPARATE_FEEDS = 8  # each feed matches every change; further clients with many watches share one more feed
+# The time between notices to watches that asked for them (etcd server/etcdserver/api/v3rpc/watch.go).
+PROGRESS_INTERVAL_S = 600.0
+MAX_SHARED_WATCHES = 250  # A client with more watches leaves the shared feed, and returns when it has half as many.
+MAX_SEPARATE_FEEDS = 8  # Each feed matches every change, so further clients with many watches share one more feed.
 
 SHARED_CLIENT: Client = "clients with few watches"
 _OVERFLOW_LINE: Client = "further clients with many watches"
-_OBSERVATION_WATCHES = 5  # an internal watch counts as this many, because it wakes a request that reads keys
+_OBSERVATION_WATCHES = 5  # An internal watch counts as this many watches, because it wakes a request that reads keys.
 
 
 @dataclass(eq=False, slots=True)
@@ -41,8 +42,8 @@ class _Account:
     """The watches of one client."""
 
     feed: WatchFeed
-    subscribers: Counter[Subscriber] = field(default_factory=Counter)  # each with its number of watches
-    watches: int = 0  # their sum
+    subscribers: Counter[Subscriber] = field(default_factory=Counter)  # The number of watches of each subscriber.
+    watches: int = 0  # The total number of watches.
 
 
 @dataclass(eq=False)
@@ -52,7 +53,7 @@ class WatchHub:
     Args:
         store: the source of changes; subscribed to only while there are watches.
         random: varies the time between progress notices by up to 10 %.
-        new_recent: creates what keeps the recent changes of a feed.
+        new_recent: creates the buffer for the recent changes of a feed.
     """
 
     store: Store
@@ -64,17 +65,18 @@ class WatchHub:
     progress_interval_s: float = PROGRESS_INTERVAL_S
 
     def __post_init__(self) -> None:
-        self.watchers = 0  # number of watches of clients
-        self.watch_bytes = 0  # their approximate memory
+        self.watchers = 0  # The number of watches of clients.
+        self.watch_bytes = 0  # The approximate memory of these watches.
         self.streams = 0
         self.subscriptions = FeedSubscriptions(self.store)
         self._history = HistoryReader(self.database, self.delivery.budget)
         self.shared = self._new_feed(SHARED_CLIENT)
         self._overflow = self._new_feed(_OVERFLOW_LINE)
-        self._accounts: dict[Client, _Account] = {}  # of the clients that have watches
+        self._accounts: dict[Client, _Account] = {}  # The accounts of the clients that have watches.
         self._own_feeds: dict[Client, WatchFeed] = {}
-        self._spare_feeds: list[WatchFeed] = []  # are reused, because a feed and its catch-up groups form a cycle
-        self._misplaced: dict[Client, None] = {}  # these may have to move
+        # Feeds are reused, because a feed and its catch-up groups form a reference cycle.
+        self._spare_feeds: list[WatchFeed] = []
+        self._misplaced: dict[Client, None] = {}  # The clients that may have to move to another feed.
         self._move_timer: IDelayedCall | None = None
 
     @property
@@ -272,7 +274,7 @@ class InternalWatch(Watch):
         """Stop the calls."""
         if not self.closed:
             self.closed = True
-            self._on_change = lambda *_: None  # the observer may refer to us, which is a cycle
+            self._on_change = lambda *_: None  # The observer may refer to this watch, which would be a reference cycle.
             self._hub.leave(self._client, self, _OBSERVATION_WATCHES)
             self._feed.remove(self)
 

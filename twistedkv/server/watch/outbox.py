@@ -17,10 +17,10 @@ from twistedkv.server.watch.delivery import EventDelivery
 from twistedkv.state.watch.events import SHARED_BYTES, EncodedResponse
 from twistedkv.state.watch.recent import BATCH_BYTES
 
-HELD_BYTES = 2 * BATCH_BYTES  # when different responses of this size are held, further watches fall behind
-MAX_RESPONSE_BYTES = 2**31 - 100  # no client parses a message of 2 GiB; etcd v3rpc/grpc.go, maxSendBytes
+HELD_BYTES = 2 * BATCH_BYTES  # When different responses of this total size are held, further watches fall behind.
+MAX_RESPONSE_BYTES = 2**31 - 100  # No client parses a message of 2 GiB (etcd v3rpc/grpc.go, maxSendBytes).
 
-_COLLECT_BYTES = 8 << 10  # of events sent together; more would save little
+_COLLECT_BYTES = 8 << 10  # Events are sent together up to this size. More would save little.
 
 
 class StreamOutbox:
@@ -34,13 +34,14 @@ class StreamOutbox:
         self._call = call
         self._delivery = delivery
         self._has_room = has_room
-        self._collected: list[bytes] = []  # messages of several watches, to be sent together
+        self._collected: list[bytes] = []  # The messages of several watches, to be sent together.
         self._collected_bytes = 0
-        # They follow the collected ones: a watch's id field and a response, or a whole message and None.
+        # The held messages follow the collected ones. Each is a watch's id field and a response, or a whole message and
+        # None.
         self._held: deque[tuple[bytes, EncodedResponse | None]] | None = None
         self._held_bytes = 0
-        self._last_held: list[EncodedResponse] | None = None  # holding these for another watch needs next to no memory
-        self._batch = 0  # the last one that found room
+        self._last_held: list[EncodedResponse] | None = None  # Holding these for another watch needs next to no memory.
+        self._batch = 0  # The last batch that found room.
         self._resuming = False
         self._closed = False
 
@@ -55,7 +56,8 @@ class StreamOutbox:
         if self._held is None and not self._closed and self._call.writable:
             self._batch = batch
             response = responses[0]
-            if response.size < SHARED_BYTES and response is responses[-1]:  # the usual case; see _send_response
+            # This is the usual case; see _send_response.
+            if response.size < SHARED_BYTES and response is responses[-1]:
                 if not self._collected:
                     self._delivery.after_slice.append(self._flush)
                 self._collected.append(response.messages.get(id_field) or response.join(id_field))
@@ -83,7 +85,7 @@ class StreamOutbox:
             self._held.append((message, None))
 
     def resume(self) -> None:
-        """The call is writable."""
+        """Continue sending, because the call is writable again."""
         if self._held is None:
             self._delivery.backlog.discard(self._call)
             self._has_room()
@@ -95,7 +97,8 @@ class StreamOutbox:
         """Accept no more events, and drop what is held."""
         self._closed = True
         self._held = self._last_held = None
-        self._has_room = lambda: None  # the stream refers to us; a cycle would keep the call and its connection
+        # The stream refers to this outbox, and a cycle would keep the call and its connection alive.
+        self._has_room = lambda: None
         self._delivery.backlog.discard(self._call)
 
     def _hold(self, id_field: bytes, responses: list[EncodedResponse]) -> None:

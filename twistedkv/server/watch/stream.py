@@ -23,15 +23,15 @@ from twistedkv.state.watch.events import EncodedResponse, EventList, WatchOption
 from twistedkv.state.watch.groups import Watch
 from twistedkv.storage.backend import FROM_KEY
 
-MAX_WATCH_BYTES = 1 << 30  # of all watches of a member; enough for about a million
+MAX_WATCH_BYTES = 1 << 30  # The memory limit for all watches of a member. It is enough for about a million.
 
-_WATCH_BYTES = 1024  # approximate memory of a watch without its keys
-_NO_ID = -1  # in responses that belong to no watch
-_CONTROL_ITEMS = 5  # of a slice, to end a watch or to send a notice
+_WATCH_BYTES = 1024  # The approximate memory of a watch without its keys.
+_NO_ID = -1  # The id in responses that belong to no watch.
+_CONTROL_ITEMS = 5  # Ending a watch or sending a notice counts as this many items of a slice.
 
 
 class StreamWatch(Watch):
-    """One watch created by a client, when the store had ``revision``."""
+    """One watch created by a client. ``revision`` is the store's revision at its creation."""
 
     __slots__ = ("_id_field", "_outbox", "id", "notify_from", "quiet", "stream", "wants_progress")
 
@@ -47,7 +47,7 @@ class StreamWatch(Watch):
         # not ask for (etcd issue 20221).
         self.notify_from = request.start_revision or revision
         self.wants_progress = request.progress_notify
-        self.quiet = True  # whether no event was sent since the last notice
+        self.quiet = True  # Whether no event was sent since the last notice.
 
     def set_behind(self, behind: bool) -> None:
         self.behind = behind
@@ -73,7 +73,7 @@ class StreamWatch(Watch):
 class _ProgressRequests:
     """Progress requests that are answered together."""
 
-    revision: int  # of the store when the last of them came
+    revision: int  # The store's revision when the last of these requests came.
     count: int
 
 
@@ -94,20 +94,22 @@ class WatchStream:
     ) -> None:
         self._count = count
         self.hub = hub
-        self._feed = hub.shared  # has all open watches
+        self._feed = hub.shared  # The feed that has all open watches.
         self._client = call.client
         self._denial = denial
-        self._notify_from = 0  # an earlier feed may have sent events up to this revision, so no notice may be lower
+        self._notify_from = 0  # An earlier feed may have sent events up to this revision, so no notice may be lower.
         self.outbox = StreamOutbox(call, hub.delivery, self._has_room)
-        self.parked: dict[StreamWatch, None] = {}  # watches that are behind and wait for room in the outbox
-        # By id. A watch cancelled by a compaction keeps its id, as in etcd.
+        self.parked: dict[StreamWatch, None] = {}  # The watches that are behind and wait for room in the outbox.
+        # The watches by id. A watch cancelled by a compaction keeps its id, as in etcd.
         self._watches: dict[int, StreamWatch] = {}
-        self._open = 0  # number of watches that were not cancelled by a compaction
-        self._behind = 0  # number of watches that are behind
-        self._future: list[int] = []  # sorted; the notify_from of at least those watches that have not reached it
+        self._open = 0  # The number of watches that were not cancelled by a compaction.
+        self._behind = 0  # The number of watches that are behind.
+        # The sorted notify_from values of at least those watches that have not reached theirs.
+        self._future: list[int] = []
         self._next_id = 0
-        self._progress: list[_ProgressRequests] = []  # unanswered; at most two, so later ones do not delay the first
-        self._timer: IDelayedCall | None = None  # set while a watch wants periodic notices
+        # The unanswered requests. There are at most two groups, so that later requests do not delay the first.
+        self._progress: list[_ProgressRequests] = []
+        self._timer: IDelayedCall | None = None  # The timer is set while a watch wants periodic notices.
         self._closed = False
         hub.streams += 1
 
@@ -117,7 +119,7 @@ class WatchStream:
         range_end = request.range_end
         hub = self.hub
         if self._closed:
-            return  # nobody would remove the watch
+            return  # After the close, nobody would remove the watch.
         revision = hub.revision
         watch_id = request.watch_id
         refusal = ""
@@ -162,7 +164,7 @@ class WatchStream:
         watch = self._watches.get(watch_id)
         if watch is not None:
             self._end(watch)
-            self._feed.dispatch()  # the watch may have delayed a progress notice
+            self._feed.dispatch()  # The watch may have delayed a progress notice.
 
     def check_permissions(self) -> Steps[None]:
         """End the watches whose range the client may no longer read."""
@@ -182,7 +184,7 @@ class WatchStream:
             self._feed.dispatch()
 
     def unpark(self) -> None:
-        """The call is writable again."""
+        """Continue sending, because the call is writable again."""
         self.outbox.resume()
 
     def close(self) -> None:
@@ -196,7 +198,7 @@ class WatchStream:
         self._progress.clear()
         self._feed.cancel_progress(self._answer_progress)
         self.hub.streams -= 1
-        if len(self._watches) == 1:  # the usual case needs no slices
+        if len(self._watches) == 1:  # The usual case needs no slices.
             self._forget(self._watches.popitem()[1])
         elif self._watches:
             self.hub.delivery.start(self._remove_all(), self._client)
@@ -205,7 +207,7 @@ class WatchStream:
         """See :class:`~twistedkv.server.watch.feed.Subscriber`."""
         previous, self._feed = self._feed, feed
         self._notify_from = max(self._notify_from, previous.synced_revision)
-        self.parked.clear()  # the next feed parks them again, unless they are synced there
+        self.parked.clear()  # The next feed parks them again, unless they are synced there.
         for watch in self._watches.values():
             if not watch.closed:
                 previous.hand_over(watch, feed)
@@ -214,7 +216,7 @@ class WatchStream:
             feed.request_progress(self._answer_progress)
 
     def count_behind(self, change: int) -> None:
-        """One watch more or less is behind."""
+        """Add ``change``, which is 1 or -1, to the number of watches that are behind."""
         self._behind += change
         if self._progress and not self._behind:
             self._feed.request_progress(self._answer_progress)
@@ -223,7 +225,7 @@ class WatchStream:
         """Cancel a watch whose next revision was compacted."""
         self._remove(watch)
         response = WatchResponse(watch_id=watch.id, canceled=True, compact_revision=compact_revision)
-        self._send(response, 0)  # as in etcd, the header has no revision
+        self._send(response, 0)  # As in etcd, the header has no revision.
 
     def _has_room(self) -> None:
         if self.parked:
@@ -243,7 +245,10 @@ class WatchStream:
                 yield
 
     def _forget(self, watch: StreamWatch) -> None:
-        """Remove a watch that has left ``_watches``. One that a compaction has cancelled counts until then."""
+        """Remove a watch that has left ``_watches``.
+
+        The memory of a watch that a compaction has cancelled counts until then.
+        """
         self.hub.watch_bytes -= _size_of(watch.options.key, watch.options.range_end)
         self._remove(watch)
 
@@ -279,7 +284,7 @@ class WatchStream:
 
     def _answer_progress(self, feed: WatchFeed) -> Steps[bool]:
         """Answer progress requests while a notice with the feed's revision is correct for every watch."""
-        for _ in range(sum(asked.count for asked in self._progress)):  # later requests must not keep the feed here
+        for _ in range(sum(asked.count for asked in self._progress)):  # Later requests must not keep the feed here.
             if not self._progress or self._behind or feed is not self._feed:
                 break
             requests = self._progress[0]
