@@ -141,7 +141,7 @@ def _campaign(machine: Machine) -> None:
     member = machine.member
     if member is not None and machine.serves:
         member.wal.node.campaign()
-        member.life.wake()
+        member.lifecycle.wake()
 
 
 def _pause(cluster: DisturbedCluster) -> None:

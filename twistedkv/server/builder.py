@@ -105,15 +105,15 @@ def build_member(
         return host.config.compact_hash_check or cluster.others_may_compare_hashes()
 
     # Stops all parts, and schedules the Raft driver.
-    life = Lifecycle(host.reactor, host.on_failure, drive)
+    lifecycle = Lifecycle(host.reactor, host.on_failure, drive)
     # Keys, leases, users and members in memory, and their database.
-    state = _build_state(host, storage, life, applier_type, tokens, needs_hashes)
+    state = _build_state(host, storage, lifecycle, applier_type, tokens, needs_hashes)
     # The Raft node, and its WAL.
-    wal = _build_wal(host, storage, life, state, raft)
+    wal = _build_wal(host, storage, lifecycle, state, raft)
     # The connections to the other members.
-    cluster = _build_cluster(host, storage, life, state, wal)
+    cluster = _build_cluster(host, storage, lifecycle, state, wal)
     # What clients wait for: proposals, reads, watches and leases.
-    requests = _build_requests(host, storage, life, state, wal, cluster)
+    requests = _build_requests(host, storage, lifecycle, state, wal, cluster)
     # What happens when time passes, the leader changes or entries are applied.
     events = events_type(
         node=wal.node,
@@ -132,7 +132,7 @@ def build_member(
         clock=host.reactor,
         slicer=host.slicer,
         config=host.config,
-        life=life,
+        lifecycle=lifecycle,
     )
     # Applies committed entries to the state, and replies to the clients that wait for them.
     apply_queue = ApplyQueue(
@@ -148,7 +148,7 @@ def build_member(
         sweeper=state.sweeper,
         compactor=wal.compactor,
         events=events,
-        halt=life.halt,
+        halt=lifecycle.halt,
     )
     # Replaces the whole state if the leader no longer has the entries that this member lacks.
     installer = SnapshotInstaller(
@@ -192,9 +192,9 @@ def build_member(
         clients=clients,
         write_batch=host.write_batch,
         clock=host.reactor,
-        life=life,
+        lifecycle=lifecycle,
     )
-    life.at_end += [
+    lifecycle.at_end += [
         requests.proposer.write_queues.stop,
         events.stop,
         raft_driver.stop,
@@ -209,14 +209,14 @@ def build_member(
         host.slicer.stop,
         requests.read_memory.stop,
     ]
-    life.at_halt.append(state.database.abandon)
-    return Member(host, life, state, wal, cluster, requests, events, raft_driver, installer)
+    lifecycle.at_halt.append(state.database.abandon)
+    return Member(host, lifecycle, state, wal, cluster, requests, events, raft_driver, installer)
 
 
 def _build_state(
     host: HostEnvironment,
     storage: MemberStorage,
-    life: Lifecycle,
+    lifecycle: Lifecycle,
     applier_type: type[Applier],
     tokens: TokenProvider,
     needs_hashes: Callable[[], bool],
@@ -233,7 +233,7 @@ def _build_state(
     times = TimeRecorder(host.wall_s, recovered.last_index, recovered.written_s, recovered.hard_state.commit)
     times.begin(loaded.store.revision, loaded.last_second)
     database = MemberDatabase(
-        applier, storage.backend, host.worker, host.reactor, host.metrics, life.halt, times, storage.keyring
+        applier, storage.backend, host.worker, host.reactor, host.metrics, lifecycle.halt, times, storage.keyring
     )
     sweeper = CompactionSweeper(
         applier.store, database.run_after_flush, host.reactor, loaded.compaction_done, host.metrics, needs_hashes
@@ -255,7 +255,7 @@ def connect_tokens(applier: Applier, tokens: TokenProvider) -> None:
 
 
 def _build_wal(
-    host: HostEnvironment, storage: MemberStorage, life: Lifecycle, state: MemberState, raft: RaftConfig
+    host: HostEnvironment, storage: MemberStorage, lifecycle: Lifecycle, state: MemberState, raft: RaftConfig
 ) -> MemberWAL:
     config, recovered, applied = host.config, storage.recovered, storage.loaded.applied_meta
     # The WAL records a commit index only with the next batch, so the database may have a later one.
@@ -267,7 +267,7 @@ def _build_wal(
         conf_state=applied.conf_state if applied.index else recovered.snapshot.conf_state,
         applied=applied.index,
     )
-    writer = WALWriter(storage.wal, host.wal_worker, host.reactor, host.metrics, life.wake, life.halt)
+    writer = WALWriter(storage.wal, host.wal_worker, host.reactor, host.metrics, lifecycle.wake, lifecycle.halt)
     compactor = WALCompactor(
         raft_log=node.log,
         writer=writer,
@@ -282,13 +282,15 @@ def _build_wal(
 
 
 def _build_cluster(
-    host: HostEnvironment, storage: MemberStorage, life: Lifecycle, state: MemberState, wal: MemberWAL
+    host: HostEnvironment, storage: MemberStorage, lifecycle: Lifecycle, state: MemberState, wal: MemberWAL
 ) -> ClusterParts:
     node, applier, data_dir = wal.node, state.applier, host.config.data_dir
     incoming = IncomingSnapshots(
         data_dir, host.worker, check_snapshot_file, host.metrics, state.database.keyring is not None
     )
-    replication = Replicator(storage.member_id, node, applier, incoming, life, wal.writer.ownership, storage.keyring)
+    replication = Replicator(
+        storage.member_id, node, applier, incoming, lifecycle, wal.writer.ownership, storage.keyring
+    )
     peers = host.connect(replication)
     others = OtherVersions(applier, peers, storage.loaded.meta.get(META_LATER_MEMBERS, b""))
     release = ReportedRelease(applier, others)
@@ -296,12 +298,12 @@ def _build_cluster(
     outgoing = OutgoingSnapshots(
         state=state,
         directory=data_dir,
-        catch_ups=CatchUps(node, wal.compactor, life.later),
+        catch_ups=CatchUps(node, wal.compactor, lifecycle.later),
         peers=peers,
         has_v2=guard.has_v2,
         wanted=replication.wants_snapshot,
         failed=replication.snapshot_failed,
-        later=life.later,
+        later=lifecycle.later,
     )
     election_s = host.config.election_timeout_ms / 1000
     forwarded = ForwardedProposals(node=node, guard=guard, clock=host.reactor, election_s=election_s)
@@ -309,7 +311,7 @@ def _build_cluster(
 
     def describe_snapshot(member_id: int) -> Snapshot | None:
         """Describe the snapshot for a follower. The copy that is sent has this state or a later one."""
-        if life.stopped or not guard.can_take_snapshot(member_id):
+        if lifecycle.stopped or not guard.can_take_snapshot(member_id):
             return None
         # Otherwise the copy would have an older index if the last entries changed nothing.
         state.database.record_applied()
@@ -336,7 +338,7 @@ def _build_cluster(
 def _build_requests(
     host: HostEnvironment,
     storage: MemberStorage,
-    life: Lifecycle,
+    lifecycle: Lifecycle,
     state: MemberState,
     wal: MemberWAL,
     cluster: ClusterParts,
@@ -361,7 +363,7 @@ def _build_requests(
         limit_bytes=config.max_request_bytes,
         database_limit=database_limit,
         metrics=metrics,
-        wake=life.wake,
+        wake=lifecycle.wake,
         v2_refusal=cluster.guard.refusal,
     )
     write_queues = WriteQueues(
@@ -378,7 +380,7 @@ def _build_requests(
         applier=applier,
         sweeper=state.sweeper,
         writer=wal.writer,
-        life=life,
+        lifecycle=lifecycle,
     )
 
     def propose_revocation(request: InternalRaftRequest) -> Deferred[bytes]:
@@ -394,14 +396,14 @@ def _build_requests(
         extension_s=election_s,
         ttls=metrics.lease_ttl,
         checkpoints=config.enable_lease_checkpoint,
-        halt=life.halt,
+        halt=lifecycle.halt,
         slicer=host.slicer,
         ownership=wal.writer.ownership,
     )
     encoder = ResponseEncoder(cluster.header, config.max_request_bytes + GRPC_OVERHEAD_BYTES)
     hub = WatchHub(
         store=applier.store,
-        delivery=EventDelivery(encoder, lambda: node.term, host.slicer, life.halt),
+        delivery=EventDelivery(encoder, lambda: node.term, host.slicer, lifecycle.halt),
         database=state.database,
         reactor=reactor,
         random=Random(cluster.member_id ^ started_ms),
@@ -419,7 +421,7 @@ def _build_requests(
         raise_alarm=lambda: succeed(b"") if config.replica else proposer.propose_request(alarm),
         clock=reactor,
     )
-    reads = ReadIndexQueue(reactor, timeout_s, ids.next, life, wal.writer.ownership)
+    reads = ReadIndexQueue(reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership)
     apply_wait = ApplyWait(applier, reactor, timeout_s)
     return RequestParts(
         ids, timeout_s, waiting, proposals, proposer, reads, apply_wait, hub, leases, quota, ReadMemory(reactor)

@@ -27,7 +27,7 @@ class Member:
     """One running member of the cluster: its parts, its life cycle, and its role in the cluster."""
 
     host: HostEnvironment
-    life: Lifecycle
+    lifecycle: Lifecycle
     state: MemberState
     wal: MemberWAL
     cluster: ClusterParts
@@ -54,7 +54,7 @@ class Member:
         self.events.start()
         self.wal.compactor.trim(self.state.applier.applied_index)
         self.requests.quota.start()
-        self.life.wake()
+        self.lifecycle.wake()
         self.state.sweeper.sweep()
         self.requests.leases.start()
 
@@ -63,15 +63,15 @@ class Member:
 
         Returns when both threads are idle. The caller then stops them.
         """
-        if not self.life.stopped:
-            self.life.end()
+        if not self.lifecycle.stopped:
+            self.lifecycle.end()
             await self.state.database.stop()
             await self.wal.writer.stop()
 
     @property
     def stopped(self) -> bool:
         """Whether the member has stopped."""
-        return self.life.stopped
+        return self.lifecycle.stopped
 
     # --- role in the cluster -----------------------------------------------------------------------
 

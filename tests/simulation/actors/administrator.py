@@ -49,7 +49,7 @@ class Administrator(Actor):
         if machine is not None:
             with suppress(ProposalDropped):
                 machine.member.wal.node.transfer_leader(self.random.choice(sorted(self.world.truth.membership.members)))
-                machine.member.life.wake()
+                machine.member.lifecycle.wake()
 
     async def _compact(self) -> None:
         newest = self.world.truth.revision

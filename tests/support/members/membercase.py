@@ -168,7 +168,7 @@ class PlayedCase(SynchronousTestCase):
     def lead(self) -> None:
         """Make the member the leader of a new term. Silent peers vote for it, but do not accept its first entry."""
         self.node.campaign(transfer=True)
-        self.member.life.wake()
+        self.member.lifecycle.wake()
         self.respond()
 
     def lead_by(self, leader: int) -> None:

@@ -146,7 +146,7 @@ class ReconcilerCase(WiredCase):
         member = self.stations[member_id].member
         if (leader := self.leader().member) is not member:
             leader.wal.node.transfer_leader(member_id)
-            leader.life.wake()
+            leader.lifecycle.wake()
         self.until(lambda: member.is_leader)
         self.leader()
 

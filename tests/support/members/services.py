@@ -268,7 +268,7 @@ class ServingMember:
         if not self.member.is_leader:
             self.peers.silent = False
             self.node.campaign()
-            self.member.life.wake()
+            self.member.lifecycle.wake()
             self.turn()
         assert self.member.is_leader
 

@@ -38,7 +38,7 @@ class HandoverTests(WiredCase):
         target, asked = self.followers()
         old.slow_disk()
         old.member.wal.node.transfer_leader(target.member_id)
-        old.member.life.wake()
+        old.member.lifecycle.wake()
         answers = []
         while asked.member.leader != target.member_id:
             answers.append(asked.put(b"k"))
@@ -80,7 +80,7 @@ class HandoverTests(WiredCase):
         target, asked, *_ = self.followers()
         self.run_for(1.0)
         old.member.wal.node.transfer_leader(target.member_id)
-        old.member.life.wake()
+        old.member.lifecycle.wake()
         first = asked.put(b"k", b"first")
         self.run_for(1.5 * DELAY_S)
         self.wires.cut[frozenset((old.member_id, target.member_id))] = self.clock.seconds()
@@ -182,7 +182,7 @@ class LeaderLossTests(WiredCase):
         self.cluster()
         leader, (follower, _) = self.leader(), self.followers()
         leader.member.wal.node.transfer_leader(follower.member_id)
-        leader.member.life.wake()
+        leader.member.lifecycle.wake()
         self.run_for(0.1)
         self.assertTrue(follower.member.is_leader)
         answer = leader.put(b"k")

@@ -344,7 +344,7 @@ class MembersTests(WiredCase):
         v2_key = Request(ID=9, Method="PUT", Path=b"/1/key", Val=b"v")
         for request in (attributes, version, v2_key):
             leader.member.wal.node.propose([request.SerializeToString()])
-        leader.member.life.wake()
+        leader.member.lifecycle.wake()
         self.run_for(0.3)
         for station in self.running():
             member = station.member.cluster.membership.members[2]

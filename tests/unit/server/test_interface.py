@@ -138,8 +138,8 @@ class SeamTests(MemberCase):
         """A delayed call runs once, and not after the member has stopped."""
         member = self.start()
         told: list[str] = []
-        member.life.later(1.0, told.append, "one")
-        member.life.later(2.0, told.append, "two")
+        member.lifecycle.later(1.0, told.append, "one")
+        member.lifecycle.later(2.0, told.append, "two")
         self.clock.advance(1.0)
         self.clock.advance(0.5)
         self.stop(member)

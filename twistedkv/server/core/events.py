@@ -57,7 +57,7 @@ class MemberEvents:
     clock: IReactorTime
     slicer: Slicer
     config: Config
-    life: Lifecycle
+    lifecycle: Lifecycle
 
     def __post_init__(self) -> None:
         # Called after each change of leader, role or members, and when this member or its WAL stops or resumes work.
@@ -118,7 +118,7 @@ class MemberEvents:
         self._ticked_s = now_s
         self.other_versions.note()
         if self.applier.store.trash and not self._is_emptying:
-            self.slicer.run(self._empty_trash()).addErrback(self.life.halt)
+            self.slicer.run(self._empty_trash()).addErrback(self.lifecycle.halt)
         with self.write_batch:
             self.proposals.expire()
             self.reads.expire()
@@ -147,7 +147,7 @@ class MemberEvents:
             for _ in range(node.config.election_ticks - 2):
                 node.tick()
         elif not node.leader and self.clock.seconds() < until_s:
-            self.life.later(_PEERS_CHECK_S, self._shorten_first_election, until_s)
+            self.lifecycle.later(_PEERS_CHECK_S, self._shorten_first_election, until_s)
 
     def _campaign_if_sole_voter(self) -> None:
         if self.node.role is Role.FOLLOWER and not self.node.leader and self._is_sole_voter:
@@ -177,7 +177,9 @@ class MemberEvents:
             self.node.report_applied(self.applier.applied_index)
             self._notify_of_change()
         for steps in (self.applier.v2.hub.deliver_postponed(), loaded.v2.discard(self.slicer.size)):
-            self.slicer.run(steps).addErrback(lambda failure: failure.trap(StoppedError)).addErrback(self.life.halt)
+            self.slicer.run(steps).addErrback(lambda failure: failure.trap(StoppedError)).addErrback(
+                self.lifecycle.halt
+            )
 
     def _notify_of_change(self) -> None:
         for notify in list(self.leader_changes):
@@ -201,7 +203,7 @@ class MemberEvents:
     def member_changed(self, change: ConfChange) -> None:
         """A membership change was applied."""
         if change.type == ConfChangeRemoveNode and change.node_id == self.node.config.id:
-            self.life.later(_REMOVED_DELAY_S, self.life.halt, Failure(RemovedError()))
+            self.lifecycle.later(_REMOVED_DELAY_S, self.lifecycle.halt, Failure(RemovedError()))
         self._notify_of_change()
 
     def batch_applied(self, *, complete: bool) -> None:

@@ -358,7 +358,7 @@ class Proposer:
     applier: Applier
     sweeper: CompactionSweeper
     writer: WALWriter
-    life: Lifecycle
+    lifecycle: Lifecycle
 
     def propose(
         self,
@@ -374,7 +374,7 @@ class Proposer:
             queues.add(waiter, len(body), partial(self.propose, body, leading=leading, decoded=decoded))
         elif self._takes_more(waiter):
             self.proposals.add(body, waiter, leading=leading, decoded=decoded)
-            self.life.wake()
+            self.lifecycle.wake()
 
     def propose_request(self, request: InternalRaftRequest, *, leading: bool = False) -> Deferred[bytes]:
         """Like :meth:`propose`, but slower and easier to use: returns a Deferred of the encoded response.
@@ -397,7 +397,7 @@ class Proposer:
             queues.add(waiter, len(fields), partial(self.propose_v2, fields, leading=leading, decoded=decoded))
         elif self._takes_more(waiter):
             self.proposals.add_v2(fields, waiter, leading=leading, decoded=decoded)
-            self.life.wake()
+            self.lifecycle.wake()
 
     def propose_compaction(self, body: bytes, waiter: Waiter[bytes]) -> None:
         """Propose a compaction. A physical one is answered after its rows are deleted."""
@@ -406,17 +406,17 @@ class Proposer:
 
     def change_members(self, change: ConfChange) -> Deferred[None]:
         """Propose a membership change; see :meth:`ProposalQueue.change_members`."""
-        if self.life.stopped:
+        if self.lifecycle.stopped:
             return fail(StoppedError())
         done = self.proposals.change_members(change)
-        self.life.wake()
+        self.lifecycle.wake()
         return done
 
     def _takes_more(self, waiter: Waiter[Any]) -> bool:
         """Whether another request is accepted now. If not, ``waiter`` gets the error."""
         # The first parts of the conditions save a call for every request.
         raft_log, applied = self.raft_log, self.applier.applied_index
-        if self.life.stopped:
+        if self.lifecycle.stopped:
             waiter.fail(StoppedError())
         elif raft_log.committed - applied > _MAX_UNAPPLIED and raft_log.durable_commit - applied > _MAX_UNAPPLIED:
             waiter.fail(TooManyRequestsError())

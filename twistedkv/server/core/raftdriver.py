@@ -56,7 +56,7 @@ class RaftDriver:
     clients: ClientActivity
     write_batch: WriteBatch
     clock: IReactorTime
-    life: Lifecycle
+    lifecycle: Lifecycle
 
     def __post_init__(self) -> None:
         self._incoming = self.installer.incoming
@@ -76,7 +76,7 @@ class RaftDriver:
 
     def start(self, tick_s: float) -> None:
         """Start the Raft clock, with one tick every ``tick_s`` seconds."""
-        self._ticker.start(tick_s, now=False).addErrback(self.life.halt)
+        self._ticker.start(tick_s, now=False).addErrback(self.lifecycle.halt)
 
     def stop(self) -> None:
         """Stop the Raft clock. The loop itself ends because of :attr:`Lifecycle.stopped`."""
@@ -97,7 +97,7 @@ class RaftDriver:
         self.watchdog.log_transfer()
         has_requests = self.reads.waiting or self.proposals.has_pending or self._forwarded.held
         if has_requests or self.node.has_ready() or self._busy:
-            self.life.drive_now()
+            self.lifecycle.drive_now()
 
     # --- the loop ----------------------------------------------------------------------------------
 
@@ -114,11 +114,11 @@ class RaftDriver:
                 else:
                     self._run()
         except Exception:
-            self.life.halt(Failure())
+            self.lifecycle.halt(Failure())
 
     def _run(self) -> None:
         node = self.node
-        while not self._busy and not self.life.stopped:
+        while not self._busy and not self.lifecycle.stopped:
             if self.reads.waiting:
                 self._continue_reads()
             if self._forwarded.held:
@@ -136,7 +136,7 @@ class RaftDriver:
             if ready.read_states:
                 self._answer_reads(ready.read_states)
             if ready.snapshot is not None:
-                Deferred.fromCoroutine(self._install(ready, ready.snapshot)).addErrback(self.life.halt)
+                Deferred.fromCoroutine(self._install(ready, ready.snapshot)).addErrback(self.lifecycle.halt)
             elif ready.must_sync:
                 self._write(ready)
             else:
@@ -146,16 +146,16 @@ class RaftDriver:
         self._schedule_deferred()
 
     def _schedule_deferred(self) -> None:
-        if not self._is_deferring and self.node.has_deferred and not self.life.stopped:
+        if not self._is_deferring and self.node.has_deferred and not self.lifecycle.stopped:
             self._is_deferring = True
-            self.life.later(DEFER_MS / 1000, self._send_deferred)
+            self.lifecycle.later(DEFER_MS / 1000, self._send_deferred)
 
     def _send_deferred(self) -> None:
         self._is_deferring = False
         try:
             self.node.send_deferred()
         except Exception:
-            self.life.halt(Failure())
+            self.lifecycle.halt(Failure())
         else:
             self.run()
 
@@ -183,7 +183,7 @@ class RaftDriver:
 
     def _durable(self, ready: Ready) -> None:
         """Continue after a disk write."""
-        if self.life.stopped:
+        if self.lifecycle.stopped:
             return
         with self.write_batch:
             self._handle(ready)
@@ -248,10 +248,10 @@ class RaftDriver:
         try:
             await self.installer.install(ready, snapshot, self.events.restored)
         except (BackendError, KVError):
-            if self.life.stopped:
+            if self.lifecycle.stopped:
                 return
             raise
-        if self.life.stopped:
+        if self.lifecycle.stopped:
             return
         with self.write_batch:
             self.replication.restored()

@@ -50,7 +50,7 @@ class ReadIndexQueue:
     clock: IReactorTime
     timeout_s: float
     new_id: Callable[[], int]
-    life: Lifecycle
+    lifecycle: Lifecycle
     ownership: WALOwnership | None = None
 
     def __post_init__(self) -> None:
@@ -89,14 +89,14 @@ class ReadIndexQueue:
             and (self._is_current is None or self._is_current())
         ):
             ready()
-        elif self.life.stopped:
+        elif self.lifecycle.stopped:
             fail(StoppedError())
         else:
             self._add(PendingRead(self.clock.seconds() + self.timeout_s, ready, fail))
 
     def when_confirmed(self, ready: Callable[[], None], fail: Callable[[KVError], None]) -> None:
         """Like :meth:`when_readable`, but without waiting until the entries that are committed now are applied."""
-        if self.life.stopped or (self.is_alone and self._is_current is None):
+        if self.lifecycle.stopped or (self.is_alone and self._is_current is None):
             self.when_readable(ready, fail)
         else:
             self._add(PendingRead(self.clock.seconds() + self.timeout_s, ready, fail, needs_state=False))
@@ -108,7 +108,7 @@ class ReadIndexQueue:
             return
         self.count += 1
         self._next_round.append(reader)
-        self.life.wake()
+        self.lifecycle.wake()
 
     def until_readable(self) -> Deferred[None]:
         """Like :meth:`when_readable`, but returns a Deferred, which may be cancelled."""

@@ -42,7 +42,7 @@ class Replicator:
     node: RaftNode
     applier: Applier
     incoming: IncomingSnapshots
-    life: Lifecycle
+    lifecycle: Lifecycle
     ownership: WALOwnership | None
     keyring: Keyring | None
 
@@ -120,26 +120,26 @@ class Replicator:
 
     def wants_snapshot(self, message: Message) -> bool:
         """Whether Raft still needs the snapshot that it requested with this message."""
-        return not self.life.stopped and message.term == self.node.term and message.to in self.node.progress
+        return not self.lifecycle.stopped and message.term == self.node.term and message.to in self.node.progress
 
     def snapshot_failed(self, member_id: int) -> None:
         """Tell Raft that this member did not get its snapshot. Raft then requests another one."""
         self.node.report_snapshot(member_id, failed=True)
-        self.life.wake()
+        self.lifecycle.wake()
 
     # --- from the transport; see PeerReceiver ------------------------------------------------------
 
     def received(self, message: Message) -> None:
         self._step(message)
-        self.life.wake()
+        self.lifecycle.wake()
 
     def received_all(self, messages: Sequence[Message]) -> None:
         for message in messages:
             self._step(message)
-        self.life.drive_now()
+        self.lifecycle.drive_now()
 
     def _step(self, message: Message) -> None:
-        if self.life.stopped or (self.ownership is not None and not self.ownership.is_certain):
+        if self.lifecycle.stopped or (self.ownership is not None and not self.ownership.is_certain):
             return
         try:
             if message.type is MessageType.PROPOSE:
@@ -150,27 +150,27 @@ class Replicator:
             elif not learnersnapshot.is_state(message):
                 self.node.step(message)
         except Exception:
-            self.life.halt(Failure())
+            self.lifecycle.halt(Failure())
 
     def snapshot_begin(self, message: Message, crc32c: int | None) -> IncomingSnapshot:
         return self.incoming.begin(message, crc32c, self.received)
 
     def unreachable(self, member_id: int) -> None:
-        if not self.life.stopped:
+        if not self.lifecycle.stopped:
             self.node.report_unreachable(member_id)
 
     def snapshot_sent(self, member_id: int, ok: bool) -> None:
-        self._outgoing.end(member_id, delivered=ok and not self.life.stopped)
-        if self.life.stopped:
+        self._outgoing.end(member_id, delivered=ok and not self.lifecycle.stopped)
+        if self.lifecycle.stopped:
             return
         if ok:
             self.node.report_snapshot(member_id, failed=False)
-            self.life.wake()
+            self.lifecycle.wake()
         else:
-            self.life.later(SNAPSHOT_RETRY_S, self.snapshot_failed, member_id)
+            self.lifecycle.later(SNAPSHOT_RETRY_S, self.snapshot_failed, member_id)
 
     def removed(self) -> None:
-        self.life.halt(Failure(RemovedError()))
+        self.lifecycle.halt(Failure(RemovedError()))
 
     def is_removed(self, member_id: int) -> bool:
         return member_id in self.committed.removed
@@ -187,7 +187,7 @@ class Replicator:
         snapshot = learnersnapshot.answer(self.node, request)
         if snapshot is not None and voter not in self._recently_served:
             self._recently_served.add(voter)
-            self.life.later(SNAPSHOT_RETRY_S, self._recently_served.discard, voter)
+            self.lifecycle.later(SNAPSHOT_RETRY_S, self._recently_served.discard, voter)
             self._outgoing.send(snapshot)
 
     def _set_peer(self, member_id: int, urls: Sequence[str]) -> None:

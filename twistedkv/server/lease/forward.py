@@ -59,7 +59,7 @@ class LeaseForward:
     def __init__(self, member: Member, primary: PrimaryLessor) -> None:
         self._me, self._peers = member.cluster.member_id, member.cluster.peers
         self._node, self._until_leader = member.wal.node, member.until_leader
-        self._life, self._clock = member.life, member.reactor
+        self._lifecycle, self._clock = member.lifecycle, member.reactor
         self._timeout_s = member.requests.timeout_s
         self._primary = primary
         self._slicer = member.host.slicer
@@ -111,7 +111,7 @@ class LeaseForward:
     async def _attempts(
         self, here: Callable[[], Coroutine[Any, Any, T]], path: str, body: bytes, read: Callable[[bytes], Awaitable[T]]
     ) -> T:
-        while not self._life.stopped:
+        while not self._lifecycle.stopped:
             leader = self._node.leader
             if not leader:
                 await self._until_leader(bool)
@@ -125,7 +125,7 @@ class LeaseForward:
                         return await _content(reply, read)
                     except ValueError as error:
                         _log.debug("lease request to leader {leader:x} failed: {error}", leader=leader, error=error)
-            if self._node.leader == leader and not self._life.stopped:
+            if self._node.leader == leader and not self._lifecycle.stopped:
                 await deferLater(self._clock, RETRY_S)
         raise StoppedError
 

@@ -30,7 +30,7 @@ def transfer(member: Member, target: int, limit_s: float) -> Deferred[int]:
         return fail(BadLeaderTransfereeError())
     try:
         node.transfer_leader(target)
-        member.life.wake()
+        member.lifecycle.wake()
     except ProposalDropped:
         return fail(NotLeaderError())
     moved = member.until_leader(lambda leader: leader == target)

@@ -50,7 +50,13 @@ class BackgroundTasks(MultiService):
         state, proposer, reads = member.state, member.requests.proposer, member.requests.reads
         applier = state.applier
         self._publish = partial(
-            publish, config=config, cluster=cluster, node=node, reads=reads, proposer=proposer, life=member.life
+            publish,
+            config=config,
+            cluster=cluster,
+            node=node,
+            reads=reads,
+            proposer=proposer,
+            lifecycle=member.lifecycle,
         )
         self._publishing: Deferred[None] = succeed(None)
         self._checks_initially = config.initial_corrupt_check

@@ -34,7 +34,13 @@ _log = Logger()
 
 
 async def publish(
-    *, config: Config, cluster: ClusterParts, node: RaftNode, reads: ReadIndexQueue, proposer: Proposer, life: Lifecycle
+    *,
+    config: Config,
+    cluster: ClusterParts,
+    node: RaftNode,
+    reads: ReadIndexQueue,
+    proposer: Proposer,
+    lifecycle: Lifecycle,
 ) -> None:
     """Wait until this member has caught up with the log and its attributes are published. Cancelling ends the attempts.
 
@@ -63,14 +69,14 @@ async def publish(
             update = ClusterMemberAttrSetRequest(member_ID=member_id, member_attributes=attributes)
             await proposer.propose_request(InternalRaftRequest(cluster_member_attr_set=update))
         except (KVError, LookupError) as error:
-            if life.stopped:
+            if lifecycle.stopped:
                 raise
             reason = str(error) if node.leader else NO_LEADER
             if reason != complaint:
                 complaint = reason
                 _log.warn("cannot publish this member yet, retrying: {reason}", reason=reason)
             retry: Deferred[None] = Deferred()
-            life.later(RETRY_S, retry.callback, None)
+            lifecycle.later(RETRY_S, retry.callback, None)
             await retry
 
 

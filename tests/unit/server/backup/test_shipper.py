@@ -78,7 +78,7 @@ class ShippingTests(ShippingCase):
         self.stop(removed := self.followers()[0])
         change = ConfChange(type=ConfChangeRemoveNode, node_id=removed.member_id)
         leader.member.wal.node.propose_conf_change(change)
-        leader.member.life.wake()
+        leader.member.lifecycle.wake()
         self.until(lambda: len(leader.member.cluster.membership.members) == 2)
         self.done(leader.put_v2(b"/1/k"))
         self.run_for(11.0)

@@ -103,7 +103,7 @@ class FollowerTests(RaftDriverCase):
         self.member.cluster.replication.removed()
         self.peers.sent.clear()
         self.append(b"")
-        self.member.life.wake()
+        self.member.lifecycle.wake()
         worker.release()
         self.clock.advance(1)
         self.assertEqual((self.peers.sent, self.member.state.applier.applied_index), ([], 3))
@@ -277,7 +277,7 @@ class LeaderTests(RaftDriverCase):
     def test_a_tick_retries_dropped_proposals(self) -> None:
         """Proposals that Raft did not accept are proposed again at the next tick."""
         self.member.wal.node.transfer_leader(2)
-        self.member.life.wake()
+        self.member.lifecycle.wake()
         put = self.station.put(b"k")
         self.turn()
         self.assertTrue(self.member.requests.proposals.has_pending)

@@ -16,8 +16,8 @@ class ReadIndexQueueTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.clock = Clock()
-        life = Lifecycle(self.clock, self.fail, lambda: None)
-        self.reads = ReadIndexQueue(self.clock, 7.0, RequestIds(1, 0).next, life)
+        lifecycle = Lifecycle(self.clock, self.fail, lambda: None)
+        self.reads = ReadIndexQueue(self.clock, 7.0, RequestIds(1, 0).next, lifecycle)
         self.served: list[str] = []
         self.failed: list[tuple[str, type[KVError]]] = []
 

@@ -86,7 +86,7 @@ class ReplicationCase(SynchronousTestCase):
     def commit(self, change: ConfChange | ConfChangeV2) -> None:
         """Propose a membership change as the leader, and commit it."""
         self.member.wal.node.propose_conf_change(change)
-        self.member.life.wake()
+        self.member.lifecycle.wake()
         self.clock.advance(0)
         self.station.acknowledge(self.clock)
 

@@ -71,12 +71,12 @@ class OutgoingTests(SynchronousTestCase):
         return OutgoingSnapshots(
             self.member.state,
             directory,
-            CatchUps(self.member.wal.node, self.member.wal.compactor, self.member.life.later),
+            CatchUps(self.member.wal.node, self.member.wal.compactor, self.member.lifecycle.later),
             self.peers,
             lambda member: True,
             lambda message: self.is_wanted,
             self.failed.append,
-            self.member.life.later,
+            self.member.lifecycle.later,
         )
 
     def put(self, count: int) -> None:

@@ -160,7 +160,7 @@ class MemberKeyTests(_Case):
         """A member that is removed does not give itself a valid client.crt before it stops."""
         self.run_for(2.0)
         old, member = self.client_of(3), self.stations[3].member
-        self.patch(member.life, "halt", lambda _: None)
+        self.patch(member.lifecycle, "halt", lambda _: None)
         self.stations[1].member.requests.proposer.change_members(removed(3))
         self.until(lambda: self.refuses(3, old))
         self.run_for(2.0)
