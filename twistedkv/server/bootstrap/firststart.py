@@ -116,10 +116,10 @@ async def bootstrap_or_join(
     return plan
 
 
-async def _join_invited(config: Config, dialler: PeerDialer, record: JoinRecord) -> BootstrapPlan:
+async def _join_invited(config: Config, dialer: PeerDialer, record: JoinRecord) -> BootstrapPlan:
     """Join the cluster that has added this member for its invitation. Others may have joined or left since then."""
     own = config.initial_advertise_peer_urls
-    answers = await _survey(dialler, [parse_url(url) for url in record.peer_urls], everything=True)
+    answers = await _survey(dialer, [parse_url(url) for url in record.peer_urls], everything=True)
     if not answers:
         raise BootstrapError(
             f"no member answers at {', '.join(record.peer_urls)}; start this member again when one does"
@@ -210,18 +210,18 @@ def force_alone(
     return replace(recovered, hard_state=forced.hard_state, entries=[*kept, *forced.entries])
 
 
-async def _survey(dialler: PeerDialer, urls: Sequence[MemberURL], everything: bool) -> list[RunningCluster]:
+async def _survey(dialer: PeerDialer, urls: Sequence[MemberURL], everything: bool) -> list[RunningCluster]:
     """Query the members at these URLs, and return their answers in this order, without those that do not answer.
 
     Args:
         everything: whether to ask for more than the members; needed to join their cluster.
     """
-    answers = await all_of([Deferred.fromCoroutine(_ask_all(dialler, url, everything)) for url in urls])
+    answers = await all_of([Deferred.fromCoroutine(_ask_all(dialer, url, everything)) for url in urls])
     return [answer for answer in answers if answer is not None]
 
 
-async def _ask_all(dialler: PeerDialer, url: MemberURL, everything: bool) -> RunningCluster | None:
-    connection = PersistentConnection(dialler, UrlPicker([url]))
+async def _ask_all(dialer: PeerDialer, url: MemberURL, everything: bool) -> RunningCluster | None:
+    connection = PersistentConnection(dialer, UrlPicker([url]))
     try:
         cluster = await _ask(connection, url, MEMBERS_PATH, _running_cluster)
         if cluster is None or not everything:

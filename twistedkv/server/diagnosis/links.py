@@ -37,9 +37,9 @@ async def answer_member_id(request: PeerRequest, *, member_id: int) -> CompleteR
     return CompleteResponse(200, NO_FIELDS, b"%x" % member_id)
 
 
-async def responder_at(dialler: PeerDialer, url: MemberURL) -> tuple[int, int] | None:
+async def responder_at(dialer: PeerDialer, url: MemberURL) -> tuple[int, int] | None:
     """The cluster ID and the member ID of the server at a peer URL; None if it does not report both."""
-    connection = PersistentConnection(dialler, UrlPicker([url]))
+    connection = PersistentConnection(dialer, UrlPicker([url]))
     try:
         members = await connection.ask(partial(get_request, MEMBERS_PATH), _IDENTIFY_S)
         member = await connection.ask(partial(get_request, MEMBER_ID_PATH), _IDENTIFY_S)
