@@ -244,67 +244,67 @@ class ApplyQueue:
                 applier.applied_index, applier.applied_term = entry.index, entry.term
                 return self._apply_v2(request_id, found, _V2_SET)
             request = found
-            kind = _TXN if isinstance(request, Transaction) else _PUT
+            labels = _TXN if isinstance(request, Transaction) else _PUT
         else:
             decoded = self._decode(entry)
             if not isinstance(decoded, InternalRaftRequest):
-                kind = ApplyLabels("v2", decoded.Method, True)
+                labels = ApplyLabels("v2", decoded.Method, True)
                 if is_large(decoded, applier.v2, self.slicer.size):
-                    return self._commit_v2(entry, decoded, kind)
+                    return self._commit_v2(entry, decoded, labels)
                 applier.applied_index, applier.applied_term = entry.index, entry.term
-                return self._apply_v2(decoded.ID, decoded, kind)
-            request_id, request, kind = decoded.header.ID, decoded, _kind(decoded)
+                return self._apply_v2(decoded.ID, decoded, labels)
+            request_id, request, labels = decoded.header.ID, decoded, _labels_of(decoded)
         # Set before the waiter is answered: an answer may cause a flush, whose batch records the applied index.
         before = applier.applied_index, applier.applied_term
         applier.applied_index, applier.applied_term = entry.index, entry.term
         try:
-            done = applier.apply(request)
+            result = applier.apply(request)
         except KVError as error:
-            self._refuse(request_id, kind, error)
+            self._refuse(request_id, labels, error)
             return None
-        if type(done) is not ApplyResult:
+        if type(result) is not ApplyResult:
             applier.applied_index, applier.applied_term = before
-            return self._commit(entry, request_id, kind, done)  # type: ignore[arg-type]
-        answering = self._answer(request_id, kind, done)
-        if kind is _COMPACTION:
+            return self._commit(entry, request_id, labels, result)  # type: ignore[arg-type]
+        answering = self._answer(request_id, labels, result)
+        if labels is _COMPACTION:
             self.sweeper.sweep()
         return answering
 
-    def _commit(self, entry: Entry, request_id: int, kind: ApplyLabels, steps: Steps[ApplyResult]) -> Steps[None]:
+    def _commit(self, entry: Entry, request_id: int, labels: ApplyLabels, steps: Steps[ApplyResult]) -> Steps[None]:
         """Run the steps of an entry.
 
         The entry counts as applied in the turn of the last step, which makes the change.
         """
         applier = self.applier
         applier.is_applying = True
-        done: ApplyResult | KVError
+        result: ApplyResult | KVError
         try:
-            done = yield from asking(steps, self._ask)
+            result = yield from asking(steps, self._ask)
         except KVError as error:
-            done = error
+            result = error
         applier.is_applying = False
         applier.applied_index, applier.applied_term = entry.index, entry.term
         self.events.entry_applied(len(entry.data))
-        if isinstance(done, KVError):
-            self._refuse(request_id, kind, done)
-        elif (answering := self._answer(request_id, kind, done)) is not None:
+        if isinstance(result, KVError):
+            self._refuse(request_id, labels, result)
+        elif (answering := self._answer(request_id, labels, result)) is not None:
             yield from answering
 
-    def _refuse(self, request_id: int, kind: ApplyLabels, error: KVError) -> None:
-        self._applied[kind._replace(success=isinstance(error, CompactedError))] += 1
+    def _refuse(self, request_id: int, labels: ApplyLabels, error: KVError) -> None:
+        self._applied[labels._replace(success=isinstance(error, CompactedError))] += 1
         if self.applier.store.changed:
             raise InvariantError(f"entry {self.applier.applied_index} failed half-way") from error
         waiting = self.waiting.take(request_id)
         if waiting is not None:
             waiting.fail(error)
 
-    def _answer(self, request_id: int, kind: ApplyLabels, done: ApplyResult) -> Steps[None] | None:
+    def _answer(self, request_id: int, labels: ApplyLabels, result: ApplyResult) -> Steps[None] | None:
         """Reply to the waiter of an applied entry, or return the steps that do so.
 
         Only the member that has the waiter encodes a response.
         """
-        self._applied[kind] += 1
-        revision, body = done
+        self._applied[labels] += 1
+        revision, body = result
         if type(body) is not bytes:
             return self._answer_later(request_id, revision, body) if request_id in self.waiting else None  # type: ignore[arg-type]
         waiting = self.waiting.take(request_id)
@@ -366,18 +366,18 @@ class ApplyQueue:
                 return answer
         return None
 
-    def _apply_v2(self, request_id: int, request: Request | ValueSet, kind: ApplyLabels) -> Steps[None] | None:
+    def _apply_v2(self, request_id: int, request: Request | ValueSet, labels: ApplyLabels) -> Steps[None] | None:
         try:
             event = self.applier.apply_v2(request)
         except V2Error as error:
-            self._applied[kind._replace(success=False)] += 1
+            self._applied[labels._replace(success=False)] += 1
             waiting = self.waiting.take(request_id)
             if waiting is not None:
                 waiting.fail(error)
             return None
-        return self._answer_v2(request_id, kind, event)
+        return self._answer_v2(request_id, labels, event)
 
-    def _commit_v2(self, entry: Entry, request: Request, kind: ApplyLabels) -> Steps[None]:
+    def _commit_v2(self, entry: Entry, request: Request, labels: ApplyLabels) -> Steps[None]:
         """Like :meth:`_commit`, for an entry that removes very many nodes."""
         applier = self.applier
         if len(applier.store.batch.records) + len(applier.v2.changed) > _MERGED_SLICES * self.slicer.size.items:
@@ -387,11 +387,11 @@ class ApplyQueue:
         event = yield from applier.apply_large_v2(request)
         applier.applied_index, applier.applied_term = entry.index, entry.term
         self.events.entry_applied(len(entry.data))
-        yield from self._answer_v2(request.ID, kind, event) or ()
+        yield from self._answer_v2(request.ID, labels, event) or ()
 
-    def _answer_v2(self, request_id: int, kind: ApplyLabels, event: V2Event | None) -> Steps[None] | None:
+    def _answer_v2(self, request_id: int, labels: ApplyLabels, event: V2Event | None) -> Steps[None] | None:
         """Reply to the waiter. Returns the steps that notify the remaining watchers, if there are any."""
-        self._applied[kind] += 1
+        self._applied[labels] += 1
         waiting = self.waiting.take(request_id)
         if waiting is not None:
             waiting.reply(event)
@@ -401,8 +401,8 @@ class ApplyQueue:
     def _count_applied(self) -> None:
         """Count the batch's requests, each with an equal share of its duration. Timing each would slow puts by 2%."""
         each_s = self.last_batch_s / sum(self._applied.values())
-        for kind, count in self._applied.items():
-            self.metrics.applied(kind, count, each_s)
+        for labels, count in self._applied.items():
+            self.metrics.applied(labels, count, each_s)
         self._applied.clear()
 
     def _decode(self, entry: Entry) -> InternalRaftRequest | Request:
@@ -431,7 +431,7 @@ def _next_slice() -> Steps[None]:
     yield
 
 
-def _kind(request: InternalRaftRequest) -> ApplyLabels:
+def _labels_of(request: InternalRaftRequest) -> ApplyLabels:
     """The labels under which a request is counted if it succeeds."""
     if request.HasField("put"):
         return _PUT

@@ -334,9 +334,9 @@ class Metrics:
         """``size`` bytes are about to be sent to gRPC clients."""
         self.sent_bytes += size
 
-    def applied(self, kind: ApplyLabels, count: int, seconds: float) -> None:
-        """``count`` requests of one kind were applied, each in ``seconds``."""
-        self._applies[kind].observe_equal(seconds, count)
+    def applied(self, labels: ApplyLabels, count: int, seconds: float) -> None:
+        """``count`` requests with these labels were applied, each in ``seconds``."""
+        self._applies[labels].observe_equal(seconds, count)
 
     def health_checked(self, healthy: bool) -> None:
         """A request to ``/health`` was handled."""
