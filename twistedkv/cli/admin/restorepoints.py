@@ -115,8 +115,8 @@ def _can_ask() -> bool:
 
 def _ask(error: AmbiguousError) -> RestoreCandidate:
     click.echo(f"{error.reason}:", err=True)
-    for number, choice in enumerate(error.choices, 1):
+    for number, choice in enumerate(error.candidates, 1):
         click.echo(f"  {number}) {choice.options}: {choice.description}", err=True)
     with prompting():
-        answer: int = click.prompt("Which one", type=click.IntRange(1, len(error.choices)), err=True)
-    return error.choices[answer - 1]
+        answer: int = click.prompt("Which one", type=click.IntRange(1, len(error.candidates)), err=True)
+    return error.candidates[answer - 1]

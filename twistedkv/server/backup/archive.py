@@ -130,17 +130,17 @@ class BackupArchive:
 
     # --- snapshots and changes ---------------------------------------------------------------------------
 
-    def add(self, taken: PendingSnapshot, parts: Iterable[bytes]) -> Backup:
+    def add(self, snapshot: PendingSnapshot, parts: Iterable[bytes]) -> Backup:
         """Store a snapshot and the marker of its position in the log, the :class:`BaseSnapshot`.
 
         Args:
             parts: the database and its SHA-256.
         """
-        backup = taken.as_backup(is_compressed=self.store.wants_compression)
+        backup = snapshot.as_backup(is_compressed=self.store.wants_compression)
         self.write(backup.name, parts)
-        if taken.series:
-            base = BaseSnapshot(last=taken.last, time_ms=int(taken.done_s * 1000), snapshot=backup.name)
-            self.store.write(folder_of(taken.series) + base.name, (), reread=False)
+        if snapshot.series:
+            base = BaseSnapshot(last=snapshot.last, time_ms=int(snapshot.done_s * 1000), snapshot=backup.name)
+            self.store.write(folder_of(snapshot.series) + base.name, (), reread=False)
         return backup
 
     def backups(self) -> list[Backup]:
@@ -189,7 +189,7 @@ class BackupArchive:
             if is_own and not backup.is_complete:
                 self.store.delete(backup.name)
 
-    def prune(self, newest: Backup, keep: RetentionPolicy) -> None:
+    def prune(self, newest: Backup, policy: RetentionPolicy) -> None:
         """Delete the objects that the series of ``newest`` no longer needs.
 
         If a deletion fails, the other objects are still tried, and then the first error is raised.
@@ -197,8 +197,8 @@ class BackupArchive:
         snapshots = self._snapshots()
         folder = folder_of(newest.series)
         names = self.store.names(folder) if newest.series else []
-        selection = select_snapshots(snapshots, bases_in(names), newest, keep)
-        surplus = selection.surplus + [folder + name for name in surplus_changes(names, newest, selection)]
+        decision = select_snapshots(snapshots, bases_in(names), newest, policy)
+        surplus = decision.surplus + [folder + name for name in surplus_changes(names, newest, decision)]
         errors = []
         for name in surplus:
             try:

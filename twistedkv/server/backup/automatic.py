@@ -97,7 +97,7 @@ class AutoBackup(PeriodicTask, Collector):
     archive: BackupArchive
     worker: StorageWorker
     every_s: float
-    keep: RetentionPolicy
+    policy: RetentionPolicy
     data_dir: Path
     state: MemberState
     cluster: ClusterParts
@@ -291,7 +291,7 @@ class AutoBackup(PeriodicTask, Collector):
             size=stored.size_bytes,
         )
         try:
-            await self.worker.run(self.archive.prune, stored.backup, self.keep)
+            await self.worker.run(self.archive.prune, stored.backup, self.policy)
         except BackupError as error:  # The next backup tries again, and should not be delayed.
             self._failures += 1
             _log.error("the automatic backup was written, but cleaning up after it failed: {error}", error=error)
@@ -308,7 +308,7 @@ class AutoBackup(PeriodicTask, Collector):
             # The writer of the newest backup may have been killed before it pruned, and the directory may be too full
             # for another backup.
             with suppress(BackupError):  # A lasting error is reported after the backup.
-                await self.worker.run(self.archive.prune, self._newest.backup, self.keep)
+                await self.worker.run(self.archive.prune, self._newest.backup, self.policy)
         await self.worker.run(self._check_space, self.quota.size.total)
 
     async def _copy_to_store(self) -> _Stored | None:
@@ -318,7 +318,7 @@ class AutoBackup(PeriodicTask, Collector):
             copy = await copy_state(self.state, self.data_dir, wanted=lambda: bool(self.running), pause_s=PAUSE_S)
         if copy is None:
             return None
-        taken = PendingSnapshot(
+        snapshot = PendingSnapshot(
             began_s=began_s,
             done_s=self.wall_s(),
             revision=copy.revision,
@@ -330,7 +330,7 @@ class AutoBackup(PeriodicTask, Collector):
         key = self.archive.keyring.current if self.archive.keyring else None  # It may change during the write.
         try:
             await self._link_to_parents(copy.series)  # The series may have changed since this check began.
-            stored = await self.worker.run(self._write, copy, taken)
+            stored = await self.worker.run(self._write, copy, snapshot)
         finally:
             copy.discard(self.state.database)
         self._written_key = key
@@ -385,8 +385,8 @@ class AutoBackup(PeriodicTask, Collector):
             if shutil.disk_usage(self.data_dir).free < needed_bytes:
                 raise OSError(errno.ENOSPC, "not enough space for a temporary copy of the database")
 
-    def _write(self, copy: StateCopy, taken: PendingSnapshot) -> _Stored:
-        backup = self.archive.add(taken, self._with_checksum(copy))
+    def _write(self, copy: StateCopy, snapshot: PendingSnapshot) -> _Stored:
+        backup = self.archive.add(snapshot, self._with_checksum(copy))
         return _Stored(backup, self.archive.store.size(backup.name) or 0)
 
     def _with_checksum(self, copy: StateCopy) -> Iterator[bytes]:

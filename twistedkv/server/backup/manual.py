@@ -56,7 +56,7 @@ def save_to_store(archive: BackupArchive, downloaded: DownloadedSnapshot, name: 
         SnapshotDamagedError: the server has not sent a valid snapshot.
     """
     with open_etcd_file(path_of(downloaded.file)) as saved:
-        taken = PendingSnapshot(
+        snapshot = PendingSnapshot(
             began_s=downloaded.began_s,
             done_s=downloaded.done_s,
             revision=revision_of(saved),
@@ -68,9 +68,9 @@ def save_to_store(archive: BackupArchive, downloaded: DownloadedSnapshot, name: 
     downloaded.file.seek(0)
     parts = parts_of(downloaded.file)
     if not name:
-        return archive.add(taken, parts)
+        return archive.add(snapshot, parts)
     archive.write(name, parts)
-    return taken.as_backup(is_compressed=False)._replace(name=name)
+    return snapshot.as_backup(is_compressed=False)._replace(name=name)
 
 
 @contextmanager

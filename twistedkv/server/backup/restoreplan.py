@@ -46,11 +46,11 @@ class AmbiguousError(BackupError):
         reason: the message without that list.
     """
 
-    def __init__(self, reason: str, choices: list[RestoreCandidate]) -> None:
-        lines = "".join(f"\n  {choice.options}: {choice.description}" for choice in choices)
+    def __init__(self, reason: str, candidates: list[RestoreCandidate]) -> None:
+        lines = "".join(f"\n  {candidate.options}: {candidate.description}" for candidate in candidates)
         super().__init__(f"{reason}; choose with these options:{lines}")
         self.reason = reason
-        self.choices = choices
+        self.candidates = candidates
 
 
 class OutOfReachError(BackupError):
@@ -152,7 +152,7 @@ def choose_series(archive: BackupArchive, target: RestoreTarget, cluster_id: int
     own = [history for history in candidates if history.cluster == f"{cluster_id:x}"]
     if not own:
         reason = f"the backups in {archive.store} are of another cluster, or from before this cluster was restored"
-        raise AmbiguousError(reason, _series_choices(candidates, target))
+        raise AmbiguousError(reason, _series_candidates(candidates, target))
     return _only_history(str(archive.store), own, target).series
 
 
@@ -209,11 +209,11 @@ def _candidates(histories: list[SeriesHistory], target: RestoreTarget) -> list[S
 def _only_history(location: str, candidates: list[SeriesHistory], target: RestoreTarget) -> SeriesHistory:
     if len(candidates) > 1:
         reason = f"{location} has {len(candidates)} possible histories"
-        raise AmbiguousError(reason, _series_choices(candidates, target))
+        raise AmbiguousError(reason, _series_candidates(candidates, target))
     return candidates[0]
 
 
-def _series_choices(histories: list[SeriesHistory], target: RestoreTarget) -> list[RestoreCandidate]:
+def _series_candidates(histories: list[SeriesHistory], target: RestoreTarget) -> list[RestoreCandidate]:
     return [RestoreCandidate(match.series, target, f"--series {match.series}", str(match)) for match in histories]
 
 

@@ -30,9 +30,9 @@ class RetentionDecision(NamedTuple):
 
 
 def select_snapshots(
-    snapshots: Sequence[Backup], bases: Sequence[BaseSnapshot], newest: Backup, keep: RetentionPolicy
+    snapshots: Sequence[Backup], bases: Sequence[BaseSnapshot], newest: Backup, policy: RetentionPolicy
 ) -> RetentionDecision:
-    """Apply ``keep`` to the series of ``newest``. Backups that come after it in the log stay, and do not count.
+    """Apply ``policy`` to the series of ``newest``. Backups that come after it in the log stay, and do not count.
 
     Args:
         snapshots: all snapshots in the backup store, including incomplete ones.
@@ -44,9 +44,9 @@ def select_snapshots(
     positions = positions_of([*of_series, newest], bases, unknown=_index_of(newest, bases))
     own = sorted((backup for backup in of_series if positions[backup] <= positions[newest]), key=positions.__getitem__)
 
-    recent = {*_newest(own, keep.newest), *_newest(_last_of_each(own, _HOUR_S), keep.hours)}
+    recent = {*_newest(own, policy.newest), *_newest(_last_of_each(own, _HOUR_S), policy.hours)}
     kept = set(recent)
-    for period_s, count in ((_DAY_S, keep.days), (_WEEK_S, keep.weeks)):
+    for period_s, count in ((_DAY_S, policy.days), (_WEEK_S, policy.weeks)):
         kept.update(_of_long_periods(own, period_s, count))
     outdated = [backup for backup in own if backup not in kept]
 
@@ -55,7 +55,7 @@ def select_snapshots(
     return RetentionDecision([backup.name for backup in surplus], remaining, {backup.plain_name for backup in recent})
 
 
-def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDecision) -> list[str]:
+def surplus_changes(names: Sequence[str], newest: Backup, decision: RetentionDecision) -> list[str]:
     """The bases of deleted snapshots, and the segments that lie before all recent snapshots.
 
     Args:
@@ -65,9 +65,9 @@ def surplus_changes(names: Sequence[str], newest: Backup, selection: RetentionDe
     # The bases of later snapshots stay, because another member may have written these after they were listed.
     end = (_index_of(newest, bases), newest.name)
     earlier = [base for base in bases if (base.last, base.snapshot) < end]
-    orphans = [base.name for base in earlier if base.plain_name not in selection.remaining]
+    orphans = [base.name for base in earlier if base.plain_name not in decision.remaining]
 
-    needed_after = min((base.last for base in bases if base.plain_name in selection.recent), default=0)
+    needed_after = min((base.last for base in bases if base.plain_name in decision.recent), default=0)
     old_segments = []
     for name in names:
         segment = LogSegment.named(name)

@@ -197,7 +197,7 @@ class TrustBackup(PeriodicTask):
         # Whether files before _written are still to be deleted. With this flag, a store that refuses to delete them
         # does not get a new file at each retry.
         self._has_earlier = False
-        self._written_in: _TrustInputs | None = None
+        self._written_inputs: _TrustInputs | None = None
         self._seen_s = 0.0  # When the backup store was last seen to have _written.
 
     def startService(self) -> None:
@@ -224,7 +224,7 @@ class TrustBackup(PeriodicTask):
             encryption_key=keyring.current if keyring else None,
             files=files,
         )
-        if inputs != self._written_in or await self._is_gone():
+        if inputs != self._written_inputs or await self._is_gone():
             await self._write(inputs)
         if self._written is not None and self._has_earlier:
             others = self.cluster.membership.members.keys() - {self.cluster.member_id}
@@ -252,7 +252,7 @@ class TrustBackup(PeriodicTask):
         await self.worker.run(write_trust, self.archive, file, copy)
         self._written = file
         self._has_earlier = True
-        self._written_in = inputs
+        self._written_inputs = inputs
         self._seen_s = self.clock.seconds()
 
     # --- on the task's thread ----------------------------------------------------------------------------

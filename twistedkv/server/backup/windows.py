@@ -118,8 +118,8 @@ def recovery_windows(archive: BackupArchive, series: str = "") -> list[RecoveryW
     windows = []
     for name, backups in by_series.items():
         is_cluster_id = bool(backups) and not backups[0].series
-        changes = SeriesListing([], []) if is_cluster_id else archive.changes(name)
-        windows += _windows_of_series(name, backups, changes)
+        listing = SeriesListing([], []) if is_cluster_id else archive.changes(name)
+        windows += _windows_of_series(name, backups, listing)
     return windows
 
 
@@ -142,8 +142,8 @@ def time_text(time_ms: int) -> str:
 # --- the windows of one series -------------------------------------------------------------------------------
 
 
-def _windows_of_series(series: str, backups: list[Backup], changes: SeriesListing) -> list[RecoveryWindow]:
-    bases = {base.plain_name: base for base in changes.bases}
+def _windows_of_series(series: str, backups: list[Backup], listing: SeriesListing) -> list[RecoveryWindow]:
+    bases = {base.plain_name: base for base in listing.bases}
     with_base = []
     # These snapshots are from an earlier release, or their writer was killed before it wrote the base.
     without_base = []
@@ -154,14 +154,14 @@ def _windows_of_series(series: str, backups: list[Backup], changes: SeriesListin
         else:
             with_base.append(WindowSnapshot(RestorePoint(base.last, backup.revision, base.time_ms), backup))
 
-    windows = _joined(series, with_base, changes.segments)
+    windows = _joined(series, with_base, listing.segments)
     reached = windows[-1].end.last if windows else 0
     for snapshot in without_base:
         if not any(_rank(window.start) <= _rank(snapshot.point) <= _rank(window.end) for window in windows):
             windows.append(RecoveryWindow(series, [snapshot], []))
     windows = _in_order(windows)
 
-    stranded = [segment for segment in changes.segments if segment.last > reached]
+    stranded = [segment for segment in listing.segments if segment.last > reached]
     if stranded:
         ends_without_base = bool(windows) and not windows[-1].end.last
         are_in_a_snapshot = ends_without_base and _rank(RestorePoint.after(stranded[-1])) <= _rank(windows[-1].end)

@@ -164,13 +164,13 @@ def data_tasks(
     return DataTasks(encryption, shipping, backup, trust)
 
 
-def _auto_backup(member: Member, place: BackupStore, worker: StorageWorker) -> AutoBackup:
+def _auto_backup(member: Member, store: BackupStore, worker: StorageWorker) -> AutoBackup:
     config, state, requests = member.config, member.state, member.requests
     return AutoBackup(
-        archive=BackupArchive(place, state.database.keyring, config.own_certificates_directory),
+        archive=BackupArchive(store, state.database.keyring, config.own_certificates_directory),
         worker=worker,
         every_s=config.backup_every_s,
-        keep=config.backup_keep,
+        policy=config.backup_keep,
         data_dir=config.data_dir,
         state=state,
         cluster=member.cluster,
@@ -184,11 +184,11 @@ def _auto_backup(member: Member, place: BackupStore, worker: StorageWorker) -> A
 
 
 def _shipper(
-    member: Member, place: BackupStore, worker: StorageWorker, check_snapshot: Callable[[], None]
+    member: Member, store: BackupStore, worker: StorageWorker, check_snapshot: Callable[[], None]
 ) -> LogShipper:
     state, requests, random = member.state, member.requests, member.host.random
     return LogShipper(
-        archive=BackupArchive(place, state.database.keyring),
+        archive=BackupArchive(store, state.database.keyring),
         worker=worker,
         options=options_of(member.config),
         applier=state.applier,
@@ -203,9 +203,9 @@ def _shipper(
     )
 
 
-def _trust_backup(member: Member, place: BackupStore, worker: StorageWorker) -> TrustBackup:
+def _trust_backup(member: Member, store: BackupStore, worker: StorageWorker) -> TrustBackup:
     return TrustBackup(
-        archive=BackupArchive(place, member.state.database.keyring),
+        archive=BackupArchive(store, member.state.database.keyring),
         worker=worker,
         directory=member.config.own_certificates_directory,
         applier=member.state.applier,

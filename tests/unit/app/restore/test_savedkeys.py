@@ -123,7 +123,7 @@ class SavedKeysTests(ShippingCase):
     def test_another_cluster(self):
         """Its backups are read only if their series is named."""
         target = self.targets[0][1]
-        (choice,) = self.assertRaises(AmbiguousError, self.read, target, other_cluster=7).choices
+        (choice,) = self.assertRaises(AmbiguousError, self.read, target, other_cluster=7).candidates
         self.assertEqual(self.values(target, other_cluster=7, series=choice.series), FIRST)
 
     def test_shared_location(self):

@@ -53,9 +53,9 @@ class TimeTests(ChoiceCase):
 
     def choices_at(self, second: float) -> list[int]:
         error = self.assertRaises(AmbiguousError, choose, self.archive, at(second))
-        for each in error.choices:
+        for each in error.candidates:
             self.assertIn(f"--index {each.target.last}", str(error))
-        return [each.target.last for each in error.choices]
+        return [each.target.last for each in error.candidates]
 
     def test_a_short_step_ahead(self) -> None:
         """A change that is dated in the future does not hide those after it."""
@@ -142,7 +142,7 @@ class TimeTests(ChoiceCase):
         try:
             offered = [self.index_at(second)]
         except AmbiguousError as error:
-            offered = [each.target.last for each in error.choices]
+            offered = [each.target.last for each in error.candidates]
         highest = 1 + sum(each <= second for each in true_s)
         lowest = max((2 + true_s.index(each) for each in right_s if each <= second), default=1)
         self.assertTrue(any(lowest <= each <= highest for each in offered), offered)
@@ -165,7 +165,7 @@ class SeriesTests(ChoiceCase):
         try:
             return [choose(self.archive, target).series]
         except AmbiguousError as error:
-            return sorted(each.series for each in error.choices)
+            return sorted(each.series for each in error.candidates)
 
     def test_an_unrelated_series(self) -> None:
         """It never wins by being later, or by having more changes."""
