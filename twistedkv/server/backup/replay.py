@@ -227,13 +227,13 @@ class _ReplayedClock:
 def cluster_of(file: EtcdFile) -> ClusterPart:
     """The members, the version and the v2 store of the cluster that wrote a snapshot."""
     members = Membership.from_records(dict(file.items("members")), dict(file.items("members_removed")))
-    directory = file.v2_store()
-    index = directory.index
-    create_nodes(directory, members, file.original_version)
-    for child in directory.nodes():
+    v2_store = file.v2_store()
+    index = v2_store.index
+    create_nodes(v2_store, members, file.original_version)
+    for child in v2_store.nodes():
         if child.modified > index:  # The index already counted these nodes when the cluster created them.
             child.created = child.modified = 0
-    nodes = {key: node for bucket, key, node in records_of(directory) if bucket is Bucket.DIRECTORY and node}
-    directory = load_store(nodes, {}, index)
+    nodes = {key: node for bucket, key, node in records_of(v2_store) if bucket is Bucket.DIRECTORY and node}
+    v2_store = load_store(nodes, {}, index)
     meta = SnapshotMeta(file.index, file.term or 0, members.conf_state())
-    return ClusterPart(meta, members, file.original_version, directory)
+    return ClusterPart(meta, members, file.original_version, v2_store)

@@ -109,7 +109,7 @@ class ClusterPart:
     meta: SnapshotMeta  # The state's position in the log.
     membership: Membership
     cluster_version: str  # This is empty if the cluster has not decided on a version yet.
-    directory: V2Store  # The v2 store.
+    v2_store: V2Store
 
 
 class EtcdFile:
@@ -336,14 +336,14 @@ def cluster_records(cluster: ClusterPart) -> Iterator[tuple[Bucket, bytes, bytes
         yield Bucket.MEMBERS, b"%x" % member.id, member.to_json()
     for member_id in sorted(cluster.membership.removed):
         yield Bucket.MEMBERS_REMOVED, b"%x" % member_id, b"removed"
-    yield from records_of(cluster.directory)
+    yield from records_of(cluster.v2_store)
 
 
 def meta_records(cluster: ClusterPart, last: int, compacted: int, compaction_done: int = -1) -> dict[bytes, bytes]:
     """The records of ``Bucket.META``; ``last`` is the main revision of the last row."""
     index, term, _ = cluster.meta
     marks = {
-        META_DIRECTORY_INDEX: cluster.directory.index,
+        META_DIRECTORY_INDEX: cluster.v2_store.index,
         # All rows of the last revisions may have been compacted (etcd mvcc/kvstore.go, restore).
         META_REVISION: max(last, compacted, 1),
         META_APPLIED_INDEX: index,

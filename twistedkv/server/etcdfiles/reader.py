@@ -50,12 +50,12 @@ class SnapshotReader:
             self._cluster = ClusterPart(meta, membership, self._file.cluster_version, only_members)
             return
         try:
-            facts, directory = decode(v2_text)
+            facts, v2_store = decode(v2_text)
         except ValueError as error:
             raise SnapshotDamagedError(f"the message's v2 store cannot be read: {error}") from error
         membership = self._merge(facts.membership, meta.conf_state)
         version = facts.cluster_version or self._file.cluster_version
-        self._cluster = ClusterPart(meta, membership, version, directory)
+        self._cluster = ClusterPart(meta, membership, version, v2_store)
 
     def examine(self, is_intact: bool = False) -> Steps[None]:
         """Check the whole snapshot by reading it, one batch in each step.

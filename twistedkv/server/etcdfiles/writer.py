@@ -103,7 +103,7 @@ class StateCopy:
         nodes, events = records.pop(Bucket.DIRECTORY), records.pop(Bucket.DIRECTORY_EVENTS)
         version = records[Bucket.CLUSTER].get(CLUSTER_VERSION, b"").decode()
         try:
-            directory = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), members, version)
+            v2_store = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), members, version)
         except ValueError as error:
             raise BackendError(f"the database is damaged: {error}") from error
         self.revision = int(meta.get(META_REVISION, b"1"))
@@ -119,13 +119,13 @@ class StateCopy:
                 own[b"version"] = records[Bucket.CLUSTER].pop(CLUSTER_VERSION)
         buckets = {name: records[bucket] for name, bucket in _BUCKETS.items()} | {"meta": marks}
         if self._for_member:
-            self.v2_store = encode(directory, now_ns)
+            self.v2_store = encode(v2_store, now_ns)
             self.v2_cluster = encode(load_or_create({}, {}, None, members, version), now_ns)
         else:
-            own[b"v2_index"] = NUMBER.pack(directory.index)
+            own[b"v2_index"] = NUMBER.pack(v2_store.index)
             cluster = CLUSTER.encode()
             buckets[V2_NODES] = {key: node for key, node in nodes.items() if not key.startswith(cluster)}
-        at_once(directory.discard(SLICE))
+        at_once(v2_store.discard(SLICE))
         self._steps = self._copy(backend, buckets, own)
 
     def copy_some(self) -> bool:

@@ -69,7 +69,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
     nodes, events = backend.records(Bucket.DIRECTORY), backend.records(Bucket.DIRECTORY_EVENTS)
     last_time = backend.last_time() if isinstance(backend, TimedBackend) else None
     try:
-        directory = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
+        v2_store = load_or_create(nodes, events, meta.get(META_DIRECTORY_INDEX), membership, version)
         registry = CertificateRegistry(cluster)
         quotas = QuotaStore(cluster)
     except (ValueError, DecodeError) as error:
@@ -81,7 +81,7 @@ def load_state(backend: Backend, config: Config, keys: Store | None = None) -> L
         membership,
         version,
         Downgrade.from_json(cluster.get(DOWNGRADE, b"{}")),
-        directory,
+        v2_store,
         AuthStore(
             store.record, *(backend.records(bucket) for bucket in (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES))
         ),

@@ -82,12 +82,12 @@ def begin_anew(plan: BootstrapPlan, file: MemberDataSource, bump_revision: int) 
     for entry in plan.entries:
         members.apply(ConfChange.FromString(entry.data))
     meta = SnapshotMeta(plan.hard_state.commit, plan.hard_state.term, members.conf_state())
-    directory = file.v2_store()
-    directory.index += bump_revision
-    if directory.index > _MAX_V2_INDEX:
-        raise SnapshotDamagedError(f"v2 index {directory.index} would be too high; the highest is {_MAX_V2_INDEX}")
-    create_nodes(directory, members, "")
-    return plan._replace(entries=()), ClusterPart(meta, members, "", directory)
+    v2_store = file.v2_store()
+    v2_store.index += bump_revision
+    if v2_store.index > _MAX_V2_INDEX:
+        raise SnapshotDamagedError(f"v2 index {v2_store.index} would be too high; the highest is {_MAX_V2_INDEX}")
+    create_nodes(v2_store, members, "")
+    return plan._replace(entries=()), ClusterPart(meta, members, "", v2_store)
 
 
 def try_restore(file: EtcdFile, progress: OnProgress) -> None:

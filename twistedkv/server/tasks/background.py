@@ -91,7 +91,7 @@ class BackgroundTasks(MultiService):
             interval_s=config.compact_hash_check_time_s if config.compact_hash_check else 0,
         )
         expiry = V2Expiry(
-            tree=applier.v2,
+            v2_store=applier.v2,
             node=node,
             proposer=proposer,
             clock=clock,

@@ -40,7 +40,7 @@ _log = Logger()
 class V2Expiry(PeriodicTask):
     """Proposes the current time when a v2 key has expired, which deletes the key."""
 
-    tree: V2Store
+    v2_store: V2Store
     node: RaftNode
     proposer: Proposer
     clock: IReactorTime
@@ -55,11 +55,11 @@ class V2Expiry(PeriodicTask):
     async def check(self) -> None:
         """Propose times, one after the other, until the keys that have expired are deleted."""
         while self.node.role is Role.LEADER:
-            first_end_ns = self.tree.first_end_ns
+            first_end_ns = self.v2_store.first_end_ns
             now_ns = int(self.wall_s() * 1e9)
             if first_end_ns is None or now_ns < first_end_ns:
                 return
-            until_ns = self.tree.limit_expiry(self.size.items, now_ns)
+            until_ns = self.v2_store.limit_expiry(self.size.items, now_ns)
             await self._propose_time(until_ns)
             if until_ns >= now_ns:  # Keys that have expired meanwhile wait, and then share one entry.
                 return

@@ -28,7 +28,12 @@ class V2ExpiryTests(SynchronousTestCase):
         self.set_back_s = 0.0
         self.asked: list[tuple[Request, Waiter]] = []
         self.timer = V2Expiry(
-            tree=self.tree, node=self.node, proposer=self, clock=self.clock, wall_s=self.wall_s, size=SliceSize(2, 100)
+            v2_store=self.tree,
+            node=self.node,
+            proposer=self,
+            clock=self.clock,
+            wall_s=self.wall_s,
+            size=SliceSize(2, 100),
         )
         self.timer.startService()
         self.tree.set("/1/k", False, "v", (START_S + 5) * 10**9)
