@@ -137,7 +137,7 @@ def build_member(
     # Applies committed entries to the state, and replies to the clients that wait for them.
     apply_queue = ApplyQueue(
         applier=state.applier,
-        waiting=requests.waiting,
+        waiters=requests.waiters,
         header=cluster.header,
         write_batch=host.write_batch,
         clock=host.reactor,
@@ -174,7 +174,7 @@ def build_member(
     clients = ClientActivity(
         node=wal.node,
         applier=state.applier,
-        waiting=requests.waiting,
+        waiters=requests.waiters,
         reads=requests.reads,
         apply_wait=requests.apply_wait,
     )
@@ -348,14 +348,14 @@ def _build_requests(
     timeout_s = _REQUEST_TIMEOUT_S + 2 * election_s
     started_ms = int(host.wall_s() * 1000)
     ids = RequestIds(cluster.member_id, started_ms)
-    waiting = RequestWaiters(timeout_s)
+    waiters = RequestWaiters(timeout_s)
     database_limit = SizeLimit(Capabilities.of(storage.backend).size_refusal, reactor)
     database_limit.warn_if_below(config.max_request_bytes)
     proposals = ProposalQueue(
         node=node,
         peers=cluster.peers,
         membership=applier.membership,
-        waiting=waiting,
+        waiters=waiters,
         new_id=ids.next,
         clock=reactor,
         timeout_s=timeout_s,
@@ -368,7 +368,7 @@ def _build_requests(
     )
     write_queues = WriteQueues(
         contention=host.slicer.contention,
-        waiting=waiting,
+        waiters=waiters,
         is_backlog_high=state.database.is_backlog_high,
         clock=reactor,
         timeout_s=timeout_s,
@@ -424,5 +424,5 @@ def _build_requests(
     reads = ReadIndexQueue(reactor, timeout_s, ids.next, lifecycle, wal.writer.ownership)
     apply_wait = ApplyWait(applier, reactor, timeout_s)
     return RequestParts(
-        ids, timeout_s, waiting, proposals, proposer, reads, apply_wait, hub, leases, quota, ReadMemory(reactor)
+        ids, timeout_s, waiters, proposals, proposer, reads, apply_wait, hub, leases, quota, ReadMemory(reactor)
     )

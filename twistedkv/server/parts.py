@@ -96,7 +96,7 @@ class RequestParts:
 
     ids: RequestIds
     timeout_s: float  # The timeout of each request.
-    waiting: RequestWaiters  # The callers of proposed requests.
+    waiters: RequestWaiters  # The callers of proposed requests.
     proposals: ProposalQueue
     proposer: Proposer
     reads: ReadIndexQueue

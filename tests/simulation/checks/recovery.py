@@ -90,7 +90,7 @@ def _lags(member: Member, leader: Member) -> str | None:
     node, applied, last = member.wal.node, member.state.applier.applied_index, leader.wal.node.log.last_index
     if not applied == node.commit == node.log.last_index == last:
         return f"has applied {applied} of {last}"
-    if len(member.requests.waiting) or member.leader != leader.cluster.member_id or member.wal.writer.busy:
+    if len(member.requests.waiters) or member.leader != leader.cluster.member_id or member.wal.writer.busy:
         return "is not at rest"
     if member.wal.writer.full or member.state.database.failure:
         return f"has trouble with its disk: {member.state.database.failure}"

@@ -107,7 +107,7 @@ class StuckCase(WiredCase):
         self.assertEqual([each.error for each in answers if each.error], [])
         self.assert_equal_states()
         self.assertEqual({self.status(each, "/health") for each in self.running()}, {200})
-        self.assertEqual({each.member.requests.waiting.size_bytes for each in self.running()}, {0})
+        self.assertEqual({each.member.requests.waiters.size_bytes for each in self.running()}, {0})
         self.assertEqual({each.member.requests.reads.count for each in self.running()}, {0})
 
 
@@ -263,7 +263,7 @@ class SeveralTests(StuckCase):
         self.refuse(only)
         answers = self.write(only, 100)
         self.assertLess(only.member.wal.node.backlog_bytes, BACKLOG_BYTES + 2 * len(VALUE))
-        self.assertLess(only.member.requests.waiting.size_bytes, 3 * BACKLOG_BYTES + 2 * len(VALUE))
+        self.assertLess(only.member.requests.waiters.size_bytes, 3 * BACKLOG_BYTES + 2 * len(VALUE))
         self.assert_keeps_leading(only)
         self.assertEqual(
             {type(each.error) for each in answers}, {type(None), RequestTimeoutError, TooManyRequestsError}

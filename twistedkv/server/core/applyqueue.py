@@ -77,7 +77,7 @@ class ApplyQueue:
     """
 
     applier: Applier
-    waiting: RequestWaiters
+    waiters: RequestWaiters
     header: HeaderEncoder
     write_batch: WriteBatch
     clock: IReactorTime
@@ -237,7 +237,7 @@ class ApplyQueue:
                 self.events.term_began(entry.term)
             return None
         request: InternalRaftRequest | PutRequest | Transaction
-        known = None if applier.is_restricted else self.waiting.decoded(entry.data)
+        known = None if applier.is_restricted else self.waiters.decoded(entry.data)
         if known is not None:
             request_id, found = known
             if isinstance(found, ValueSet):
@@ -294,9 +294,9 @@ class ApplyQueue:
         self._applied[labels._replace(success=isinstance(error, CompactedError))] += 1
         if self.applier.store.changed:
             raise InvariantError(f"entry {self.applier.applied_index} failed half-way") from error
-        waiting = self.waiting.take(request_id)
-        if waiting is not None:
-            waiting.fail(error)
+        waiter = self.waiters.take(request_id)
+        if waiter is not None:
+            waiter.fail(error)
 
     def _answer(self, request_id: int, labels: ApplyLabels, result: ApplyResult) -> Steps[None] | None:
         """Reply to the waiter of an applied entry, or return the steps that do so.
@@ -306,10 +306,10 @@ class ApplyQueue:
         self._applied[labels] += 1
         revision, body = result
         if type(body) is not bytes:
-            return self._answer_later(request_id, revision, body) if request_id in self.waiting else None  # type: ignore[arg-type]
-        waiting = self.waiting.take(request_id)
-        if waiting is not None:
-            waiting.reply(self.header.field(revision, self.events.term) + body)
+            return self._answer_later(request_id, revision, body) if request_id in self.waiters else None  # type: ignore[arg-type]
+        waiter = self.waiters.take(request_id)
+        if waiter is not None:
+            waiter.reply(self.header.field(revision, self.events.term) + body)
         return None
 
     def _answer_later(self, request_id: int, revision: int, body: Steps[list[bytes]]) -> Steps[None]:
@@ -324,24 +324,24 @@ class ApplyQueue:
             parts = [header, *(yield from self._while_awaited(request_id, body))]
         except BackendError as error:  # One cause is a full disk, on which the index by key cannot be completed.
             _log.error("cannot read the response to a change that was made: {error}", error=error)
-            if (waiting := self.waiting.take(request_id)) is not None:
-                waiting.fail(RequestTimeoutError())  # Any other error would say that nothing has changed.
+            if (waiter := self.waiters.take(request_id)) is not None:
+                waiter.fail(RequestTimeoutError())  # Any other error would say that nothing has changed.
             return
-        waiting = self.waiting.take(request_id)
-        if hasattr(waiting, "reply_parts"):
-            waiting.reply_parts(parts)
-        elif waiting is not None:
-            waiting.reply(b"".join(parts))
+        waiter = self.waiters.take(request_id)
+        if hasattr(waiter, "reply_parts"):
+            waiter.reply_parts(parts)
+        elif waiter is not None:
+            waiter.reply(b"".join(parts))
 
     def _while_awaited(self, request_id: int, body: Steps[list[bytes]]) -> Steps[list[bytes]]:
         """Build the parts of a response. Returns an empty list as soon as the request has timed out."""
         answer = None
-        while request_id in self.waiting:
+        while request_id in self.waiters:
             try:
                 query = body.send(answer)
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]
-            answer = (yield) if query is None else (yield from self._ask(query, lambda: request_id in self.waiting))
+            answer = (yield) if query is None else (yield from self._ask(query, lambda: request_id in self.waiters))
         return []
 
     def _ask(self, query: StorageQuery, is_needed: Callable[[], bool] = lambda: True) -> Steps[Any]:
@@ -371,9 +371,9 @@ class ApplyQueue:
             event = self.applier.apply_v2(request)
         except V2Error as error:
             self._applied[labels._replace(success=False)] += 1
-            waiting = self.waiting.take(request_id)
-            if waiting is not None:
-                waiting.fail(error)
+            waiter = self.waiters.take(request_id)
+            if waiter is not None:
+                waiter.fail(error)
             return None
         return self._answer_v2(request_id, labels, event)
 
@@ -392,9 +392,9 @@ class ApplyQueue:
     def _answer_v2(self, request_id: int, labels: ApplyLabels, event: V2Event | None) -> Steps[None] | None:
         """Reply to the waiter. Returns the steps that notify the remaining watchers, if there are any."""
         self._applied[labels] += 1
-        waiting = self.waiting.take(request_id)
-        if waiting is not None:
-            waiting.reply(event)
+        waiter = self.waiters.take(request_id)
+        if waiter is not None:
+            waiter.reply(event)
         hub = self.applier.v2.hub
         return hub.deliver_postponed() if hub.postponed else None
 
@@ -415,16 +415,16 @@ class ApplyQueue:
         if entry.type is EntryType.CONF_CHANGE_V2:
             return  # Such an entry concerns only Raft: it has no URLs or names, and members do not propose it.
         change = ConfChange.FromString(entry.data)
-        waiting = self.waiting.take(change.id)
+        waiter = self.waiters.take(change.id)
         try:
             self.applier.apply_conf_change(change)
         except (KVError, ValueError) as error:
-            if waiting is not None:
-                waiting.fail(error)
+            if waiter is not None:
+                waiter.fail(error)
         else:
             self.events.member_changed(change)
-            if waiting is not None:
-                waiting.reply(b"")
+            if waiter is not None:
+                waiter.reply(b"")
 
 
 def _next_slice() -> Steps[None]:

@@ -19,7 +19,7 @@ class ClientActivity:
 
     node: RaftNode
     applier: Applier
-    waiting: RequestWaiters
+    waiters: RequestWaiters
     reads: ReadIndexQueue
     apply_wait: ApplyWait
 
@@ -40,7 +40,7 @@ class ClientActivity:
         v2_counts = applier.v2.counters.counts
         served_reads = applier.executor.counts.ranges + v2_counts["getsSuccess"] + v2_counts["getsFail"]
         is_watched = applier.store.subscriber is not None or applier.v2.hub.count
-        if served_reads != self._served_reads or is_watched or self.reads.count or self.waiting or self.apply_wait:
+        if served_reads != self._served_reads or is_watched or self.reads.count or self.waiters or self.apply_wait:
             self._served_reads = served_reads
             self._quiet_ticks = 0
             self.node.report_clients(True)

@@ -81,7 +81,7 @@ class ProposalQueue:
     node: RaftNode
     peers: PeerTransport
     membership: Membership
-    waiting: RequestWaiters
+    waiters: RequestWaiters
     new_id: Callable[[], int]
     clock: IReactorTime
     timeout_s: float
@@ -155,7 +155,7 @@ class ProposalQueue:
             waiter.fail(NotLeaderError())
             return 0
         # The leader's own requests are few and small. If clients could crowd them out, no lease would expire.
-        if not leading and (self.pending_bytes > MAX_PENDING_BYTES or self.waiting.size_bytes > MAX_WAITING_BYTES):
+        if not leading and (self.pending_bytes > MAX_PENDING_BYTES or self.waiters.size_bytes > MAX_WAITING_BYTES):
             waiter.fail(TooManyRequestsError())
             return 0
         return self.new_id()
@@ -172,7 +172,7 @@ class ProposalQueue:
         if len(data) > limit_bytes or (len(data) > ALWAYS_FITS_BYTES and not self._can_be_stored(data)):
             waiter.fail(RequestTooLargeError())
             return
-        self.waiting.add(request_id, waiter, self.clock.seconds(), data, decoded)
+        self.waiters.add(request_id, waiter, self.clock.seconds(), data, decoded)
         self.pending_bytes += len(data)
         self._pending[request_id] = data
         if leading:
@@ -190,7 +190,7 @@ class ProposalQueue:
         """
         waiter = DeferredWaiter[bytes]()
         change.id = self.new_id()
-        self.waiting.add(change.id, waiter, self.clock.seconds())
+        self.waiters.add(change.id, waiter, self.clock.seconds())
         self._changes.append(change)
 
         def ended(result: Any) -> Any:
@@ -268,7 +268,7 @@ class ProposalQueue:
         """Fail a request that is not proposed yet. Does nothing if it has expired."""
         self.pending_bytes -= len(self._pending.pop(request_id, b""))
         self._leader_only.pop(request_id, None)
-        waiter = self.waiting.take(request_id)
+        waiter = self.waiters.take(request_id)
         if waiter is not None:
             waiter.fail(error)
 
@@ -305,14 +305,14 @@ class ProposalQueue:
     def _fail_lost(self, last: int, kept: Container[int]) -> None:
         """Fail the requests up to the id ``last``, except those in ``kept``."""
         self._doubtful = None
-        for waiter in self.waiting.up_to(last, kept):
+        for waiter in self.waiters.up_to(last, kept):
             self.metrics.proposals_failed += 1
             # The error is a timeout, because a delayed message may still get the request committed.
             waiter.fail(LeaderFailureTimeoutError())
 
     def fail_all(self, error: KVError) -> None:
         """Fail all requests, because this member stops."""
-        for waiter in self.waiting.empty():
+        for waiter in self.waiters.empty():
             waiter.fail(error)
 
     def expire(self) -> None:
@@ -320,7 +320,7 @@ class ProposalQueue:
         now_s = self.clock.seconds()
         if self._doubtful and self._doubtful[0] <= now_s:
             self._fail_lost(*self._doubtful[1:])
-        expired = self.waiting.expired(now_s)
+        expired = self.waiters.expired(now_s)
         if not expired:
             return
         for request_id, _ in expired:

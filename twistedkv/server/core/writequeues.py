@@ -49,13 +49,13 @@ class WriteQueues:
     """The writes that wait for their client's turn.
 
     Args:
-        waiting: the requests that are proposed.
+        waiters: the requests that are proposed.
         is_backlog_high: whether the database is so far behind that more large writes would soon pause all of them.
         timeout_s: the longest wait in a queue.
     """
 
     contention: ContentionDetector
-    waiting: RequestWaiters
+    waiters: RequestWaiters
     is_backlog_high: Callable[[], bool]
     clock: IReactorTime
     timeout_s: float
@@ -99,7 +99,7 @@ class WriteQueues:
         self._advance(queue)
 
     def _is_busy(self) -> bool:
-        log_bytes = self.waiting.size_bytes + len(self.waiting) * _ENTRY_BYTES
+        log_bytes = self.waiters.size_bytes + len(self.waiters) * _ENTRY_BYTES
         return (log_bytes > SHARED_LOG_BYTES or self.is_backlog_high()) and self.contention.is_shared
 
     def _advance(self, queue: _Queue) -> None:

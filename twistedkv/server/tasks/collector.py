@@ -41,7 +41,7 @@ class MemberMetrics(Collector):
             ("etcd_server_is_learner", "1 if this member is a learner.", member.is_learner),
             ("etcd_server_proposals_committed_total", "Index of the last committed entry.", wal.node.commit),
             ("etcd_server_proposals_applied_total", "Index of the last applied entry.", applier.applied_index),
-            ("etcd_server_proposals_pending", "Proposals that are not applied yet.", len(requests.waiting)),
+            ("etcd_server_proposals_pending", "Proposals that are not applied yet.", len(requests.waiters)),
             ("etcd_server_quota_backend_bytes", "Database quota in bytes.", member.config.quota_backend_bytes),
             ("etcd_server_snapshot_apply_in_progress_total", "1 while a snapshot is being installed.", installer.busy),
             ("etcd_disk_wal_write_bytes_total", "Bytes written to the write-ahead log.", wal.writer.bytes_written),

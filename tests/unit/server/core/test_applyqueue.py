@@ -123,7 +123,7 @@ class ApplyQueueTests(SynchronousTestCase):
         self.sweeper = CompactionSweeper(self.store, self.database.run_after_flush, self.clock, -1, Metrics())
         self.apply_queue = ApplyQueue(
             applier=self.applier,
-            waiting=self.waiting,
+            waiters=self.waiting,
             header=HeaderEncoder(9, 1),
             write_batch=write_batch,
             clock=self.clock,

@@ -81,7 +81,7 @@ class ProposalsCase(SynchronousTestCase):
             node=self.node,
             peers=self.peers,
             membership=Membership({each: MemberInfo(each, (f"http://192.0.2.{each}:1",)) for each in (1, 2, 3)}),
-            waiting=self.waiting,
+            waiters=self.waiting,
             new_id=RequestIds(ME, 0).next,
             clock=self.clock,
             timeout_s=TIMEOUT_S,
