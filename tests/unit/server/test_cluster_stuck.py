@@ -353,7 +353,7 @@ class FollowerTests(StuckCase):
         self.assert_recovers()
 
     def test_waiting_reads_are_limited(self) -> None:
-        self.patch(reads, "MAX_READERS", 3)
+        self.patch(reads, "MAX_READS", 3)
         leader, stuck, _ = self.started()
         self.hang_disk(stuck)
         self.done(leader.put(b"k"))

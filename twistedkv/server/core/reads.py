@@ -22,7 +22,7 @@ from twistedkv.server.core.lifecycle import Lifecycle
 from twistedkv.server.persistence.walownership import WALOwnership
 
 RETRY_S = 0.5  # After this time, the request is sent again (etcd readIndexRetryTime).
-MAX_READERS = 100_000  # New reads are refused while this many are waiting.
+MAX_READS = 100_000  # New reads are refused while this many are waiting.
 
 
 class PendingRead(NamedTuple):
@@ -101,13 +101,13 @@ class ReadIndexQueue:
         else:
             self._add(PendingRead(self.clock.seconds() + self.timeout_s, ready, fail, needs_state=False))
 
-    def _add(self, reader: PendingRead) -> None:
+    def _add(self, read: PendingRead) -> None:
         # Reads that need no state are the member's own, for its leases.
-        if reader.needs_state and self.count >= MAX_READERS:
-            reader.fail(TooManyRequestsError())
+        if read.needs_state and self.count >= MAX_READS:
+            read.fail(TooManyRequestsError())
             return
         self.count += 1
-        self._next_round.append(reader)
+        self._next_round.append(read)
         self.lifecycle.wake()
 
     def until_readable(self) -> Deferred[None]:
@@ -139,26 +139,26 @@ class ReadIndexQueue:
     def round_confirmed(self, context: bytes, index: int) -> None:
         """The quorum confirmed a round. Its reads are served when ``index`` is applied."""
         if self._round and context == self._context:
-            readers, self._round = self._round, []
-            self._confirmed.append((index, [reader for reader in readers if reader.needs_state]))
-            for reader in readers:
-                if not reader.needs_state:
+            reads, self._round = self._round, []
+            self._confirmed.append((index, [read for read in reads if read.needs_state]))
+            for read in reads:
+                if not read.needs_state:
                     self.count -= 1
-                    reader.ready()
+                    read.ready()
 
     def applied(self, index: int) -> None:
         """Serve the confirmed reads up to ``index``, which has been applied."""
         confirmed = self._confirmed
         while confirmed and confirmed[0][0] <= index:
-            _, readers = confirmed.popleft()
-            self.count -= len(readers)
-            for reader in readers:
-                reader.ready()
+            _, reads = confirmed.popleft()
+            self.count -= len(reads)
+            for read in reads:
+                read.ready()
 
     def serve_all(self) -> None:
         """Serve all reads now, because no other member can have acknowledged a write."""
-        for reader in self._take_all():
-            reader.ready()
+        for read in self._take_all():
+            read.ready()
 
     def leader_changed(self) -> None:
         """Repeat the current round, which may have been lost with the former leader.
@@ -172,22 +172,22 @@ class ReadIndexQueue:
     def expire(self) -> None:
         """Fail the reads that have timed out. Each list is in the order of the deadlines."""
         now_s = self.clock.seconds()
-        for readers in (*(waiting for _, waiting in self._confirmed), self._round, self._next_round):
-            expired = list(takewhile(lambda reader: reader.deadline_s <= now_s, readers))
-            del readers[: len(expired)]
+        for reads in (*(waiting for _, waiting in self._confirmed), self._round, self._next_round):
+            expired = list(takewhile(lambda read: read.deadline_s <= now_s, reads))
+            del reads[: len(expired)]
             self.count -= len(expired)
-            for reader in expired:
-                reader.fail(RequestTimeoutError())
+            for read in expired:
+                read.fail(RequestTimeoutError())
         if self._confirmed:  # Otherwise a member that applies nothing would keep one empty list for each round.
-            self._confirmed = deque((index, readers) for index, readers in self._confirmed if readers)
+            self._confirmed = deque((index, reads) for index, reads in self._confirmed if reads)
 
     def fail_all(self, error: KVError) -> None:
         """Fail all reads."""
-        for reader in self._take_all():
-            reader.fail(error)
+        for read in self._take_all():
+            read.fail(error)
 
     def _take_all(self) -> list[PendingRead]:
-        taken = [reader for _, readers in self._confirmed for reader in readers]
+        taken = [read for _, reads in self._confirmed for read in reads]
         taken += self._round + self._next_round
         self._confirmed.clear()
         self.count = 0
