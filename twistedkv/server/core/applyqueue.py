@@ -100,7 +100,7 @@ class ApplyQueue:
         self._holds: list[tuple[Deferred[None], Deferred[None]]] = []  # The result of each hold(), and its argument.
         self._paused = self._is_adding = False
         self._continuing: Deferred[None] = succeed(None)
-        self._outage = RepeatedError()
+        self._last_error = RepeatedError()
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -358,11 +358,11 @@ class ApplyQueue:
             try:
                 answer = await self.database.ask(query)
             except (DatabaseUnavailableError, UnreadableError) as error:
-                if self._outage.is_new(error):
+                if self._last_error.is_new(error):
                     _log.error("cannot apply changes until the database is back: {error}", error=error)
                 await deferLater(self.clock, RETRY_S)
             else:
-                self._outage.clear()
+                self._last_error.clear()
                 return answer
         return None
 

@@ -92,7 +92,7 @@ class SnapshotInstaller:
             raise InvariantError(f"there is no file for the snapshot at {meta.index}, which Raft has accepted")
         self.apply_queue.interrupt()
         former_applied = self.apply_queue.applier.applied_index
-        failure = RepeatedError()
+        last_error = RepeatedError()
         while True:
             try:
                 await self.database.flush()
@@ -103,7 +103,7 @@ class SnapshotInstaller:
             except (BackendError, OSError) as error:
                 if self._stopped:
                     raise
-                if failure.is_new(error):
+                if last_error.is_new(error):
                     _log.error("cannot install a snapshot, retrying: {error}", error=error)
             await self._pause()
         if self._stopped:
@@ -124,7 +124,7 @@ class SnapshotInstaller:
                 await self.writer.run(partial(_begin_wal_behind, meta, ready, former_applied))
                 break
             except WALUnavailableError as error:
-                if failure.is_new(error):
+                if last_error.is_new(error):
                     _log.error("cannot write an installed snapshot to the log, retrying: {error}", error=error)
             await self._pause()
             if self._stopped:

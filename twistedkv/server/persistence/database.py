@@ -95,7 +95,7 @@ class MemberDatabase:
     @property
     def failure(self) -> str | None:
         """Why the database accepts no changes at the moment, or None."""
-        reason = self._write_behind.failure.text
+        reason = self._write_behind.last_error.text
         if reason and self.behind:
             return f"{reason}; the write backlog is full; applying is paused"
         return reason
@@ -266,7 +266,7 @@ class MemberDatabase:
             await self._write_behind.flush().addTimeout(STOP_FLUSH_S, self.clock)
         except (BackendError, TimeoutError) as error:
             reason = f"no answer for {STOP_FLUSH_S:g} s" if isinstance(error, TimeoutError) else error
-            reason = self._write_behind.failure.text or reason
+            reason = self._write_behind.last_error.text or reason
             _log.warn("the database is incomplete; the next start will replay the log: {error}", error=reason)
             self.abandon()
             return

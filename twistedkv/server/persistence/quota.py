@@ -52,7 +52,7 @@ class DatabaseQuota:
         self.size = Size(0, 0)  # The size at the last measurement.
         self._refused: list[Waiter[Any]] = []  # The writes that wait until the alarm is raised.
         self._refused_bytes = 0
-        self._failure = RepeatedError()
+        self._last_error = RepeatedError()
         self._loop = LoopingCall(self.refresh)
         self._loop.clock = self.clock
 
@@ -95,9 +95,9 @@ class DatabaseQuota:
         """Measure the size again. If the database fails, the last known size remains."""
         try:
             self.size = await self.measure()
-            self._failure.clear()
+            self._last_error.clear()
         except Exception as error:  # This catches any error of the database.
-            if self._failure.is_new(error) and self._loop.running:
+            if self._last_error.is_new(error) and self._loop.running:
                 _log.error("cannot measure the size of the database: {error}", error=error)
 
     def _refuse(self, _: Any) -> None:

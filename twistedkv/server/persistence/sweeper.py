@@ -186,7 +186,7 @@ class CompactionSweeper:
 
     async def _sweep(self) -> None:
         """Delete all rows that compactions have dropped. Cancelled by :meth:`stop` and :meth:`restored`."""
-        failure = RepeatedError()
+        last_error = RepeatedError()
         while self.done < self.store.compacted:
             try:
                 await self._take_turn()
@@ -195,7 +195,7 @@ class CompactionSweeper:
             except Exception as error:  # This catches any error of the database.
                 if self._stopped:  # This error has stopped the member, when it was too late to cancel the call.
                     return
-                if failure.is_new(error):
+                if last_error.is_new(error):
                     _log.error("compaction failed, will retry: {error}", error=error)
                 await deferLater(self.clock, RETRY_S)
 

@@ -76,7 +76,7 @@ class WALCompactor:
         self._snapshot_bytes = -payload_bytes(entries)  # The value of WALWriter.bytes_written at the last snapshot.
         self._truncated_bytes = self._snapshot_bytes  # The same value at the last snapshot that has succeeded.
         self._snapshotting = False
-        self._failure = RepeatedError()
+        self._last_error = RepeatedError()
         self._applied_bytes = 0  # The size of the entries applied since the log in memory was trimmed.
         self._dropping = False
         self._drop_up_to = 0  # The index up to which entries are dropped from memory.
@@ -219,14 +219,14 @@ class WALCompactor:
                 await self.writer.run(partial(release, meta=replaced._replace(conf_state=meta.conf_state)))
                 _log.info("truncated the log up to index {index}", index=replaced.index)
             self._truncated_bytes = max(self._truncated_bytes, written_bytes)
-            self._failure.clear()
+            self._last_error.clear()
         except CancelledError:
             raise  # The calling task is stopping, and must not go on as it would after a failure.
         except MustStopError:
             pass  # The member has stopped, and has logged the reason.
         # This is an error of the database or the disk. The truncation is retried after another snapshot_count entries.
         except Exception as error:
-            if self._failure.is_new(error):
+            if self._last_error.is_new(error):
                 _log.error("cannot truncate the log, will retry later: {error}", error=error)
         finally:
             self._snapshot_index = max(meta.index, self._snapshot_index)

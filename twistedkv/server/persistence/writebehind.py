@@ -61,7 +61,7 @@ class WriteBehind:
     on_commit: Callable[[float], None]
 
     def __post_init__(self) -> None:
-        self.failure = RepeatedError()  # The error of the last write.
+        self.last_error = RepeatedError()  # The error of the last write.
         self.backlog_rows = 0  # The number of rows that are not in the database yet.
         self.backlog_bytes = 0  # The size of these rows, as given to dirty().
         self._taken: Batch | None = None  # The batch that is being written.
@@ -88,7 +88,7 @@ class WriteBehind:
     @property
     def is_on_time(self) -> bool:
         """Whether a batch is being written, has not failed, and has not taken longer than its size explains."""
-        if self._taken is None or self.failure.text is not None:
+        if self._taken is None or self.last_error.text is not None:
             return False
         return self.waiting_s < self._taken_rows / SLOWEST_ROWS_PER_S + self._taken_bytes / SLOWEST_BYTES_PER_S
 
@@ -110,7 +110,7 @@ class WriteBehind:
         waiting. It fails with :class:`BackendError` if :meth:`stop` is called first.
         """
         if self._stopped:
-            return fail(BackendError(self.failure.text or STOPPED))
+            return fail(BackendError(self.last_error.text or STOPPED))
         written = self._wait_for_buffer.add()
         self._write_if_due()
         return written
@@ -126,7 +126,7 @@ class WriteBehind:
             if timer is not None and timer.active():
                 timer.cancel()
         for waiting in (self._wait_for_taken, self._wait_for_buffer):
-            waiting.fire(Failure(BackendError(self.failure.text or STOPPED)))
+            waiting.fire(Failure(BackendError(self.last_error.text or STOPPED)))
 
     def _is_full(self) -> bool:
         return self.backlog_rows - self._taken_rows >= FULL_ROWS or self.backlog_bytes - self._taken_bytes >= FULL_BYTES
@@ -169,9 +169,9 @@ class WriteBehind:
         self.backlog_bytes -= self._taken_bytes
         self._taken, self._taken_rows, self._taken_bytes = None, 0, 0
         self._backoff.reset()
-        if self.failure.text is not None:
+        if self.last_error.text is not None:
             _log.info("the database accepts writes again")
-            self.failure.clear()
+            self.last_error.clear()
         self._wait_for_taken.fire(None)
         self._write_if_due()
 
@@ -180,8 +180,8 @@ class WriteBehind:
         if isinstance(error, MustStopError) or not isinstance(error, BackendError):
             self._fail(failure)
             return
-        if self.failure.is_new(error):
-            _log.error("writing to the database failed, retrying: {reason}", reason=self.failure.text)
+        if self.last_error.is_new(error):
+            _log.error("writing to the database failed, retrying: {reason}", reason=self.last_error.text)
         if not self._stopped:
             self._retry = self.clock.callLater(self._backoff.failed(), self._try, batch)
 
@@ -189,6 +189,6 @@ class WriteBehind:
         if self._stopped:
             _log.failure("a write failed after the storage was stopped", failure=failure)
             return
-        self.failure.text = failure.getErrorMessage()
+        self.last_error.text = failure.getErrorMessage()
         self.stop()
         self.halt(failure)

@@ -47,7 +47,7 @@ class DatabaseScrubber(PeriodicTask):
         self._steps: Iterator[None] | None = None
         self._next_pass_s = 0.0
         # The error is remembered until a pass is complete, because each attempt may fail at the same row.
-        self._error = RepeatedError()
+        self._last_error = RepeatedError()
 
     def startService(self) -> None:
         """Take the first step at once, so that the first pass does not include what clients are about to write."""
@@ -65,11 +65,11 @@ class DatabaseScrubber(PeriodicTask):
         except BackendError as error:
             self._next_pass_s = self._clock.seconds() + RETRY_S
             # A MustStopError is logged as the reason why the member stops.
-            if self._error.is_new(error) and not isinstance(error, MustStopError):
+            if self._last_error.is_new(error) and not isinstance(error, MustStopError):
                 _log.error("cannot check the database for damage, will retry: {error}", error=error)
             return
         if is_complete:
             self._next_pass_s = self._clock.seconds() + PAUSE_S
-            self._error.clear()
+            self._last_error.clear()
         else:
             self._steps = steps

@@ -74,7 +74,7 @@ class CatchUpGroup:
         self.waits = 0  # The number of waits for a large group since the last round.
         self._running = False
         self._timer: IDelayedCall | None = None
-        self._failure = RepeatedError()
+        self._last_error = RepeatedError()
 
     def add(self, watches: Iterable[Watch]) -> None:
         """Add watches that are in no group. They are served from the next turn on, when more may have arrived."""
@@ -156,11 +156,11 @@ class CatchUpGroup:
             found = yield from self._watches.match(batch.change_sets, self._budget)
             last = 0 if self._was_dropped(first) else (yield from self._deliver(first, batch, found))
         except BackendError as error:
-            if self._failure.is_new(error):
+            if self._last_error.is_new(error):
                 _log.error("cannot read old events for watchers, will retry: {error}", error=error)
             last = None
         else:
-            self._failure.clear()
+            self._last_error.clear()
         while found:
             yield from found.popitem()[1].release(self._budget)
         return last

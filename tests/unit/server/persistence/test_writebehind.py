@@ -286,15 +286,15 @@ class WriteBehindTests(SynchronousTestCase):
         observer = lambda event: lines.append((event["log_level"].name, event.get("reason")))  # noqa: E731
         globalLogPublisher.addObserver(observer)
         self.addCleanup(globalLogPublisher.removeObserver, observer)
-        self.assertIsNone(self.behind.failure.text)
+        self.assertIsNone(self.behind.last_error.text)
         self.change()
         self.clock.advance(DELAY_S)
         for reason in ("full", "full", "broken", "broken", None):
             self.backend.error = BackendError(reason) if reason else None
-            if self.behind.failure.text:
+            if self.behind.last_error.text:
                 self.clock.advance(MAX_RETRY_S)
             self.reactor.turn()
-            self.assertEqual(self.behind.failure.text, reason)
+            self.assertEqual(self.behind.last_error.text, reason)
         self.assertEqual(lines, [("error", "full"), ("error", "broken"), ("info", None)])
 
     def test_retry_delay_is_reset_after_a_success(self) -> None:
