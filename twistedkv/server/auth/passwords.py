@@ -66,8 +66,9 @@ class _LowPriorityThread(Thread):
     def run(self) -> None:
         if sys.platform == "linux":
             with suppress(OSError):  # A system call filter may forbid this. The thread works at any priority.
-                reactors = os.getpriority(os.PRIO_PROCESS, os.getpid())  # On Linux, this is the main thread's priority.
-                os.setpriority(os.PRIO_PROCESS, get_native_id(), reactors + _NICENESS)  # The kernel limits it to 19.
+                # On Linux, the process ID selects the main thread. The kernel limits the niceness to 19.
+                reactor_niceness = os.getpriority(os.PRIO_PROCESS, os.getpid())
+                os.setpriority(os.PRIO_PROCESS, get_native_id(), reactor_niceness + _NICENESS)
         super().run()
 
 
@@ -92,8 +93,8 @@ class PasswordHasher:
         self.waiting_bytes = 0  # The memory of the callers that wait for a check.
         self._threads = DeferredSemaphore(MAX_AT_ONCE)
         self._key = os.urandom(_KEY_BYTES)
-        self._right: OrderedDict[str, bytes] = OrderedDict()  # The cached digests by user, least recently used first.
-        self._asked: dict[bytes, DeferredGroup[bool]] = {}  # Callers waiting for a running check, by digest.
+        self._cached: OrderedDict[str, bytes] = OrderedDict()  # The cached digests by user, least recently used first.
+        self._callers: dict[bytes, DeferredGroup[bool]] = {}  # Callers waiting for a running check, by digest.
         # The hash that is checked for unknown users. No known password matches it.
         self._dummy = f"$2a${cost:02d}${'.' * 53}"
 
@@ -119,12 +120,12 @@ class PasswordHasher:
         digest = self._digest(user, password, against)
         if self._is_cached(user, digest):
             return True
-        is_running = digest in self._asked  # Another connection has started the same check.
+        is_running = digest in self._callers  # Another connection has started the same check.
         caller_bytes = _CALLER_BYTES + _COPIES * (len(user) + len(password))
         if self.waiting_bytes + caller_bytes > MAX_WAITING_BYTES or (self._is_queue_full and not is_running):
             return fail(TooManyRequestsError())
         self.waiting_bytes += caller_bytes
-        answer = self._asked.setdefault(digest, DeferredGroup()).add()
+        answer = self._callers.setdefault(digest, DeferredGroup()).add()
         answer.addBoth(self._stop_waiting, caller_bytes)
         if not is_running:
             self._enqueue(user, digest, password[:_MAX_BYTES], against)
@@ -135,10 +136,10 @@ class PasswordHasher:
         return self._is_cached(user, self._digest(user, password, password_hash))
 
     def _is_cached(self, user: str, digest: bytes) -> bool:
-        remembered = self._right.get(user)
+        remembered = self._cached.get(user)
         if remembered is None or not hmac.compare_digest(remembered, digest):
             return False
-        self._right.move_to_end(user)
+        self._cached.move_to_end(user)
         return True
 
     @property
@@ -155,20 +156,20 @@ class PasswordHasher:
 
     def _check_if_wanted(self, user: str, digest: bytes, password: bytes, password_hash: str) -> Deferred[None]:
         """Skip a check whose callers have all given up. Otherwise a flood would delay logins long after its end."""
-        if not self._asked[digest]:
-            del self._asked[digest]
+        if not self._callers[digest]:
+            del self._callers[digest]
             # With an immediate result, the semaphore would start each further check by a deeper recursion.
             return self._in_thread(lambda: None)
         matching = maybeDeferred(self._in_thread, partial(_matches, password, password_hash, self._dummy))
         return matching.addErrback(_no_answer).addCallback(self._checked, user, digest)
 
-    def _checked(self, right: bool, user: str, digest: bytes) -> None:
-        if right:
-            self._right[user] = digest
-            self._right.move_to_end(user)
-            if len(self._right) > _MAX_REMEMBERED:
-                self._right.popitem(last=False)
-        self._asked.pop(digest).fire(right)
+    def _checked(self, is_correct: bool, user: str, digest: bytes) -> None:
+        if is_correct:
+            self._cached[user] = digest
+            self._cached.move_to_end(user)
+            if len(self._cached) > _MAX_REMEMBERED:
+                self._cached.popitem(last=False)
+        self._callers.pop(digest).fire(is_correct)
 
     def _digest(self, user: str, password: bytes, password_hash: str) -> bytes:
         digest = blake2b(key=self._key)

@@ -213,15 +213,15 @@ def _without_overtaken(messages: Sequence[Message]) -> list[Message]:
     last: dict[int, int] = {}  # The position of the last append to each member.
     for message in messages:
         if message.type is MessageType.APPEND:
-            place = last.get(message.to)
-            if place is not None:
-                before = kept[place]
+            position = last.get(message.to)
+            if position is not None:
+                before = kept[position]
                 if not before.entries and (before.index, before.log_term, before.term) == (
                     message.index,
                     message.log_term,
                     message.term,
                 ):
-                    kept[place] = message
+                    kept[position] = message
                     continue
             last[message.to] = len(kept)
         kept.append(message)

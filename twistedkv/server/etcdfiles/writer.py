@@ -270,9 +270,9 @@ def _are_consistent(columns: RowColumns) -> bool:
     )
 
 
-def _etcd_meta(meta: dict[bytes, bytes], stands_for: SnapshotMeta) -> dict[bytes, bytes]:
+def _etcd_meta(meta: dict[bytes, bytes], applied: SnapshotMeta) -> dict[bytes, bytes]:
     """The ``meta`` bucket as etcd 3.5 writes it."""
-    state = stands_for.conf_state
+    state = applied.conf_state
     fields: dict[str, object] = {}  # As in Go, empty lists are left out, but false values are not.
     if state.voters:
         fields["voters"] = list(state.voters)
@@ -280,8 +280,8 @@ def _etcd_meta(meta: dict[bytes, bytes], stands_for: SnapshotMeta) -> dict[bytes
         fields["learners"] = list(state.learners)
     fields["auto_leave"] = False
     found = {
-        b"consistent_index": stands_for.index.to_bytes(8, "big"),
-        b"term": stands_for.term.to_bytes(8, "big"),
+        b"consistent_index": applied.index.to_bytes(8, "big"),
+        b"term": applied.term.to_bytes(8, "big"),
         b"confState": json.dumps(fields, separators=(",", ":")).encode(),
     }
     for ours, theirs in ((META_COMPACTED, b"scheduledCompactRev"), (META_COMPACTION_DONE, b"finishedCompactRev")):

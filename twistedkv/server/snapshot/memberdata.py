@@ -69,20 +69,20 @@ class WithRecords:
             yield batch
 
 
-def begin_anew(plan: BootstrapPlan, file: MemberDataSource, bump_revision: int) -> tuple[BootstrapPlan, ClusterPart]:
+def begin_anew(plan: BootstrapPlan, source: MemberDataSource, bump_revision: int) -> tuple[BootstrapPlan, ClusterPart]:
     """Move the effect of a new cluster's first entries, which add its members, from the log to the database.
 
     Args:
         bump_revision: also raises the index of the v2 store, which clients remember as they do revisions.
 
     Raises:
-        SnapshotDamagedError: the v2 keys in the file are corrupt.
+        SnapshotDamagedError: the v2 keys in ``source`` are corrupt.
     """
     members = Membership()
     for entry in plan.entries:
         members.apply(ConfChange.FromString(entry.data))
     meta = SnapshotMeta(plan.hard_state.commit, plan.hard_state.term, members.conf_state())
-    v2_store = file.v2_store()
+    v2_store = source.v2_store()
     v2_store.index += bump_revision
     if v2_store.index > _MAX_V2_INDEX:
         raise SnapshotDamagedError(f"v2 index {v2_store.index} would be too high; the highest is {_MAX_V2_INDEX}")
@@ -102,7 +102,7 @@ def try_restore(file: EtcdFile, progress: OnProgress) -> None:
 
 
 def write_member(
-    file: MemberDataSource,
+    source: MemberDataSource,
     cluster: ClusterPart,
     plan: BootstrapPlan,
     backend: Backend,
@@ -114,7 +114,7 @@ def write_member(
     """Write a member's database and WAL. Blocks. After an error both are empty again.
 
     Args:
-        plan: the member's identity, and the log after the state in ``file``.
+        plan: the member's identity, and the log after the state in ``source``.
         backend: an open database, whose content is replaced.
         wal: where to create the WAL, which must not exist.
         bump_revision: see :meth:`EtcdFile.batches`.
@@ -127,7 +127,7 @@ def write_member(
     """
     plan = plan._replace(history=new_history())
     marks = owner_records(plan.member_id, plan.cluster_id, plan.history) | {META_ORIGIN: origin}
-    backend.replace(observed(file.batches(cluster, marks, bump_revision), file.size_bytes, progress))
+    backend.replace(observed(source.batches(cluster, marks, bump_revision), source.size_bytes, progress))
     try:
         backend.sync()
         create_wal(wal, plan, cluster.meta)

@@ -33,7 +33,7 @@ MAX_SHARED_WATCHES = 250  # A client with more watches leaves the shared feed, a
 MAX_SEPARATE_FEEDS = 8  # Each feed matches every change, so further clients with many watches share one more feed.
 
 SHARED_CLIENT: Client = "clients with few watches"
-_OVERFLOW_LINE: Client = "further clients with many watches"
+_OVERFLOW_CLIENT: Client = "further clients with many watches"
 _OBSERVATION_WATCHES = 5  # An internal watch counts as this many watches, because it wakes a request that reads keys.
 
 
@@ -71,7 +71,7 @@ class WatchHub:
         self.subscriptions = FeedSubscriptions(self.store)
         self._history = HistoryReader(self.database, self.delivery.budget)
         self.shared = self._new_feed(SHARED_CLIENT)
-        self._overflow = self._new_feed(_OVERFLOW_LINE)
+        self._overflow = self._new_feed(_OVERFLOW_CLIENT)
         self._accounts: dict[Client, _Account] = {}  # The accounts of the clients that have watches.
         self._own_feeds: dict[Client, WatchFeed] = {}
         # Feeds are reused, because a feed and its catch-up groups form a reference cycle.
