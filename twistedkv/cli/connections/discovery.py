@@ -5,37 +5,33 @@ Sources: etcd ``client/pkg/srv/srv.go`` (GetClient), ``etcdctl/ctlv3/command/glo
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 import click
-from twisted.internet.defer import TimeoutError
 from twisted.internet.interfaces import IResolver
-from twisted.names import dns
 from twisted.names.client import createResolver
-from twisted.names.error import AuthoritativeDomainError, DNSNameError, DomainError, ResolverError
+from twisted.names.error import DNSNameError
 
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import GlobalSettings
+from twistedkv.protocols import srv
 
-_SERVICES: Final = (("https", "etcd-client-ssl"), ("http", "etcd-client"))
-_TIMEOUTS_S: Final = (1, 3)  # of each attempt
-_NOT_FOUND: Final = (AuthoritativeDomainError, DNSNameError)
+_TIMEOUTS_S: Final = (1, 3)  # A query has one attempt for each of these timeouts.
 
 
 async def discover(chosen: GlobalSettings, resolver: IResolver | None = None) -> tuple[str, ...]:
     """The URLs in the SRV records of the domain ``chosen.discovery_srv``, sorted by priority."""
     resolver = resolver or createResolver()
-    suffix = f"-{chosen.discovery_srv_name}" if chosen.discovery_srv_name else ""
+    names = srv.names_by_scheme("etcd-client", chosen.discovery_srv_name, chosen.discovery_srv)
     urls: list[str] = []
     errors = []
-    for scheme, service in _SERVICES:
-        name = f"_{service}{suffix}._tcp.{chosen.discovery_srv}"
+    for scheme, name in names.items():
         try:
             urls += [f"{scheme}://{address}" for address in await _look_up(resolver, name)]
-        except (*_NOT_FOUND, DomainError, ResolverError, TimeoutError, OSError) as error:
-            reason = "no such host" if isinstance(error, _NOT_FOUND) else f"no answer ({type(error).__name__})"
+        except srv.LOOKUP_ERRORS as error:
+            reason = "no such host" if isinstance(error, srv.NOT_FOUND) else f"no answer ({type(error).__name__})"
             errors.append(f"{name}: {reason}")
-    if len(errors) == len(_SERVICES):
+    if len(errors) == len(names):
         raise CommandError(f"dns lookup errors: {' and '.join(errors)}")
     if chosen.insecure_discovery:
         return tuple(urls)
@@ -47,8 +43,7 @@ async def discover(chosen: GlobalSettings, resolver: IResolver | None = None) ->
 
 async def _look_up(resolver: IResolver, name: str) -> list[str]:
     """Host and port of each SRV record."""
-    answers: Any = await resolver.lookupService(name, timeout=_TIMEOUTS_S)
-    records = [record.payload for record in answers[0] if isinstance(record.payload, dns.Record_SRV)]
+    records = await srv.look_up(resolver, name, _TIMEOUTS_S)
     if not records:
         raise DNSNameError
     records.sort(key=lambda record: (record.priority, -record.weight))

@@ -12,7 +12,7 @@ could disagree about the cluster. Search domains are not supported.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
@@ -23,21 +23,17 @@ from twisted.internet.interfaces import IResolver
 from twisted.logger import Logger
 from twisted.names import dns, hosts
 from twisted.names.client import Resolver
-from twisted.names.error import AuthoritativeDomainError, DNSNameError, DomainError, ResolverError
 from twisted.names.resolve import ResolverChain
 
 from twistedkv.config.options import Config
 from twistedkv.config.urls import InitialCluster, MemberURL, parse_url
+from twistedkv.protocols import srv
 from twistedkv.scheduling.reactor import Reactor
 from twistedkv.server.bootstrap.plan import BootstrapError
 
 RESOLVER_FILE: Final = "/etc/resolv.conf"
 TIMEOUTS_S: Final = (1, 3, 6)  # The timeouts of the successive attempts of one query.
 LOCAL_NAME_SERVER: Final = "127.0.0.1"  # The default according to resolv.conf(5).
-
-_SERVICES: Final = (("https", "etcd-server-ssl"), ("http", "etcd-server"))
-_NOTHING: Final = (AuthoritativeDomainError, DNSNameError)  # The server answered that the name does not exist.
-_FAILURES: Final = (AuthoritativeDomainError, DomainError, ResolverError, TimeoutError, OSError)
 
 _log = Logger()
 
@@ -67,15 +63,14 @@ async def discover_members(config: Config, resolver: IResolver) -> InitialCluste
     Raises:
         BootstrapError: there are no records, none is for this member, or one has an http URL and that is not allowed.
     """
-    suffix = f"-{config.discovery_srv_name}" if config.discovery_srv_name else ""
+    names = srv.names_by_scheme("etcd-server", config.discovery_srv_name, config.discovery_srv)
     targets: list[_Target] = []
     reasons = []
-    for scheme, service in _SERVICES:
-        name = f"_{service}{suffix}._tcp.{config.discovery_srv}"
+    for scheme, name in names.items():
         try:
             targets += await _targets(resolver, name, scheme)
-        except _FAILURES as error:
-            reason = "no such name" if isinstance(error, _NOTHING) else str(error) or type(error).__name__
+        except srv.LOOKUP_ERRORS as error:
+            reason = "no such name" if isinstance(error, srv.NOT_FOUND) else str(error) or type(error).__name__
             # The text of a TimeoutError is only the query.
             reason = "no answer" if isinstance(error, TimeoutError) else reason
             reasons.append(f"{name}: {reason}")
@@ -88,7 +83,7 @@ async def discover_members(config: Config, resolver: IResolver) -> InitialCluste
         if not url.secure and not plaintext:
             raise BootstrapError(
                 f"--discovery-srv is '{config.discovery_srv}', which names {url}: expected SRV records of "
-                f"_{_SERVICES[0][1]}{suffix}._tcp, or --allow-plaintext for traffic that anyone can read"
+                f"{names['https'].partition('.')[0]}._tcp, or --allow-plaintext for traffic that anyone can read"
             )
     ours = await _own_addresses(resolver, config.initial_advertise_peer_urls)
     return await _named(config.name, targets, ours, resolver)
@@ -133,8 +128,7 @@ async def _targets(resolver: IResolver, name: str, scheme: str) -> list[_Target]
     """
     records = {
         (record.priority, record.weight, str(record.target).rstrip("."), record.port)
-        for record in await _records(resolver.lookupService, name)
-        if isinstance(record, dns.Record_SRV)
+        for record in await srv.look_up(resolver, name, TIMEOUTS_S)
     }
     targets: dict[_Target, None] = {}
     for _, _, host, port in sorted(records):
@@ -158,16 +152,11 @@ async def _addresses(resolver: IResolver, host: str) -> list[str]:
     found = [host.lower()]  # Equal names match even if they cannot be resolved.
     for lookup in (resolver.lookupAddress, resolver.lookupIPV6Address):
         try:
-            records = await _records(lookup, host)
-        except _FAILURES as error:
+            sections: Any = await lookup(host, TIMEOUTS_S)
+        except srv.LOOKUP_ERRORS as error:
             _log.debug("no address of {host}: {error}", host=host, error=str(error) or type(error).__name__)
             continue
-        for record in records:
+        for record in (answer.payload for answer in sections[0]):
             if isinstance(record, dns.Record_A | dns.Record_AAAA) and record.address:
                 found.append(str(ip_address(record.address)))
     return found
-
-
-async def _records(lookup: Callable[..., Any], name: str) -> list[Any]:
-    answers, _, _ = await lookup(name, TIMEOUTS_S)
-    return [answer.payload for answer in answers]
