@@ -14,6 +14,7 @@ from tests.support.released.program import (
     ThirdReleaseProcess,
 )
 from tests.support.servers.processes import HANG_S, ServerProcess
+from twistedkv import __version__
 
 
 class UpgradeTests(CommandCase):
@@ -42,10 +43,11 @@ class UpgradeTests(CommandCase):
             self.assertEqual([self.v2_keys(each) for each in members], [v2_keys] * 3)
             self.server = member
             found = [each["text"] for each in self.tkv_json("doctor")]
-            is_last = member is members[-1]
+            # Until the next release, this checkout has the same version as the last one.
+            is_mixed = member is not members[-1] and member.release != __version__
             old = f"m3 twistedkv {member.release}"
-            self.assertEqual(any(old in text for text in found), not is_last, found)
-            self.assertEqual(any(text.startswith("all members run twistedkv") for text in found), is_last, found)
+            self.assertEqual(any(old in text for text in found), is_mixed, found)
+            self.assertEqual(any(text.startswith("all members run twistedkv") for text in found), not is_mixed, found)
         writer.finish()
         for member in members:
             self.assertEqual(missing([writer], member, b"w"), [], member.name)
