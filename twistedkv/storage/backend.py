@@ -16,7 +16,7 @@ from enum import Enum
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from twistedkv.errors import MustStopError
-from twistedkv.pb.keys import FROM_KEY as FROM_KEY  # plugins import it from here
+from twistedkv.pb.keys import FROM_KEY as FROM_KEY  # Plugins import it from here.
 from twistedkv.storage.optional import Exposes, optional
 
 SUB_BITS = 22
@@ -46,13 +46,13 @@ def main_of(packed: int) -> int:
 class RevisionRow(NamedTuple):
     """One change of one key. Its mod_revision is ``main_of(revision)``."""
 
-    revision: int  # packed; unique
+    revision: int  # The packed revision, which is unique.
     key: bytes
-    create_revision: int  # 0 in a tombstone
-    version: int  # 0 in a tombstone
-    lease: int  # signed 64 bits; 0 means none
-    value: bytes  # b"" in a tombstone
-    tombstone: bool  # may be an int 0 or 1: converting a million of them would delay startup
+    create_revision: int  # It is 0 in a tombstone.
+    version: int  # It is 0 in a tombstone.
+    lease: int  # A signed 64-bit ID, or 0 for no lease.
+    value: bytes  # It is empty in a tombstone.
+    tombstone: bool  # This may be an int, 0 or 1, because converting a million flags to bool would delay startup.
 
 
 class RevisionTime(NamedTuple):
@@ -61,8 +61,8 @@ class RevisionTime(NamedTuple):
     A revision was reached in the second of the last RevisionTime whose ``revision`` is not higher.
     """
 
-    revision: int  # main
-    second: int  # Unix time; higher than in the previous RevisionTime
+    revision: int  # A main revision, not a packed one.
+    second: int  # The Unix time, which is higher than in the previous RevisionTime.
 
 
 class Bucket(Enum):
@@ -71,7 +71,8 @@ class Bucket(Enum):
     All are small except DIRECTORY, which may have 100,000 records with keys of up to 1,000 bytes.
     """
 
-    META = "meta"  # applied_index, applied_term, compaction state …; see mvcc/store.py and state/apply.py
+    # It has applied_index, applied_term, the compaction state and more; see mvcc/store.py and state/apply.py.
+    META = "meta"
     LEASES = "leases"
     ALARMS = "alarms"
     MEMBERS = "members"
@@ -80,7 +81,7 @@ class Bucket(Enum):
     AUTH = "auth"
     AUTH_USERS = "auth_users"
     AUTH_ROLES = "auth_roles"
-    DIRECTORY = "directory"  # nodes and latest events of the v2 store; see state/v2/records.py
+    DIRECTORY = "directory"  # The nodes and latest events of the v2 store; see state/v2/records.py.
     DIRECTORY_EVENTS = "directory_events"
 
 
@@ -88,9 +89,12 @@ class Bucket(Enum):
 class Batch:
     """Changes that are written in one transaction."""
 
-    rows: list[RevisionRow] = field(default_factory=list)  # ascending, and newer than all rows written before
-    records: MutableMapping[tuple[Bucket, bytes], bytes | None] = field(default_factory=dict)  # None deletes
-    times: list[RevisionTime] = field(default_factory=list)  # like rows; only a TimedBackend stores them
+    # The rows ascend, and are newer than all rows written before.
+    rows: list[RevisionRow] = field(default_factory=list)
+    # A value of None deletes the record.
+    records: MutableMapping[tuple[Bucket, bytes], bytes | None] = field(default_factory=dict)
+    # The times ascend like the rows. Only a TimedBackend stores them.
+    times: list[RevisionTime] = field(default_factory=list)
 
     def __bool__(self) -> bool:
         return bool(self.rows or self.records or self.times)
@@ -101,7 +105,7 @@ class Size(NamedTuple):
 
     total: int
     in_use: int
-    held: int = 0  # part of the total that cannot be released now because another program is reading
+    held: int = 0  # The part of the total that cannot be released now because another program is reading.
 
 
 class Backend(Protocol):
@@ -249,17 +253,17 @@ class DatabaseFiles(Protocol):
     """The files of a closed database, for automatic repair. All methods block, and may raise OSError."""
 
     def check_readable(self) -> None:
-        """Read the files from the disk itself, past any cache.
+        """Read the files from the disk itself, bypassing any cache.
 
         Raises:
-            UnreadableError: the disk fails in a way that may pass.
+            UnreadableError: the disk fails in a way that may be temporary.
         """
 
     def set_aside(self, stamp: str) -> str:
         """Rename the database durably, so that an empty one is opened next. Returns a new name that has ``stamp``."""
 
     def put_back(self, name: str) -> None:
-        """Delete the database, and durably put one that was set aside in its place."""
+        """Delete the database, and durably replace it with the database that was set aside as ``name``."""
 
     def kept(self) -> list[str]:
         """The names of the databases that were set aside, the newest first."""
@@ -288,13 +292,13 @@ class DatabaseUnavailableError(BackendError):
 
 
 class UnreadableError(BackendError):
-    """The disk has failed to read the database. That may pass, and says nothing about the data."""
+    """The disk has failed to read the database. The failure may be temporary, and does not imply corruption."""
 
 
 class DamagedError(BackendError, MustStopError):
     """The database returned something other than was written to it, or found its own file malformed.
 
-    The member stops using the database, and runs an integrity check before it believes that the corruption is real.
+    The member stops using the database, and runs an integrity check to confirm the corruption.
     """
 
 

@@ -29,10 +29,10 @@ from twistedkv.storage.wal.base import WALStorage
 
 
 class Capabilities(NamedTuple):
-    """The optional attributes of a backend, with their defaults. It declares each by an attribute of the same name."""
+    """The optional attributes of a backend, with their defaults. A backend declares each under the same name."""
 
-    # A server has the database, and may go back to an earlier state, for example by a failover. The backend notices
-    # that when it reconnects. The member then keeps more of its WAL.
+    # The database is on a server, and may go back to an earlier state, for example in a failover. The backend notices
+    # that when it reconnects. For a remote database, the member keeps more of its WAL.
     is_remote: Annotated[bool, Exposes.NOTHING] = False
 
     # Where the database stores the member's WAL, for --log-in-storage.
@@ -51,13 +51,13 @@ class Capabilities(NamedTuple):
     # then refuses the request. It is called on another thread after open(), and must not block.
     size_refusal: Annotated[Callable[[int], str], Exposes.NOTHING] = lambda size_bytes: ""
 
-    # Looks for corruption briefly, at a start. It may raise DamagedError.
+    # Runs a short check for corruption at startup. It may raise DamagedError.
     quick_check: Annotated[Callable[[], None], Exposes.NOTHING] = lambda: None
 
     # Reads everything in short steps. It may raise DamagedError.
     scrub: Annotated[Callable[[], Iterator[None]], Exposes.NOTHING] = lambda: iter(())
 
-    # Deletes the times of a TimedBackend from a main revision on, and stores these instead, in one transaction.
+    # Deletes the times of a TimedBackend from a main revision on, and stores the given times, in one transaction.
     replace_times: Annotated[Callable[[int, list[RevisionTime]], None] | None, Exposes.NOTHING] = None
 
     # Lets a repair keep a corrupt database under another name.
@@ -66,7 +66,7 @@ class Capabilities(NamedTuple):
     # Makes a closed database usable again that is too corrupt for open() or replace(). It may lose all data.
     recreate_tables: Annotated[Callable[[], None] | None, Exposes.NOTHING] = None
 
-    # Whether several servers of the database accept writes, while this member goes on. It is called on another thread.
+    # Whether several database servers accept writes while this member keeps running. It is called on another thread.
     has_several_primaries: Annotated[Callable[[], bool], Exposes.NOTHING] = lambda: False
 
     @classmethod
@@ -80,7 +80,7 @@ def attribute_of(backend: object, name: str) -> Any:
     """An optional method or attribute of a backend; None if it is missing."""
     found = getattr(backend, name, None)
     if found is None and name == "wal_location":
-        return getattr(backend, "log_location", None)  # the name in release 0.1.1
+        return getattr(backend, "log_location", None)  # This was its name in release 0.1.1.
     return found
 
 

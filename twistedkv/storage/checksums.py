@@ -1,10 +1,10 @@
 """The checksums of rows and records in SQL databases. They are part of the stored format.
 
 A row's checksum has two halves. The upper one covers everything but the bytes of the value, so that the copy in the
-row's entry in ``key_revisions`` can be verified without the value. The lower one covers the value. Each includes the
-place of the data, so a row that has moved to another key or revision does not match.
+row's entry in ``key_revisions`` can be verified without the value. The lower one covers the value. Each checksum
+includes the location of the data, so a row that has moved to another key or revision does not match.
 
-What an earlier release has written has the checksum None, and is taken as it is.
+Data that an earlier release has written has the checksum None, and is accepted without verification.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from google_crc32c import extend, value
 
 from twistedkv.storage.backend import DamagedError, RevisionRow, main_of
 
-DELETED: Final = -1  # in place of the length of the value, in a tombstone
+DELETED: Final = -1  # A tombstone has this in place of the length of the value.
 
-_HALF: Final = 0x7FFF_FFFF  # of the upper half, because databases have signed numbers
+_HALF: Final = 0x7FFF_FFFF  # The upper half has only 31 bits, because the integers of databases are signed.
 _numbers: Final = struct.Struct("<5q").pack  # revision, create revision, version, lease, length of the value
 
 
@@ -44,7 +44,10 @@ def with_checksums(rows: Iterable[Sequence[Any]]) -> list[tuple[Any, ...]]:
 
 
 def tombstone_checksums(tombstones: Iterable[tuple[int, bytes]]) -> list[int]:
-    """What :func:`with_checksums` gives the tombstone with each revision and key. That of an empty value is 0."""
+    """The checksums that :func:`with_checksums` gives the tombstones with these revisions and keys.
+
+    The lower half is always 0, which is the checksum of an empty value.
+    """
     return [(value(_numbers(revision, 0, 0, 0, DELETED) + key) & _HALF) << 32 for revision, key in tombstones]
 
 
@@ -56,7 +59,7 @@ def verify_row(
         head = value(_numbers(revision, created, version, lease, DELETED if deleted else len(data)) + key)
         if (checksum == (head & _HALF) << 32 | value(data) and deleted in (0, 1)) or checksum is None:
             return
-    except (TypeError, struct.error):  # in SQLite, one bit changes the type of a field
+    except (TypeError, struct.error):  # In SQLite, one flipped bit can change the type of a field.
         pass
     raise _mismatch("revisions", revision)
 
@@ -65,7 +68,7 @@ def verified_rows(stored: Iterable[Sequence[Any]]) -> Iterator[RevisionRow]:
     """The stored rows without their checksums; see :func:`verify_row`."""
     for row in stored:
         verify_row(*row)
-        yield tuple.__new__(RevisionRow, row[:-1])  # _make() is slower
+        yield tuple.__new__(RevisionRow, row[:-1])  # This is faster than _make().
 
 
 def verify_columns(columns: Sequence[Sequence[Any]]) -> None:
@@ -79,7 +82,7 @@ def verify_columns(columns: Sequence[Sequence[Any]]) -> None:
         expected = [(head & _HALF) << 32 | rest for head, rest in zip(heads, map(value, data), strict=True)]
         if checksums == expected and {0, 1}.issuperset(deleted):
             return
-    for row in zip(*columns, strict=True):  # finds the corrupt row, and accepts rows without a checksum
+    for row in zip(*columns, strict=True):  # This finds the corrupt row, and accepts rows without a checksum.
         verify_row(*row)
 
 

@@ -22,7 +22,7 @@ NODE: Final = struct.Struct(">BQQqI")
 class RecordFields(NamedTuple):
     """The fields of the records of one bucket. Text is in bytes, because a database may lack some characters."""
 
-    types: Mapping[str, type]  # by name
+    types: Mapping[str, type]  # The type of each field, by name.
     decode: Callable[[bytes], tuple[object, ...]]
 
     def of(self, record: bytes) -> tuple[object, ...]:
@@ -47,7 +47,7 @@ def _node(record: bytes) -> tuple[object, ...]:
 
 
 def _member(record: bytes) -> tuple[object, ...]:
-    member = json.loads(record)  # etcd's format, from server/etcdserver/api/membership/member.go
+    member = json.loads(record)  # This is etcd's format, from server/etcdserver/api/membership/member.go.
     texts = member.get("name", ""), *(",".join(member.get(name) or ()) for name in ("peerURLs", "clientURLs"))
     return *(text.encode("utf-8", "surrogateescape") or None for text in texts), member.get("isLearner") is True
 

@@ -12,7 +12,7 @@ from twistedkv.storage.backend import MAX_MAIN, Backend, Batch, Bucket, Revision
 from twistedkv.storage.mvcc.store import META_REVISION
 from twistedkv.storage.paging import scan_page
 
-OnRow = Callable[[int, int], None]  # called with the revision reached so far, and the last one
+OnRow = Callable[[int, int], None]  # A progress callback, which gets the revision reached so far and the last revision.
 
 _LAST: Final = last_of(MAX_MAIN)
 _ROWS_AT_A_TIME: Final = 2_000
@@ -67,7 +67,7 @@ class _Content:
         return self._hash.digest()
 
     def batches(self) -> Iterator[Batch]:
-        """Everything, in parts that together may be larger than memory."""
+        """The whole content of the database, in batches that together may be larger than memory."""
         for bucket in Bucket:
             yield from self._records(bucket)
         last = int(self._backend.records(Bucket.META).get(META_REVISION, b"0"))

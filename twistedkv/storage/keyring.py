@@ -29,7 +29,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from twistedkv.storage.backend import BackendError
 
-MARK: Final = b"\xffenc"  # no text in UTF-8 begins like this
+MARK: Final = b"\xffenc"  # No UTF-8 text begins with these bytes.
 KEY_BYTES: Final = 32
 OVERHEAD_BYTES: Final = 40
 VALUES_PER_SALT: Final = 1 << 24
@@ -50,7 +50,7 @@ class MissingKeyError(BackendError):
 
 
 class Keyring:
-    """Seals with the first of its keys, and opens with any. All threads may use it at once.
+    """Seals values with the first of its keys, and opens them with any key. All threads may use it at once.
 
     Args:
         source: where the keys are from, for messages.
@@ -58,7 +58,8 @@ class Keyring:
 
     def __init__(self, keys: Sequence[bytes], source: str) -> None:
         self.source = source
-        self._keys = {MARK + _derive(key, b"id")[:4]: key for key in keys}  # by the beginning of sealed values
+        # The keys, by the prefix of the values that they seal.
+        self._keys = {MARK + _derive(key, b"id")[:4]: key for key in keys}
         self._prefix = next(iter(self._keys))
         self._ciphers: dict[bytes, AESGCM] = {}
         self._session = self._new_session()
@@ -91,10 +92,10 @@ class Keyring:
     def seal(self, content: bytes, place: bytes) -> bytes:
         """Encrypt ``content``, bound to its associated data."""
         head, cipher, counter = self._session
-        number = next(counter, None)  # atomic, so no two threads get the same one
+        number = next(counter, None)  # This call is atomic, so no two threads get the same number.
         if number is None:
             self._session = self._new_session()
-            while not self.is_current(self._session[0]):  # another thread has adopted a key meanwhile
+            while not self.is_current(self._session[0]):  # Another thread has adopted a key meanwhile.
                 self._session = self._new_session()
             return self.seal(content, place)
         head += number.to_bytes(4)
@@ -104,7 +105,7 @@ class Keyring:
         """Decrypt the result of :meth:`seal`.
 
         Raises:
-            ValueError: it was changed, is from another place, or has none of the keys.
+            ValueError: the value was changed, is from another place, or was sealed with none of the keys.
         """
         try:
             cipher = self._ciphers.get(sealed[:20]) or self._cipher(sealed[:20])
@@ -129,10 +130,10 @@ def key_id(sealed: bytes) -> str:
 
 
 def unseal(keyring: Keyring | None, sealed: bytes, place: bytes, what: str) -> bytes:
-    """Like :meth:`Keyring.open`, where nothing has shown yet that the key is there.
+    """Decrypt a value like :meth:`Keyring.open`, but first check that the keyring has its key.
 
     Raises:
-        MissingKeyError: it is not. The message begins with ``what``.
+        MissingKeyError: the key is missing. The message begins with ``what``.
     """
     if keyring is None or not keyring.knows(sealed):
         raise MissingKeyError(what, key_id(sealed), keyring)

@@ -1,6 +1,6 @@
 """The reference implementation of a backend, with plain lists and dictionaries. Tests compare others with it.
 
-All data is lost on :meth:`MemoryBackend.close`. For tests, and for members whose data may be lost.
+All data is lost on :meth:`MemoryBackend.close`. The backend is for tests, and for members whose data may be lost.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ class MemoryBackend:
     """
 
     def __init__(self) -> None:
-        self._revisions: list[int] = []  # ascending; the keys of _rows
+        self._revisions: list[int] = []  # The keys of _rows, ascending.
         self._rows: dict[int, RevisionRow] = {}
-        self._by_key: SortedDict[bytes, list[int]] = SortedDict()  # each key's revisions, ascending, never empty
+        self._by_key: SortedDict[bytes, list[int]] = SortedDict()  # Each key's revisions, ascending. No list is empty.
         self._records: dict[Bucket, dict[bytes, bytes]] = {bucket: {} for bucket in Bucket}
-        self._times: SortedDict[int, int] = SortedDict()  # seconds by revision; both ascend
+        self._times: SortedDict[int, int] = SortedDict()  # The seconds by revision. Both ascend.
         self._data_bytes = 0
-        self._held_bytes = 0  # maximum of _data_bytes since the last defragmentation
+        self._held_bytes = 0  # The maximum of _data_bytes since the last defragmentation.
 
     def open(self) -> None:
         """Do nothing."""

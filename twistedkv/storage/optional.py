@@ -21,10 +21,10 @@ class Exposes(Enum):
     """What an optional method or attribute reveals of the stored values. This decides how encryption wraps it."""
 
     NOTHING = auto()
-    PAGE = auto()  # returns a Page, whose values have to be decrypted
-    COLUMNS = auto()  # returns KeyColumns, whose lengths include the overhead of encryption
-    PREVIOUS_ROWS = auto()  # returns PreviousRows, whose lengths include it, too
-    RAW_VALUES = auto()  # in a way that cannot be wrapped, so an encrypted member uses the default
+    PAGE = auto()  # It returns a Page, whose values have to be decrypted.
+    COLUMNS = auto()  # It returns KeyColumns, whose lengths include the overhead of encryption.
+    PREVIOUS_ROWS = auto()  # It returns PreviousRows, whose lengths include the overhead of encryption.
+    RAW_VALUES = auto()  # It exposes values in a way that cannot be wrapped, so an encrypted member uses the default.
 
 
 def optional(exposes: Exposes) -> Callable[[Method], Method]:
@@ -40,7 +40,7 @@ def optional(exposes: Exposes) -> Callable[[Method], Method]:
 def overrides(instance: object, declared: Callable[..., object]) -> bool:
     """Whether ``instance`` has its own implementation of a method that a protocol declares."""
     found = getattr(instance, declared.__name__, None)
-    is_inherited = getattr(found, "__func__", None) is declared  # a class may inherit from the protocol
+    is_inherited = getattr(found, "__func__", None) is declared  # A class may inherit from the protocol.
     return found is not None and not is_inherited
 
 

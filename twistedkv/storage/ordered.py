@@ -33,7 +33,7 @@ from twistedkv.storage.backend import (
     pack,
 )
 
-_NAME_BYTES: Final = 400  # of a key's name; a longer one ends with a hash instead
+_NAME_BYTES: Final = 400  # A key's name is cut to this length. A name that was longer then gets a hash appended.
 _POSITION: Final = b"c"
 _LAST: Final = 2**63 - 1
 _NUMBER: Final = Struct(">Q")
@@ -104,17 +104,17 @@ class OrderedBackend(ABC):
     def range_at(self, key: bytes, range_end: bytes | None, last: int) -> list[RevisionRow]:
         end = key + b"\0" if range_end is None else range_end
         is_endless = range_end == FROM_KEY
-        position = _name_of_key(key)[:_NAME_BYTES]  # the hashes that follow do not sort like the keys
-        stop = b"l" if is_endless else _name_of_key(end)[:_NAME_BYTES]  # all names begin with k
+        position = _name_of_key(key)[:_NAME_BYTES]  # The hashes that follow do not sort like the keys.
+        stop = b"l" if is_endless else _name_of_key(end)[:_NAME_BYTES]  # All names begin with k.
         revisions = []
         with self.transaction() as txn:
             while True:
                 found, _ = next(txn.items(position), (None, None))
                 if found is None or found[:_NAME_BYTES] > stop:
                     break
-                name = found[: -_NUMBER.size]  # without the revision
+                name = found[: -_NUMBER.size]  # This removes the revision.
                 revisions.append(_newest(txn, name, last))
-                position = name + b"\xff"  # after all revisions of this key
+                position = name + b"\xff"  # This is after all revisions of the key.
         rows = [row for row in self.rows(revisions) if key <= row.key and (is_endless or row.key < end)]
         return sorted((row for row in rows if not row.tombstone), key=lambda row: row.key)
 
@@ -125,9 +125,9 @@ class OrderedBackend(ABC):
             return list(islice((row for row in rows if row.revision > bound or not _is_old(txn, row, last)), limit))
 
     def compact(self, compacted: int, after: int, limit: int) -> tuple[int, int]:
-        """Continue where the last step has stopped, even if that belonged to an earlier compaction."""
+        """Do one step of a compaction, from where the last step stopped, even if that was in an earlier compaction."""
         examined = 0
-        old: dict[int, bytes] = {}  # the keys of the rows to delete, by revision
+        old: dict[int, bytes] = {}  # The keys of the rows to delete, by revision.
         with self.transaction(writes=True) as txn:
             (position,) = _NUMBER.unpack(txn.get(_POSITION) or _NUMBER.pack(0))
             for row in islice(_between(txn, position + 1, last_of(compacted)), limit):
@@ -229,7 +229,7 @@ def _drop_times(txn: OrderedTransaction, first: int, last: int) -> None:
     time = _time_of(txn, first) or next(_times_after(txn, 0), None)
     while time and time.revision <= last:
         following = next(_times_after(txn, time.second), None)
-        if following is None:  # the last time always stays
+        if following is None:  # The last time always stays.
             return
         if not _has_rows(txn, time.revision, following.revision - 1):
             txn.delete(_name_of_time(time.revision))
@@ -242,7 +242,7 @@ def _name_of_row(revision: int) -> bytes:
 
 
 def _name_of_key(key: bytes) -> bytes:
-    """Names have the same order as their keys, and none is the beginning of another."""
+    """The name of a key in the index. Names sort like their keys, and none is a prefix of another."""
     name = b"k" + key.replace(b"\0", b"\0\1") + b"\0\0"
     return name if len(name) <= _NAME_BYTES else name[:_NAME_BYTES] + sha256(key).digest()
 

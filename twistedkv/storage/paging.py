@@ -14,25 +14,28 @@ from typing import Final, NamedTuple, Protocol, runtime_checkable
 from twistedkv.storage.backend import MAX_MAIN, Backend, PagedBackend, RevisionRow, last_of
 from twistedkv.storage.optional import Exposes, method_of, optional, overrides
 
-PAGE_BYTES: Final = 4 << 20  # of keys and values; a good limit for work that reads the whole database
-UNKNOWN: Final = -1  # the length of a value that a backend does not tell
+PAGE_BYTES: Final = 4 << 20  # A good limit for the keys and values of a page, for work that reads the whole database.
+UNKNOWN: Final = -1  # This stands for the length of a value that a backend does not report.
 
-_BLIND_ROWS: Final = 32  # per call of a backend that cannot tell sizes; 48 MiB with the largest usual values
-_MEASURED_ROWS: Final = 500  # per call, when values are read to learn their lengths
-_BLIND_STEP_ROWS: Final = 5_000  # per step of its compaction
+# A backend that cannot report sizes is asked for this many rows per call, which is 48 MiB with the largest usual
+# values.
+_BLIND_ROWS: Final = 32
+_MEASURED_ROWS: Final = 500  # This many rows are read per call when values are read to learn their lengths.
+# A backend that cannot report sizes examines at most this many rows per compaction step.
+_BLIND_STEP_ROWS: Final = 5_000
 
 
 class Page(NamedTuple):
     """The first rows of a result. It ends with the row that reaches a limit, so it is empty only if the result is."""
 
     rows: list[RevisionRow]
-    more: bool  # a limit was reached, so further rows may follow the last one
+    more: bool  # Whether a limit was reached, so that further rows may follow.
 
 
 class RowColumns(NamedTuple):
     """The fields of rows, each in a sequence of its own. Work on many rows costs half as much in this form."""
 
-    revisions: Sequence[int]  # packed
+    revisions: Sequence[int]  # The packed revisions.
     keys: Sequence[bytes]
     create_revisions: Sequence[int]
     versions: Sequence[int]
@@ -56,12 +59,12 @@ class ColumnPage(NamedTuple):
 class KeyColumns(NamedTuple):
     """Keys without their values, in bytewise order. The lists have the same length."""
 
-    revisions: list[int]  # packed
+    revisions: list[int]  # The packed revisions.
     keys: list[bytes]
     create_revisions: list[int]
     versions: list[int]
     leases: list[int]
-    value_bytes: list[int]  # the length of each value, or UNKNOWN
+    value_bytes: list[int]  # The length of each value, or UNKNOWN.
 
     @classmethod
     def of(cls, rows: Iterable[Sequence[object]]) -> KeyColumns:

@@ -12,7 +12,7 @@ from twistedkv.storage.optional import Exposes, method_of, optional, overrides
 class PreviousRow(NamedTuple):
     """Where a row is, and how large it is."""
 
-    revision: int  # packed
+    revision: int  # The packed revision.
     value_bytes: int
 
 

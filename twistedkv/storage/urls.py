@@ -20,7 +20,7 @@ class ShownURL(NamedTuple):
     """A valid URL without secrets."""
 
     url: str
-    is_complete: bool  # no secret had to be removed
+    is_complete: bool  # Whether no secret had to be removed.
 
 
 class URLRules(Protocol):

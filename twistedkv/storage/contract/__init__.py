@@ -6,7 +6,7 @@ Other packages can test their own backend with it::
         def make_backend(self) -> Backend:
             return OurBackend(self.url)  # not opened; a new object on the same data for each call
 
-If the backend breaks a promise, the failure message begins with it.
+If the backend breaks a promise, the failure message begins with that promise.
 """
 
 from __future__ import annotations

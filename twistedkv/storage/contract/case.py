@@ -16,11 +16,11 @@ from twistedkv.storage.contract.difference import difference
 if TYPE_CHECKING:
     _Base = SynchronousTestCase
 else:
-    _Base = object  # no TestCase, so that trial does not run the mixin itself
+    _Base = object  # The mixin is not a TestCase, so that trial does not run it on its own.
 
-EVERYTHING = 2**63 - 1  # higher than all revisions
+EVERYTHING = 2**63 - 1  # This is higher than all revisions.
 MIB = 1024 * 1024
-MAX_STEPS = 10_000  # of a compaction
+MAX_STEPS = 10_000  # A compaction must finish within this many steps.
 
 
 def put(
@@ -38,15 +38,15 @@ def tombstone(main: int, key: bytes, *, sub: int = 0) -> RevisionRow:
 class BackendCase(_Base):
     """Opens and closes the backend of each test. Each test starts with an empty database."""
 
-    durable = True  # data survives close(), and a second owner is rejected
-    shrinks = True  # defragment() reduces size().total after deletions
+    durable = True  # Whether data survives close(), and a second owner is rejected.
+    shrinks = True  # Whether defragment() reduces size().total after deletions.
 
     def make_backend(self) -> Backend:
         """Return a backend that is not open. All backends of a test must share the same data."""
         raise NotImplementedError
 
     def make_rival(self) -> Backend:
-        """Like :meth:`make_backend`, to be opened while another one is open; should not wait long for the lock."""
+        """Return a backend to open while another backend is open. It should not wait long for the lock."""
         return self.make_backend()
 
     def setUp(self) -> None:

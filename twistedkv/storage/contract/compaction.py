@@ -136,9 +136,9 @@ class CompactionContract(BackendCase):
             batch = _random_changes(dice, keys, range(first, first + 10))
             self.backend.write(batch)
             history = Batch(history.rows + batch.rows, times=history.times + batch.times)
-            compacted = dice.randint(compacted, first + 8)  # as in a member, the last revision is never compacted
+            compacted = dice.randint(compacted, first + 8)  # As in a member, the last revision is never compacted.
             event = dice.choice(["interruption", "interruption", "restore", "none", "none", "none"])
-            if event == "restore":  # of a backup that has the whole history
+            if event == "restore":  # The backup has the whole history.
                 self.backend.replace([history])
             if event == "interruption":
                 self.backend.compact(compacted, 0, dice.randint(1, 8))

@@ -9,14 +9,18 @@ from time import perf_counter
 from twistedkv.storage.backend import FROM_KEY, Batch, PagedBackend, RevisionTime, TimedBackend, pack
 from twistedkv.storage.contract.case import EVERYTHING, BackendCase, put
 
-_FEW, _MANY = 600, 30_000  # rows
-_ALLOWED = 8  # times the work; far from both 1 and _MANY / _FEW, so that a busy machine does not matter
-_TRIES = 7  # of which the cheapest counts
-_ROUNDS = 3  # of tries, for a call that seems too expensive; all steps of the compaction must lie within _FEW rows
+_FEW, _MANY = 600, 30_000  # The numbers of rows in the small and in the large database.
+# The work must grow by less than this factor. It is far from both 1 and _MANY / _FEW, so that a busy machine does not
+# matter.
+_ALLOWED = 8
+_TRIES = 7  # Each call is measured this many times, and the cheapest try counts.
+# A call that seems too expensive gets up to this many rounds of tries. All steps of the compaction must lie within _FEW
+# rows.
+_ROUNDS = 3
 
 
 class CostContract(BackendCase):
-    """Tests that the work of a call follows its result, and not the size of the database."""
+    """Tests that the work of a call depends on the size of its result, and not on the size of the database."""
 
     def work(self) -> float:
         """A number that grows with the backend's work. If the database counts the rows that it reads, return that."""
@@ -53,7 +57,7 @@ class CostContract(BackendCase):
         rows = [put(main, b"%05d" % (main // 2)) for main in range(first, last + 1)]
         times = [RevisionTime(main, main) for main in range(first, last + 1, 3)]
         self.backend.write(Batch(rows, times=times))
-        self.backend.range_at(b"00000", None, EVERYTHING)  # a backend may update its index only now
+        self.backend.range_at(b"00000", None, EVERYTHING)  # A backend may update its index only now.
 
     def _least_work(self, call: Callable[[int], object], first_step: int) -> float:
         spent = []

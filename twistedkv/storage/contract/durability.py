@@ -13,7 +13,7 @@ from twistedkv.storage.sql.backend import SQLBackend
 class DurabilityContract(BackendCase):
     """Tests that a batch is written completely or not at all, and that written data stays."""
 
-    longest_refusal_s = 120.0  # an open() that takes longer waits for the lock without a limit
+    longest_refusal_s = 120.0  # An open() that takes longer is assumed to wait for the lock forever.
 
     def test_refused_batch_leaves_nothing(self) -> None:
         """A batch that fails halfway changes neither rows nor records, and the next valid one is accepted."""
@@ -49,12 +49,12 @@ class DurabilityContract(BackendCase):
     def test_second_open_is_refused(self) -> None:
         """A second owner is rejected with a one-line error. The first keeps working and releases the lock on close."""
         self.needs_durability()
-        self.write(put(1, b"key"))  # a lock must outlast both a commit and a rollback
+        self.write(put(1, b"key"))  # A lock must outlast both a commit and a rollback.
         self.assert_error(BackendError, "write() has to refuse a revision that exists", self.write, put(1, b"again"))
         promise = "open() has to raise BackendError while another backend has the data open"
         if isinstance(self.backend, SQLBackend):
             promise += ", so on_connect() has to take a lock that lasts as long as the connection"
-        # In a thread, so that a backend that waits for ever fails the test and does not hang it.
+        # The rival is opened in a thread, so that a backend that waits forever fails the test instead of hanging it.
         outcome: Future[None] = Future()
         Thread(target=self._open_rival, args=(promise, outcome), daemon=True).start()
         wait([outcome], self.longest_refusal_s)

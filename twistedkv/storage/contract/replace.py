@@ -131,7 +131,7 @@ class ReplaceContract(BackendCase):
 
         self.backend.replace(batches())
         self.assert_promise(
-            max(held) <= 3,  # the previous one, and two that this generator refers to
+            max(held) <= 3,  # The backend may hold the previous batch, and this generator refers to two more.
             "replace() has to release each batch when it requests the next one",
             f"it held {max(held) - 2} batches",
         )

@@ -26,7 +26,7 @@ class RowContract(BackendCase):
             put(4, b"highest lease", b"", lease=2**63 - 1),
             put(5, b"large", b"\xff" * 2 * MIB),
             tombstone(6, b"key"),
-            RevisionRow(pack(7), b"", 0, 0, 0, b"", False),  # only raises the revision
+            RevisionRow(pack(7), b"", 0, 0, 0, b"", False),  # This row only raises the revision.
             RevisionRow(pack(MAX_MAIN, SUB_MASK), b"last", MAX_MAIN, 2**63 - 1, 0, b"", False),
         ]
         self.write(*rows)

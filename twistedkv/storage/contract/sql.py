@@ -45,7 +45,7 @@ class SQLContract(BackendCase):
         self.assert_result(self.backend.scan(0, EVERYTHING, 10), [put(1, b"key")], _COMMITS)
 
     def test_reader_sees_one_state(self) -> None:
-        """Another session sees a write at once, but none that follows the beginning of its own transaction."""
+        """Another session sees a write at once, but not a write made after its own transaction began."""
         backend = self.sql_backend()
         backend.write(Batch([put(1, b"a")], {_APPLIED: b"1"}))
         with self.other_session() as reader:
@@ -59,11 +59,11 @@ class SQLContract(BackendCase):
             self.assert_result(reader.records(Bucket.META), {b"applied": b"1"}, promise)
 
     def test_check_finds_no_fault(self) -> None:
-        """The queries of ``tkv storage check`` accept a sound database, and those of the member's own scan do too."""
+        """The queries of ``tkv storage check``, and those of the member's own scan, accept an intact database."""
         backend = self.sql_backend()
         rows = [put(1, b"a"), put(2, b"long" * 1_000), put(3, b"empty", b""), tombstone(4, b"a")]
         backend.write(Batch(rows, {_APPLIED: b"4", (Bucket.AUTH, b"name" * 1_000): b"long"}))
-        backend.range_at(b"", FROM_KEY, EVERYTHING)  # fills the index by key
+        backend.range_at(b"", FROM_KEY, EVERYTHING)  # This fills the index by key.
         backend.quick_check()
         for _ in backend.scrub():
             pass

@@ -159,7 +159,7 @@ class TimesContract(BackendCase):
             self.write_times(rows, *times)
             seconds = dict(zip(range(2, 17), self.timed.times(range(2, 17)), strict=True))
             for compacted, kept in (
-                (3, [2, 4, 5, 8, 11, 13, 16]),  # revision 3 is left, and has the time of 2
+                (3, [2, 4, 5, 8, 11, 13, 16]),  # Revision 3 is left, and has the time of revision 2.
                 (6, [2, 5, 8, 11, 13, 16]),
                 (12, [2, 8, 11, 13, 16]),
                 (15, [2, 8, 16]),

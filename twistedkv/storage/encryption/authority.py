@@ -28,5 +28,5 @@ def open_authority(keyring: Keyring | None, stored: bytes) -> bytes:
 
 
 def reseal_authority(keyring: Keyring, stored: bytes) -> bytes:
-    """The stored key of the CA with the current encryption key."""
+    """Encrypt the stored key of the CA with the current encryption key, unless that is already the case."""
     return stored if keyring.is_current(stored) else seal_authority(keyring, open_authority(keyring, stored))

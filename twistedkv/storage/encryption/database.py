@@ -39,18 +39,18 @@ from twistedkv.storage.optional import Exposes
 from twistedkv.storage.paging import KeyColumns, Page, scan_page
 from twistedkv.storage.previous import PreviousRow
 
-PLAIN: Final = "plain"  # stands for unencrypted data in a list of key IDs
-STEP_ROWS: Final = 500  # per transaction of a change of the key
+PLAIN: Final = "plain"  # This stands for unencrypted data in a list of key IDs.
+STEP_ROWS: Final = 500  # One transaction of a key change rewrites at most this many rows.
 STEP_BYTES: Final = 1 << 20
 
 _SEALED_BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES, Bucket.DIRECTORY, Bucket.DIRECTORY_EVENTS)
 
-# In Bucket.META during a change of the key: a packed revision. All records, and all rows up to that revision, are
-# encrypted with the current key.
+# During a key change, this record in Bucket.META has a packed revision. All records, and all rows up to that revision,
+# are encrypted with the current key.
 _PROGRESS: Final = b"encryption_progress"
 
-# In Bucket.CLUSTER. Earlier releases would serve ciphertext, but they refuse a feature level that they do not know.
-# So an encrypted database has such a level, and stores the real one under another name.
+# These records are in Bucket.CLUSTER. Earlier releases would serve ciphertext, but they refuse a feature level that
+# they do not know. So an encrypted database has an unknown level, and stores the real one under another name.
 _LEVEL: Final = b"twistedkvFeatureLevel"
 _REAL_LEVEL: Final = b"encrypted_level"
 _UNKNOWN_LEVEL: Final = b"1000000"
@@ -64,7 +64,10 @@ _Records = dict[tuple[Bucket, bytes], bytes | None]
 
 @runtime_checkable
 class RewritableBackend(Protocol):
-    """A backend that can overwrite rows, so that the key is changed in short steps. Others are replaced as a whole."""
+    """A backend that can overwrite rows, so that the key is changed in short steps.
+
+    The content of any other backend is replaced as a whole.
+    """
 
     @property
     def newest(self) -> int:
@@ -80,9 +83,9 @@ class RewritableBackend(Protocol):
 class _Write(NamedTuple):
     """A write that has not succeeded yet."""
 
-    batch: Batch  # as the caller has passed it
+    batch: Batch  # The batch as the caller has passed it.
     sealed: Batch
-    needed: list[str]  # the keys that the database needs after it
+    needed: list[str]  # The keys that the database needs after the write.
 
 
 def encrypted(backend: Backend, keyring: Keyring | None) -> Backend:
@@ -110,7 +113,7 @@ def open_rows(keyring: Keyring, allows_plain: bool, rows: Iterable[RevisionRow])
     Raises:
         DamagedError: a row is not as it was written.
     """
-    new_row = tuple.__new__  # faster than the constructor, which is written in Python
+    new_row = tuple.__new__  # This is faster than the constructor, which is written in Python.
     opened = []
     for revision, key, created, version, lease, value, tombstone in rows:
         is_plain = tombstone or (allows_plain and not keyring.knows(value))
@@ -141,7 +144,8 @@ class EncryptedBackend:
         # Without an end, new writes could keep the change from ever finishing.
         self._rewrite_end: int | None = None
         self._unfinished: _Write | None = None
-        self._began_empty = False  # there were no rows when the database was opened, so all rows are encrypted
+        # Whether there were no rows when the database was opened. If so, all rows are encrypted.
+        self._began_empty = False
         # Only declared names are passed on, so a new fast path of a backend cannot return ciphertext.
         # They are real attributes, because isinstance() with a protocol does not call __getattr__.
         for name, exposes in OPTIONAL.items():
@@ -180,7 +184,8 @@ class EncryptedBackend:
         self._unfinished = None
 
     def replace(self, batches: Iterable[Batch]) -> None:
-        needed = self._needed_with_current()  # data with the former keys is still in free pages, and in the WAL
+        # Data encrypted with the former keys is still in free pages, and in the WAL.
+        needed = self._needed_with_current()
         is_emptied = True
 
         def sealed_batches() -> Iterator[Batch]:
@@ -188,13 +193,13 @@ class EncryptedBackend:
             for batch in batches:
                 is_emptied = False
                 yield self._seal(batch)
-            if not is_emptied:  # an emptied database must have no records at all
+            if not is_emptied:  # An emptied database must have no records at all.
                 records = _key_records(needed)
                 yield Batch(records={name: value for name, value in records.items() if value is not None})
 
         self.inner.replace(sealed_batches())
         self._set_needed([PLAIN] if is_emptied else needed)
-        self._unfinished = None  # it belongs to the replaced data, so nobody repeats it
+        self._unfinished = None  # The write belongs to the replaced data, so the caller does not repeat it.
 
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
         found = self.inner.records(bucket)
@@ -264,7 +269,7 @@ class EncryptedBackend:
         if self._rewritable is None:
             self.inner.write(batch)
         else:
-            self._rewritable.overwrite(batch)  # if a server loses the steps, it must lose this, too
+            self._rewritable.overwrite(batch)  # If a server loses the rewrite steps, it must lose this write, too.
         self.inner.sync()
         self._set_needed(needed)
 
@@ -312,7 +317,7 @@ class EncryptedBackend:
 
     def _set_needed(self, needed: list[str]) -> None:
         if needed != self.needed:
-            self._rewrite_end = None  # rows after the former end may have a key that is no longer the current one
+            self._rewrite_end = None  # Rows after the former end may have a key that is no longer the current one.
         self.needed = needed
 
     def _prepare(self, batch: Batch) -> _Write:
@@ -321,7 +326,7 @@ class EncryptedBackend:
         needed = self._needed_with_current()
         if needed != self.needed:
             records = _key_records(needed)
-            if self.needed == [PLAIN]:  # encryption begins, so the unknown level replaces the real one
+            if self.needed == [PLAIN]:  # Encryption begins, so the unknown level replaces the real one.
                 records[Bucket.CLUSTER, _REAL_LEVEL] = self.records(Bucket.CLUSTER).get(_LEVEL)
             sealed.records = {**records, **sealed.records}
         return _Write(batch, sealed, needed)
@@ -338,7 +343,7 @@ class EncryptedBackend:
 
     def _seal_rows(self, rows: Iterable[RevisionRow]) -> list[RevisionRow]:
         seal = self.keyring.seal
-        new_row = tuple.__new__  # faster than the constructor, which is written in Python
+        new_row = tuple.__new__  # This is faster than the constructor, which is written in Python.
         sealed = []
         for revision, key, created, version, lease, value, tombstone in rows:
             if not tombstone:
@@ -353,7 +358,10 @@ class EncryptedBackend:
     # --- reading ------------------------------------------------------------------------------------------
 
     def _wrapped(self, attribute: Any, exposes: Exposes) -> Any:
-        """An optional method or attribute of the inner backend, as this one offers it; None if it does not."""
+        """Wrap an optional method or attribute of the inner backend.
+
+        Returns None if it cannot be used with encryption.
+        """
         match exposes:
             case Exposes.NOTHING:
                 return attribute
@@ -413,7 +421,7 @@ def _key_records(needed: list[str]) -> _Records:
 def _readable_head(bucket: Bucket, record: bytes) -> bytes:
     """The beginning of a record that is not encrypted.
 
-    Of a v2 node that is all but the value, because the SQL views show it. Other records are encrypted entirely.
+    In a v2 node, that is everything but the value, because the SQL views show it. Other records are encrypted entirely.
     """
     if bucket is not Bucket.DIRECTORY or len(record) < NODE.size or record.startswith(MARK):
         return b""

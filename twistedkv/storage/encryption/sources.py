@@ -28,7 +28,7 @@ def read_keyring(file: str, command: str) -> Keyring | None:
     """The keys in a file or in the output of a command; None if both are empty. Blocks.
 
     Raises:
-        BackendError: there are no valid keys. The message has nothing of the content.
+        BackendError: there are no valid keys. The message quotes nothing of the content.
     """
     if not (file or command):
         return None
@@ -52,7 +52,8 @@ def read_keyring(file: str, command: str) -> Keyring | None:
 
 def _parse_keys(text: str, source: str) -> list[bytes]:
     keys = []
-    for number, line in enumerate(text.split("\n"), 1):  # splitlines() would also split some letters of UTF-8
+    # The method splitlines() would also split inside some UTF-8 characters.
+    for number, line in enumerate(text.split("\n"), 1):
         without_comment, _, _ = line.partition("#")
         word = without_comment.strip()
         if not word:

@@ -90,7 +90,7 @@ class _Stream:
         Raises:
             ValueError: there are fewer.
         """
-        is_possible = size <= _PART_BYTES + OVERHEAD_BYTES  # a corrupt length must not fill the memory
+        is_possible = size <= _PART_BYTES + OVERHEAD_BYTES  # A corrupt length must not fill the memory.
         if not (is_possible and self.has(size)):
             raise ValueError("it ends too early")
         taken = bytes(self._buffer[:size])

@@ -1,4 +1,4 @@
-"""Runs of adjacent keys: what the index consists of, and what it hands to readers.
+"""Chunks: the runs of adjacent keys that the index consists of, and that it gives to readers.
 
 A chunk has no object for a key besides the key itself and its encoded pair, so a key without its value takes about 100
 bytes, and work on many keys is work on lists.
@@ -21,8 +21,8 @@ REVISION, CREATE_REVISION, VERSION, LEASE, VALUE_BYTES = range(5)
 WIDTH: Final = 5
 NUMBERS: Final = Struct(f"{WIDTH}q")
 
-KEY_BYTES: Final = 100  # memory of a key in a chunk, without its text and its pair
-PAIR_BYTES: Final = 70  # likewise of a pair or of its part in a response, without key and value
+KEY_BYTES: Final = 100  # The memory that a key takes in a chunk, not counting its text and its pair.
+PAIR_BYTES: Final = 70  # The memory that a pair, or its part of a response, takes in addition to the key and the value.
 
 try:
     import ctypes  # noqa: TID251 - one documented function of CPython, called with the GIL and a list of bytes
@@ -30,21 +30,21 @@ try:
     _untrack: Callable[[object], object] = ctypes.PYFUNCTYPE(None, ctypes.py_object)(
         ("PyObject_GC_UnTrack", ctypes.pythonapi)
     )
-except (ImportError, AttributeError):  # this Python was built without ctypes; garbage collections then take longer
+except (ImportError, AttributeError):  # This Python was built without ctypes; garbage collections then take longer.
     _untrack = id
 
 
 class EvictedValue(NamedTuple):
     """A key-value pair whose value is only in the database."""
 
-    revision: int  # packed; the row with the value
+    revision: int  # The packed revision of the row that has the value.
     value_bytes: int
 
 
 class IndexChunk:
     """Keys, each with its numbers and, unless it is evicted, its encoded ``mvccpb.KeyValue``.
 
-    Only the index changes a chunk, and not after it has handed it out, except that it evicts and restores pairs.
+    Only the index changes a chunk. Once a reader may have the chunk, the index only evicts and restores its pairs.
     """
 
     __slots__ = ("epoch", "keys", "numbers", "pairs", "resident_bytes")
@@ -53,8 +53,8 @@ class IndexChunk:
         self.keys = keys
         self.pairs = pairs
         self.numbers = numbers
-        self.epoch = -1  # the index may change the chunk while it has this epoch itself
-        self.resident_bytes = 0  # of the pairs; only kept up to date in the index
+        self.epoch = -1  # The index may change the chunk while this equals the index's own epoch.
+        self.resident_bytes = 0  # The size of the pairs. It is kept up to date only while the chunk is in the index.
 
     @classmethod
     def of_columns(cls, keys: list[bytes], columns: Sequence[Sequence[int]]) -> IndexChunk:
@@ -85,7 +85,7 @@ class IndexChunk:
         return IndexChunk(self.keys[first:end], self.pairs[first:end], self.numbers[first * WIDTH : end * WIDTH])
 
     def column(self, field: int) -> array[int]:
-        """One of the numbers of all keys."""
+        """One of the numbers, such as REVISION or LEASE, for each key of the chunk."""
         return self.numbers[field::WIDTH]
 
     def size_bytes(self, first: int, end: int) -> int:
@@ -99,7 +99,10 @@ class IndexChunk:
         return self.pairs[at] or EvictedValue(numbers[at * WIDTH + REVISION], numbers[at * WIDTH + VALUE_BYTES])
 
     def hide_from_collector(self) -> None:
-        """Lists of bytes are in no cycle, yet a full garbage collection would visit each of their millions of items."""
+        """Exclude the lists of keys and pairs from garbage collection.
+
+        Lists of bytes are in no cycle, yet a full collection would visit each of their millions of items.
+        """
         _untrack(self.keys)
         _untrack(self.pairs)
 

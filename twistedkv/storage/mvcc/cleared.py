@@ -11,8 +11,9 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from twistedkv.storage.backend import Bucket
 
-BUCKET: Final = Bucket.DIRECTORY  # the only one that is large
-MAX_KEY_BYTES: Final = 1000  # of its records; PostgreSQL's b-tree takes 2,704
+BUCKET: Final = Bucket.DIRECTORY  # This is the only large bucket.
+# The maximum length of a record's key in that bucket. PostgreSQL's b-tree takes 2,704 bytes.
+MAX_KEY_BYTES: Final = 1000
 
 Place: TypeAlias = tuple[Bucket, bytes]
 

@@ -17,11 +17,14 @@ import google_crc32c
 from twistedkv.storage.backend import Backend, Batch, Bucket, DamagedError, RevisionRow, RevisionTime, main_of
 from twistedkv.storage.mvcc.store import META_LIVE, META_REVISION, Store
 
-META_LAST_ROW: Final = b"last_row"  # a packed revision, and the checksum of its row without the value; decimal
-META_LAST_VALUE: Final = b"last_value"  # likewise for the value; not with encryption, where it could reveal the value
-META_LAST_TIME: Final = b"last_time"  # the revision and second of the last RevisionTime; decimal
+# This record has a packed revision, and the checksum of its row without the value, in decimal.
+META_LAST_ROW: Final = b"last_row"
+# The same for the row's value. It is not written with encryption, where it could reveal the value.
+META_LAST_VALUE: Final = b"last_value"
+# This record has the revision and the second of the last RevisionTime, in decimal.
+META_LAST_TIME: Final = b"last_time"
 
-_VALUE_BYTES: Final = 4096  # at the beginning of a value, that its checksum covers
+_VALUE_BYTES: Final = 4096  # The checksum of a value covers this many bytes at its beginning.
 
 Meta = Mapping[bytes, bytes]
 
@@ -96,18 +99,19 @@ def check_last_row(backend: Backend, meta: Meta, *, returns_ciphertext: bool = F
         mark = _read_mark(meta, name)
         if mark is None:
             continue
-        for row in backend.scan(mark.revision, mark.revision, 1):  # none if an earlier release has compacted it
+        # There is no row if an earlier release has compacted it.
+        for row in backend.scan(mark.revision, mark.revision, 1):
             if mark_of(row) != mark:
                 raise MixedStateError(f"revision {main_of(mark.revision)} is not the one that this member has written")
 
 
 def times_repair(meta: Meta, last: RevisionTime | None) -> TimesRepair | None:
     """What to change if the times, which end with ``last``, are from another point in time. No key depends on them."""
-    if last is None:  # the operator may delete all times
+    if last is None:  # The operator may delete all times.
         return None
     recorded = meta.get(META_REVISION, b"")
     revision = int(recorded) if recorded.isdigit() else 1
-    if last.revision > revision:  # the replay of the log would fail to insert its times
+    if last.revision > revision:  # Replaying the log would fail to insert its times.
         return TimesRepair(revision + 1, [], f"revision {last.revision} has a time, but the last one is {revision}")
     mark = _read_mark(meta, META_LAST_TIME)
     if mark is None or last.revision >= mark.revision or last.second >= mark.number:

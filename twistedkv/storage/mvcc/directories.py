@@ -19,8 +19,9 @@ from twistedkv.storage.mvcc.store import Store
 
 SEPARATOR: Final = b"/"
 
-_FEWEST_KEYS: Final = 2  # of one lookup
-_MOST_LOOKUPS: Final = 32  # in one query, for which writes and other reads wait; each folder may need one
+_FEWEST_KEYS: Final = 2  # One lookup asks for at least this many keys.
+# One query makes at most this many lookups, because writes and other reads wait for it. Each folder may need a lookup.
+_MOST_LOOKUPS: Final = 32
 
 
 @dataclass(eq=False)
@@ -29,7 +30,7 @@ class DirectoryPage:
 
     Args:
         is_recursive: whether all keys below the prefix are entries, and there are no folders.
-        limit: the most entries.
+        limit: the maximum number of entries.
         limit_bytes: the page ends with the entry whose name and value exceed this.
 
     Attributes:
@@ -47,7 +48,7 @@ class DirectoryPage:
     def __post_init__(self) -> None:
         self._places: list[tuple[IndexChunk, int]] = []
         self._size_bytes = 0
-        self._last = b""  # the name of the last entry
+        self._last = b""  # The name of the last entry.
 
     @property
     def keys(self) -> IndexChunk:
@@ -98,12 +99,12 @@ class _Entry(NamedTuple):
 
     chunk: IndexChunk
     at: int
-    folder: bytes  # empty for a key of the directory
+    folder: bytes  # It is empty for a key that is directly in the directory.
 
 
 class _Found(NamedTuple):
     entries: list[_Entry]
-    next_start: bytes | None  # None if the directory has no more keys
+    next_start: bytes | None  # It is None if the directory has no more keys.
 
 
 class _Level(NamedTuple):
@@ -116,7 +117,7 @@ class _Level(NamedTuple):
     wanted: int
 
     def read_old(self, store: Store, revision: int) -> Steps[_Found]:
-        """Read some of the entries of an old revision: from the index if they are the same there."""
+        """Read some of the entries of an old revision, from the index if they have not changed since."""
         deletions, last = store.deletions, last_of(revision)
         if revision >= deletions.complete_after and not any(deletions.since(revision, self.start, self.end)):
             found = self.read(store.index.span)
@@ -127,7 +128,10 @@ class _Level(NamedTuple):
         return stored
 
     def read_at(self, revision: int, size: SliceSize, backend: Backend) -> _Found:
-        """Read some of the entries from the database. Blocks. A query for each folder would mostly change threads."""
+        """Read some of the entries from the database. Blocks.
+
+        This is a single query, because a query for each folder would spend most of its time switching threads.
+        """
         return self.read(finder_at(backend, revision, size))
 
     def read(self, look_up: Callable[[bytes, bytes, int], list[IndexChunk]]) -> _Found:

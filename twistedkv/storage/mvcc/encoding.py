@@ -33,11 +33,12 @@ class _Field:
     """A field of KeyValue that begins with a varint: its number, or its length. Zero is omitted, as in proto3."""
 
     def __init__(self, tag: int) -> None:
-        self._starts = (b"", *(bytes((tag, byte)) for byte in range(1, 256)))  # by the first byte of the varint
+        # The tag and the first byte of the varint, indexed by that byte.
+        self._starts = (b"", *(bytes((tag, byte)) for byte in range(1, 256)))
 
     def of(self, numbers: Sequence[int]) -> Sequence[bytes]:
         """The tag and the varint for each of these numbers."""
-        starts, rests = self._starts, _Varints()  # revisions that are close differ only in their first byte
+        starts, rests = self._starts, _Varints()  # Revisions that are close differ only in their first byte.
         encoded = {
             number: starts[number] if 0 <= number < 0x80 else starts[number & 0x7F | 0x80] + rests[(number & _U64) >> 7]
             for number in set(numbers)
@@ -48,7 +49,7 @@ class _Field:
         return found
 
 
-_U64: Final = (1 << 64) - 1  # a negative number is encoded as its two's complement
+_U64: Final = (1 << 64) - 1  # A negative number is encoded as its two's complement.
 _KEY_TAG: Final = b"\x0a"
 _KEY, _CREATED, _MODIFIED, _VERSION, _VALUE, _LEASE = map(_Field, b"\x0a\x10\x18\x20\x2a\x30")
 
@@ -59,7 +60,7 @@ def encode_rows(rows: Iterable[RevisionRow]) -> list[bytes]:
 
 
 def encode_columns(columns: RowColumns) -> list[bytes]:
-    """Encode each row as a KeyValue. That of a tombstone has only the key, and a row without a key is empty."""
+    """Encode each row as a KeyValue. A tombstone's KeyValue has only the key, and a row without a key is empty."""
     keys, values = columns.keys, columns.values
     parts = zip(
         _KEY.of(list(map(len, keys))),

@@ -27,12 +27,14 @@ from twistedkv.storage.mvcc.encoding import encode_rows
 from twistedkv.storage.optional import overrides
 from twistedkv.storage.paging import UNKNOWN, KeyColumns, columns_at, rows_page
 
-META_COMPACTED: Final = b"compact_revision"  # decimal; revisions below it cannot be read
+# This record has the compact revision, in decimal. Revisions below it cannot be read.
+META_COMPACTED: Final = b"compact_revision"
 
-PAGE_KEYS: Final = 10_000  # of an old revision in one query; writes and other reads wait for it
-_ASSUMED_BYTES: Final = 32 << 10  # of a value whose length a plugin does not tell
-_SMALL_BYTES: Final = 32 << 10  # of a value that may be read before memory is reserved for it
-_KEYS_PER_LOOKUP: Final = 32  # reading so many keys of a range takes as long as looking up a single one
+# One query reads at most this many keys of an old revision, because writes and other reads wait for it.
+PAGE_KEYS: Final = 10_000
+_ASSUMED_BYTES: Final = 32 << 10  # The length that is assumed for a value if a plugin does not report it.
+_SMALL_BYTES: Final = 32 << 10  # A value up to this size may be read before memory is reserved for it.
+_KEYS_PER_LOOKUP: Final = 32  # Reading this many keys of a range takes as long as looking up a single key.
 
 
 class StorageQuery(NamedTuple):
@@ -40,8 +42,9 @@ class StorageQuery(NamedTuple):
 
     run: Callable[[Backend], Any]
     revision: int
-    size_bytes: int = 0  # about how much memory the answer takes; only the reads of clients need it
-    is_short: bool = False  # it reads one key and at most a small value, so it may share a call with others
+    size_bytes: int = 0  # About how much memory the result takes. Only the reads of clients need this.
+    # A short query reads one key and at most a small value, so it may share a call with other queries.
+    is_short: bool = False
 
 
 class OldRange(NamedTuple):
@@ -50,9 +53,9 @@ class OldRange(NamedTuple):
     key: bytes
     range_end: bytes
     revision: int
-    limit: int  # 0 for all keys; negative to count only
-    total: int | None  # the number of keys in the range, if it is known
-    has_values: bool  # whether the response has them
+    limit: int  # A limit of 0 means all keys, and a negative limit means that the keys are only counted.
+    total: int | None  # The number of keys in the range, if it is known.
+    has_values: bool  # Whether the response includes the values.
 
 
 class RowsGoneError(Exception):
@@ -92,7 +95,7 @@ def pairs_of(piece: IndexChunk) -> Steps[list[bytes]]:
     Raises:
         RowsGoneError: an evicted pair has been replaced, and its row is compacted.
     """
-    pairs = piece.pairs[:]  # more may be evicted while this waits
+    pairs = piece.pairs[:]  # This is a copy, because more pairs may be evicted during the query.
     if not all(pairs):
         missing = {piece.numbers[at * WIDTH + REVISION]: at for at, pair in enumerate(pairs) if pair is None}
         size_bytes = len(piece) * PAIR_BYTES + sum(map(len, piece.keys)) + sum(piece.column(VALUE_BYTES))
@@ -118,7 +121,7 @@ def _read(keys: Mapping[int, bytes], size_bytes: int) -> Steps[dict[int, bytes]]
 
 
 def read_unless_compacted(keys: Mapping[int, bytes | None], backend: Backend) -> dict[int, bytes]:
-    """Like :func:`read_pairs`, for revisions with their keys, as far as those are known.
+    """Like :func:`read_pairs`, but check why a row is missing. ``keys`` has the key of each revision, or None.
 
     Raises:
         DamagedError: a row is missing, and no compaction has deleted it: that would have deleted its entry, too.
@@ -158,7 +161,7 @@ def key_at(wanted: OldRange) -> Steps[list[IndexChunk]]:
 
 def _read_key(wanted: OldRange, backend: Backend) -> list[IndexChunk]:
     chunks, _, _ = _kept_page(wanted.key, b"", wanted.revision, 1, False, 1, backend)
-    if not chunks:  # a compaction deletes older rows first, so it can hide the key, but cannot reveal an earlier value
+    if not chunks:  # A compaction deletes older rows first, so it can hide the key, but cannot reveal an earlier value.
         _check_kept(backend, wanted.revision)
     for chunk in chunks:
         if wanted.has_values and chunk.numbers[VALUE_BYTES] <= _SMALL_BYTES:
@@ -168,7 +171,7 @@ def _read_key(wanted: OldRange, backend: Backend) -> list[IndexChunk]:
 
 
 def rewind(chunk: IndexChunk, revision: int) -> Steps[None]:
-    """Give the keys that were put after an old revision the numbers that they had then, and no pairs.
+    """Reset the numbers of the keys that were put after ``revision`` to what they were then, and drop their pairs.
 
     The chunk must have all keys of that revision from its first to its last one.
 
@@ -214,7 +217,8 @@ def keys_at(wanted: OldRange, size: SliceSize) -> Steps[tuple[list[IndexChunk], 
     key, range_end, revision, limit, total, _ = wanted
     chunks: list[IndexChunk] = []
     found = 0
-    page_bytes = 0  # the size of a page is not known before it is read, so each query states that of the last one
+    # The size of a page is not known before it is read, so each query states the size of the previous page.
+    page_bytes = 0
     while True:
         page_keys = min(limit - found, PAGE_KEYS) if limit else PAGE_KEYS
         counts = total is None and found + page_keys == limit
@@ -272,7 +276,7 @@ def _kept_page(
     end, last = range_end or None, last_of(revision)
     rest: int | None = 0
     paged = _paged(backend)
-    if paged is None:  # each page would cost as much as the whole range
+    if paged is None:  # Without paging, each page would cost as much as the whole range.
         columns = KeyColumns.of((*row[:5], len(row.value)) for row in backend.range_at(key, end, last))
     elif limit < 0:
         return [], 0, paged.count_at(key, end, last)

@@ -19,9 +19,9 @@ from twistedkv.storage.mvcc.encoding import encode_columns, interleaved, revisio
 from twistedkv.storage.mvcc.loading import compacted_in
 from twistedkv.storage.paging import PAGE_BYTES, RowColumns, scan_columns, surviving_page, take_page
 
-_EMPTY: Final = int(google_crc32c.value(b"key"))  # the name of etcd's bucket, which is hashed first
-_FILE_ROWS: Final = 1_000  # hashed at a time by hash_rows()
-_SEARCHED: Final = 10_000  # main revisions that are searched for a live key in the first step
+_EMPTY: Final = int(google_crc32c.value(b"key"))  # The name of etcd's bucket, which is hashed first.
+_FILE_ROWS: Final = 1_000  # This many rows are hashed at a time in hash_rows().
+_SEARCHED: Final = 10_000  # The first step searches this many main revisions for a live key.
 
 
 class KVHash:
@@ -43,11 +43,12 @@ class KVHash:
     def __init__(self, revision: int, compacted: int, *, compacting: bool = False, pinned: bool = False) -> None:
         self.revision = revision
         self.compacted = compacted
-        self.value = _EMPTY  # hash of the records so far
+        self.value = _EMPTY  # The hash of the records so far.
         self._compacting = compacting
         self._rows_are_kept = compacting or pinned
-        self._searched = _SEARCHED  # main revisions up to ``revision`` to search for a live key in the next step
-        self._parts: list[tuple[int, int]] | None = None  # remaining ranges of packed revisions, inclusive
+        # The next step searches this many main revisions, up to ``revision``, for a live key.
+        self._searched = _SEARCHED
+        self._parts: list[tuple[int, int]] | None = None  # The remaining ranges of packed revisions, inclusive.
 
     def advance(self, backend: Backend, limit: int, limit_bytes: int = PAGE_BYTES) -> bool:
         """Hash one more page of rows. Returns whether there are more. Blocks: run it on the storage thread.
@@ -63,7 +64,7 @@ class KVHash:
                 return True
         while self._parts:
             first, until = self._parts[0]
-            if first > last_of(self.compacted):  # all of these rows survive, so the index by key is not needed
+            if first > last_of(self.compacted):  # All of these rows survive, so the index by key is not needed.
                 columns, more = scan_columns(backend, first, until, limit, limit_bytes)
             else:
                 rows, more = surviving_page(backend, first, until, self.compacted, limit, limit_bytes)
@@ -91,7 +92,7 @@ class KVHash:
             self._searched *= 8
             return None
         if self._compacting and backend.surviving(pack(self.revision), last, -1, 1):
-            return [(0, last)]  # without live keys the last change was a deletion
+            return [(0, last)]  # Without live keys, the last change was a deletion.
         return [(0, min(border, last)), (border + 1, last)]
 
 

@@ -23,12 +23,14 @@ from twistedkv.scheduling.slices import Steps
 from twistedkv.storage.backend import FROM_KEY
 from twistedkv.storage.mvcc.chunks import LEASE, NUMBERS, REVISION, VALUE_BYTES, WIDTH, EvictedValue, IndexChunk
 
-CHUNK_KEYS: Final = 512  # a chunk with more is split; with 4 KB of pointers, an insertion moves little
-_MARKED_CHUNKS: Final = 8  # a reader of more makes all chunks copy-on-write, which takes no time
-_EVICTED_PAIRS: Final = 2_000  # by one call, in about a millisecond
-_SEARCHED_CHUNKS: Final = 1_000  # by one call, for pairs to evict
-_MEASURED_CHUNKS: Final = 16  # of a range, in about 0.1 ms
-_TESTS_PER_FIND: Final = 8  # to test whether so many keys are in a set takes as long as to find one key
+CHUNK_KEYS: Final = 512  # A chunk with more keys is split. With 4 KB of pointers, an insertion moves little memory.
+# A read of more chunks than this makes all chunks copy-on-write, which takes no time, instead of marking each.
+_MARKED_CHUNKS: Final = 8
+_EVICTED_PAIRS: Final = 2_000  # One call evicts at most this many pairs, which takes about a millisecond.
+_SEARCHED_CHUNKS: Final = 1_000  # One call searches at most this many chunks for pairs to evict.
+# The size of a range is estimated from at most this many chunks, which takes about 0.1 ms.
+_MEASURED_CHUNKS: Final = 16
+_TESTS_PER_FIND: Final = 8  # Testing whether this many keys are in a set takes as long as finding one key in the index.
 
 Place = tuple[int, int]
 """The number of a chunk, and a position in it."""
@@ -39,10 +41,10 @@ class RangeSize(NamedTuple):
 
     keys: int
     key_bytes: int
-    value_bytes: int  # whether the values are in memory or not
+    value_bytes: int  # This includes the values that are not in memory.
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # or copy() would call __init__
+@mypyc_attr(allow_interpreted_subclasses=True)  # Without this, copy() would call __init__.
 class KeyIndex:
     """Ordered map of the live keys, in memory. Callers that change it must also write the rows to the database.
 
@@ -56,14 +58,15 @@ class KeyIndex:
         self.limit_bytes = limit_bytes
         self.chunk_keys = chunk_keys
         self.resident_bytes = 0
-        self.chunks: list[IndexChunk] = []  # none is empty, unless it is the only one
-        self._firsts: list[bytes] = []  # for each chunk but the first: a key between it and the chunk before
-        self._sizes: list[int] = []  # the number of keys in each chunk
-        self._sums: list[int] = []  # of the revisions in each chunk
-        self._bytes: list[int] = []  # of the keys and values in each chunk, whether the values are in memory or not
+        self.chunks: list[IndexChunk] = []  # No chunk is empty, unless it is the only one.
+        self._firsts: list[bytes] = []  # For each chunk but the first, a key that separates it from the previous chunk.
+        self._sizes: list[int] = []  # The number of keys in each chunk.
+        self._sums: list[int] = []  # The sum of the revisions in each chunk.
+        # The bytes of the keys and values in each chunk, whether the values are in memory or not.
+        self._bytes: list[int] = []
         self._length = 0
-        self._epoch = 0  # chunks of other epochs are shared with readers
-        self._next_eviction = 0  # number of the chunk at which the next eviction starts
+        self._epoch = 0  # Chunks of other epochs are shared with readers.
+        self._next_eviction = 0  # The number of the chunk at which the next eviction starts.
         self._replace(0, 0, [])
 
     def __len__(self) -> int:
@@ -175,7 +178,7 @@ class KeyIndex:
         frozen = copy(self)
         frozen.chunks, frozen._firsts, frozen._sizes = self.chunks[:], self._firsts[:], self._sizes[:]
         frozen._sums, frozen._bytes = self._sums[:], self._bytes[:]
-        frozen.limit_bytes = 0  # see admit()
+        frozen.limit_bytes = 0  # This keeps admit() from adding pairs to the copy.
         self._epoch += 1
         return frozen
 
@@ -277,7 +280,8 @@ class KeyIndex:
         positions = yield from self._positions(keys, per_slice)
         new, removed = self.frozen(), []
         new._epoch, new.limit_bytes = self._epoch, self.limit_bytes
-        for number in sorted(positions, reverse=True):  # so that the numbers of the other chunks stay valid
+        # Going backwards keeps the numbers of the remaining chunks valid.
+        for number in sorted(positions, reverse=True):
             chunk, gone = self.chunks[number], sorted(positions[number])
             if len(gone) == len(chunk):
                 removed.append(chunk)
@@ -289,13 +293,13 @@ class KeyIndex:
                     del rest.keys[at], rest.pairs[at], rest.numbers[at * WIDTH : (at + 1) * WIDTH]
             new._replace(number, number + 1, kept)
             yield
-        new.resident_bytes = sum(chunk.resident_bytes for chunk in new.chunks)  # pairs were evicted meanwhile
+        new.resident_bytes = sum(chunk.resident_bytes for chunk in new.chunks)  # Pairs may have been evicted meanwhile.
         return new, removed[::-1]
 
     def _positions(self, keys: Set[bytes], per_slice: int) -> Steps[Mapping[int, Sequence[int]]]:
         """Where these live keys are: their positions, by the number of each chunk that has any."""
         positions: defaultdict[int, array[int]] = defaultdict(lambda: array("q"))
-        first, last = len(self.chunks), 0  # the chunks of the lowest and the highest key
+        first, last = len(self.chunks), 0  # The chunks of the lowest and the highest key.
         for some in _batched(keys, per_slice):
             first, last = min(first, self.find(min(some))[0]), max(last, self.find(max(some))[0])
             yield

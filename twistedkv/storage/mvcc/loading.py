@@ -29,9 +29,9 @@ from twistedkv.storage.mvcc.index import CHUNK_KEYS, KeyIndex
 from twistedkv.storage.mvcc.store import META_REVISION, Store
 from twistedkv.storage.paging import exact_columns_at, last_indexed, scan_page
 
-PAGE_CHUNKS: Final = 50  # that one query fills
+PAGE_CHUNKS: Final = 50  # One query fills this many chunks.
 PAGE_ROWS: Final = 1_000
-_ENCODING_BYTES: Final = 10  # the least that an encoded pair has besides its key and value
+_ENCODING_BYTES: Final = 10  # An encoded pair has at least this many bytes besides its key and value.
 
 
 def load(backend: Backend, limit_bytes: int, chunk_keys: int = CHUNK_KEYS) -> Store:
@@ -65,7 +65,7 @@ def replay(index: KeyIndex, rows: Sequence[RevisionRow]) -> None:
         revision, key, create_revision, version, lease, value, tombstone = row
         if tombstone:
             index.remove(key, b"")
-        elif key:  # else it only raises the revision
+        elif key:  # A row without a key only raises the revision.
             number, at, chunk = index.find(key)
             numbers = revision, create_revision, version, lease, len(value)
             index.put(number, at, key if chunk is None else None, pair, numbers)
@@ -74,11 +74,12 @@ def replay(index: KeyIndex, rows: Sequence[RevisionRow]) -> None:
 
 def _load_keys_at(backend: PagedBackend, last: int, index: KeyIndex) -> None:
     """Fill an empty index with the keys at a packed revision, without reading their history."""
-    size = index.chunk_keys * 3 // 4  # leaves room for new keys
+    size = index.chunk_keys * 3 // 4  # This leaves room for new keys.
     chunks: list[IndexChunk] = []
     key = b"\0"
     while True:
-        columns = exact_columns_at(backend, key, FROM_KEY, last, size * PAGE_CHUNKS)  # quotas add up the lengths
+        # The lengths must be exact, because quotas add them up.
+        columns = exact_columns_at(backend, key, FROM_KEY, last, size * PAGE_CHUNKS)
         chunks += chunks_of(columns, size)
         if len(columns.keys) < size * PAGE_CHUNKS:
             break

@@ -42,10 +42,11 @@ _SORTED_FIELDS: Final[dict[int, str]] = {
     RangeRequest.MOD: "mod_revision",
     RangeRequest.VALUE: "value",
 }
-_MAX_LIMIT: Final = 1 << 30  # no member has that many keys, so higher limits have no effect
+_MAX_LIMIT: Final = 1 << 30  # No member has that many keys, so higher limits have no effect.
 _HIGHEST: Final = 1 << 63
 _MAX_TOTALS: Final = 1_000
-_MAX_TOTAL_BYTES: Final = 4_096  # of the two keys that identify a page
+# A total is not remembered if the two keys that identify its page are longer than this together.
+_MAX_TOTAL_BYTES: Final = 4_096
 
 _first: Final = itemgetter(0)
 
@@ -54,7 +55,7 @@ class RangeSelection(NamedTuple):
     """The keys that a range request returns, in the order of the response."""
 
     chunks: list[IndexChunk]
-    total: int  # ``count`` in the response: all keys in the range, whatever the limit
+    total: int  # The ``count`` of the response: the number of all keys in the range, whatever the limit.
     more: bool
 
 
@@ -144,11 +145,11 @@ def column_of(piece: IndexChunk, name: str) -> Steps[Sequence[Any]]:
 
 
 def _without_values(piece: IndexChunk) -> bytes:
-    response = RangeResponse()  # encoding one message for all keys saves a quarter of the time
+    response = RangeResponse()  # Encoding one message for all keys saves a quarter of the time.
     add = response.kvs.add
     numbers = NUMBERS.iter_unpack(piece.numbers)
     for key, (revision, create_revision, version, lease, _) in zip(piece.keys, numbers, strict=True):
-        pair = add()  # setting the fields takes less time than passing them
+        pair = add()  # Setting the fields takes less time than passing them as arguments.
         pair.key = key
         pair.create_revision = create_revision
         pair.mod_revision = revision >> SUB_BITS
@@ -180,12 +181,13 @@ def _sorted(
 ) -> Steps[list[IndexChunk]]:
     """The first ``limit`` keys in the order of ``target``. Equal ones stay in the order of their keys."""
     sources: list[IndexChunk] = []
-    runs: list[list[tuple[Any, int, int]]] = []  # each is sorted: what is compared, number of the source, position
+    # Each run is sorted. Its items have the compared value, the number of the source, and the position in it.
+    runs: list[list[tuple[Any, int, int]]] = []
     for piece in pieces(chunks, size, with_values=target == RangeRequest.VALUE):
         column = yield from column_of(piece, _SORTED_FIELDS[target])
         best = sorted(range(len(piece)), key=column.__getitem__, reverse=descending)[:limit]
         run = [(column[at], len(sources), at) for at in best]
-        if runs and len(runs[-1]) + len(run) <= size.items:  # so a small limit keeps a single, small run
+        if runs and len(runs[-1]) + len(run) <= size.items:  # Merging here lets a small limit keep a single, small run.
             run = sorted(runs.pop() + run, key=_first, reverse=descending)[:limit]
         runs.append(run)
         sources.append(piece)
@@ -195,7 +197,7 @@ def _sorted(
     while chunk := IndexChunk.gathered((sources[number], at) for _, number, at in islice(merged, size.items)):
         chosen.append(chunk)
         yield
-    while len(runs) > 1:  # freeing them takes its time, too
+    while len(runs) > 1:  # Freeing the runs takes time, too.
         runs.pop()
         yield
     return chosen

@@ -21,13 +21,17 @@ from twistedkv.storage.mvcc.chunks import CREATE_REVISION, KEY_BYTES, REVISION, 
 from twistedkv.storage.mvcc.fetching import OldRange, key_at, keys_at, rewind
 from twistedkv.storage.mvcc.index import KeyIndex, RangeSize
 
-DELETED_BYTES = 64 << 20  # beyond it, the oldest are forgotten, and reads of their revisions use the database
-DELETED_RUNS = 10_000  # a read examines all that are newer than its revision, in about a millisecond
+# Beyond this size, the oldest deletions are forgotten, and reads of their revisions use the database.
+DELETED_BYTES = 64 << 20
+# At most this many runs are kept. A read examines all runs that are newer than its revision, in about a millisecond.
+DELETED_RUNS = 10_000
 
-_MEASURED_KEYS: Final = 2_000  # of a delete; the size of further ones is estimated, so that it remains a short step
-_SAMPLED_KEYS: Final = 16  # of a run, for that estimate
-_FREED_KEYS: Final = 16  # a longer run is freed later
-_RUNS_PER_KEY: Final = 2  # of a page; merging more runs takes longer than reading the page from the database
+# This many keys of a delete are measured. The size of the others is estimated, so that the delete remains a short step.
+_MEASURED_KEYS: Final = 2_000
+_SAMPLED_KEYS: Final = 16  # That estimate uses about this many keys of each run.
+_FREED_KEYS: Final = 16  # A run with more keys is freed later.
+# A page merges at most this many runs per key. Merging more takes longer than reading the page from the database.
+_RUNS_PER_KEY: Final = 2
 
 
 class _Run(NamedTuple):
@@ -65,7 +69,7 @@ class RecentDeletions:
         self.complete_after = complete_after
         self.size_bytes = 0
         self._trash = trash
-        self._runs: deque[_Run] = deque()  # oldest first
+        self._runs: deque[_Run] = deque()  # The oldest run comes first.
 
     def add(self, revision: int, removed: Iterable[IndexChunk]) -> None:
         """Remember keys that were removed from the index, and forget the oldest ones above the limits."""
@@ -97,7 +101,7 @@ class RecentDeletions:
                 yield run
 
     def extent(self, revision: int, key: bytes, range_end: bytes, limit: int) -> RangeSize:
-        """Like :meth:`KeyIndex.extent`, for the keys that a read of this revision may take from here."""
+        """Like :meth:`KeyIndex.extent`, for the deleted keys that a read of this revision may return."""
         if revision < self.complete_after:
             return RangeSize(0, 0, 0)
         runs = list(islice(self.since(revision, key, range_end), limit if limit > 0 else None))
@@ -146,14 +150,14 @@ def _existing(
     """Like :func:`old_keys`, but each key has the last numbers and pair that it had since. The chunks are new."""
     key, range_end, revision, limit = wanted.key, wanted.range_end, wanted.revision, wanted.limit
     runs = [run for run in deletions.since(revision, key, range_end) if run.revision <= newest]
-    if wanted.total is not None and limit > 0:  # then the rest of the range need not be examined
+    if wanted.total is not None and limit > 0:  # With a known total, the rest of the range need not be examined.
         most_created = index.count(key, range_end) + sum(len(run.keys) for run in runs) - wanted.total
         live = index.span(key, range_end, limit + most_created)
         if length(live) == limit + most_created:
             runs = [run for run in runs if run.overlaps(key, live[-1].keys[-1] + b"\0")]
     else:
         live = index.span(key, range_end)
-    yield  # searching the deletions takes its time even for an empty range, and a transaction may have many
+    yield  # Searching the deletions takes time even for an empty range, and a transaction may have many ranges.
 
     sources: list[IndexChunk] = []
     total = 0
@@ -197,7 +201,8 @@ def _created(chunk: IndexChunk, revision: int) -> IndexChunk:
 
 def _merged(sources: list[IndexChunk], count: int, size: SliceSize) -> Steps[list[IndexChunk]]:
     """New chunks with the first ``count`` keys of all sources, of which no two have the same key."""
-    heads = [(source.keys[0], number, 0) for number, source in enumerate(sources) if source]  # each with its position
+    # Each head has the next key of a source, the number of the source, and the position of the key.
+    heads = [(source.keys[0], number, 0) for number, source in enumerate(sources) if source]
     heapify(heads)
     chunks = []
     while count > 0:

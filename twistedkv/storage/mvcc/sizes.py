@@ -15,8 +15,8 @@ from twistedkv.storage.mvcc.index import KeyIndex, RangeSize
 from twistedkv.storage.mvcc.ranges import keys_needed
 from twistedkv.storage.mvcc.store import Store
 
-_FROZEN_CHUNK_BYTES: Final = 32  # in the lists of a frozen index, for each chunk of the store
-_KEYS_PER_ITEM: Final = 20  # measuring so many keys counts as one item of a slice
+_FROZEN_CHUNK_BYTES: Final = 32  # The lists of a frozen index take this much memory for each chunk of the store.
+_KEYS_PER_ITEM: Final = 20  # Measuring this many keys counts as one item of a slice.
 
 
 def bytes_to_read(store: Store, requests: Iterable[RangeRequest]) -> Steps[int]:
@@ -34,7 +34,7 @@ def bytes_to_read(store: Store, requests: Iterable[RangeRequest]) -> Steps[int]:
         if request.range_end and 0 < request.revision < store.revision:
             deleted = store.deletions.extent(request.revision, request.key, request.range_end, keys_needed(request))
             size_bytes += _bytes_to_keep(store.index, deleted) + _bytes_to_respond(request, deleted)
-            items += store.slice.items  # each may take a millisecond
+            items += store.slice.items  # Each search of the deletions may take a millisecond.
         items += 1 + extent.keys // _KEYS_PER_ITEM
     return size_bytes
 

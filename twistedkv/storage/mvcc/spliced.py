@@ -1,4 +1,4 @@
-"""A sequence in which the items for deleted keys are only created when somebody reads them.
+"""A sequence in which the items for deleted keys are created only when they are read.
 
 A delete that removes a million keys from the index has to give the database a row for each, and watchers an event.
 With this, it is still a single, short step.
@@ -20,8 +20,8 @@ class Insertion(NamedTuple, Generic[T]):
     position: int
     size: int
     make: Callable[[], list[T]]
-    deleted_keys: Sequence[bytes] = ()  # ascending, one for each item, if the items are deletions
-    revision: int = 0  # packed; that of the first deletion
+    deleted_keys: Sequence[bytes] = ()  # If the items are deletions, this has the key of each item, ascending.
+    revision: int = 0  # The packed revision of the first deletion.
 
 
 class SplicedSequence(Sequence[T]):
@@ -44,7 +44,7 @@ class SplicedSequence(Sequence[T]):
                 done = insertion.position
             self.parts.append(insertion)
         self._starts = list(accumulate((part.size for part in self.parts), initial=0))
-        self._last: tuple[int, list[T]] = -1, []  # the part that was read last
+        self._last: tuple[int, list[T]] = -1, []  # The part that was read last.
 
     def __del__(self) -> None:
         self._trash.extend(self.parts)

@@ -4,7 +4,7 @@ The store works in memory and has one owner thread. :class:`KeyIndex` holds the 
 change is also added as a row to :attr:`Store.batch`, which is written to the database asynchronously. Older revisions
 and evicted values are only in the database: see :mod:`twistedkv.storage.mvcc.fetching`.
 
-A write transaction is one short step however many keys it deletes, so nobody sees it half done.
+A write transaction is one short step however many keys it deletes, so no reader sees it half done.
 
 Source of the rules: etcd ``server/storage/mvcc/kvstore_txn.go`` and ``kvstore.go``.
 """
@@ -30,23 +30,26 @@ from twistedkv.storage.mvcc.ranges import PageTotals, RangeSelection, keys_neede
 from twistedkv.storage.mvcc.recentrevisions import RecentDeletions, old_keys
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 
-META_REVISION = b"revision"  # decimal; the store's revision as of the last batch
-META_LIVE = b"live_keys"  # a revision and KeyIndex.revision_sum at that revision, decimal; written by members
-META_COMPACTION_DONE = b"finished_compact_revision"  # decimal; compaction has deleted rows up to it
+META_REVISION = b"revision"  # This record has the store's revision as of the last batch, in decimal.
+# This record has a revision and KeyIndex.revision_sum at that revision, in decimal. Members write it.
+META_LIVE = b"live_keys"
+# This record has the revision up to which compaction has deleted rows, in decimal.
+META_COMPACTION_DONE = b"finished_compact_revision"
 
-FEW_KEYS: Final = 16  # the rows and events for a delete of more keys are created when they are read
-# The large deletes of a batch count as about so many rows. These take no memory yet, so later writes need not wait.
+FEW_KEYS: Final = 16  # If a delete has more keys than this, its rows and events are created only when they are read.
+# The large deletes of a batch together count as at most about this many rows. Their rows take no memory yet, so later
+# writes need not wait.
 DELETE_WEIGHT_ROWS = 10_000
-_new: Final = tuple.__new__  # creates a NamedTuple in half the time
-_ROW_BYTES: Final = 200  # memory of a row or a record, without key and value
+_new: Final = tuple.__new__  # This creates a NamedTuple in half the time of its constructor.
+_ROW_BYTES: Final = 200  # The memory that a row or a record takes in addition to its key and value.
 
 
 class KeyChange(NamedTuple):
     """A change of one key, for watchers."""
 
     key: bytes
-    pair: bytes  # encoded KeyValue; for a deletion only with key and mod_revision
-    previous: bytes | EvictedValue | None  # the previous pair; None if the key did not exist
+    pair: bytes  # The encoded KeyValue. For a deletion, it has only the key and mod_revision.
+    previous: bytes | EvictedValue | None  # The previous pair, or None if the key did not exist.
     deleted: bool
 
 
@@ -65,7 +68,7 @@ class Store:
 
     Args:
         index: the live keys.
-        revision: of the newest change; 1 for an empty store.
+        revision: the revision of the newest change; 1 for an empty store.
         compacted: the compact revision; -1 if there never was a compaction.
 
     Attributes:
@@ -77,14 +80,15 @@ class Store:
         self.revision = revision
         self.compacted = compacted
         self.slice = SLICE
-        self.subscriber: tuple[list[ChangeSet], ...] | None = None  # see subscribe()
+        self.subscriber: tuple[list[ChangeSet], ...] | None = None  # See subscribe().
         self.trash: list[Any] = []
         self.deletions = RecentDeletions(revision, self.trash)
         self._page_totals = PageTotals()
         self._sub = 0
-        self._changes: list[KeyChange] = []  # of the open transaction; only collected for a subscriber
+        # The changes of the open transaction. They are collected only for a subscriber.
+        self._changes: list[KeyChange] = []
         self._later_changes: list[Insertion[KeyChange]] = []
-        self._later_chunks: list[IndexChunk] = []  # the deleted keys of these
+        self._later_chunks: list[IndexChunk] = []  # The deleted keys of _later_changes.
         self._new_batch()
 
     # --- reading -----------------------------------------------------------------------------------
@@ -175,7 +179,7 @@ class Store:
             raise InvariantError(f"more than {SUB_MASK} changes in one transaction")
         index = self.index
         number, at, chunk = index.find(key)
-        pair = KeyValue()  # setting the fields takes less time than passing them
+        pair = KeyValue()  # Setting the fields takes less time than passing them as arguments.
         if chunk is None:
             old, create_revision, version, old_lease = None, main, 0, 0
         else:
@@ -237,10 +241,13 @@ class Store:
         self.batch_bytes += weight * _ROW_BYTES
         if is_large:
             self._later_row_count += weight
-            self.batch.records[Bucket.META, META_REVISION] = b"%d" % main  # so that the batch is not empty
+            self.batch.records[Bucket.META, META_REVISION] = b"%d" % main  # This keeps the batch from being empty.
 
     def _weight(self, count: int) -> int:
-        """As how many rows a large delete counts. Never 0, because a batch that has not grown gets no new time."""
+        """The number of rows that a large delete counts as.
+
+        It is never 0, because a batch that has not grown gets no new time.
+        """
         return max(1, min(count, DELETE_WEIGHT_ROWS - self._later_row_count))
 
     def _before_transaction(self) -> dict[bytes, bytes | EvictedValue | None]:
@@ -250,7 +257,7 @@ class Store:
         """
         before = {change.key: change.previous for change in reversed(self._changes)}
         for key, pair in before.items() if self._later_chunks else ():
-            if pair is None and self.index.get(key) is None:  # a large delete may have come before its put
+            if pair is None and self.index.get(key) is None:  # A large delete may have come before the put of this key.
                 for chunk in self._later_chunks:
                     at = bisect_left(chunk.keys, key)
                     if chunk.keys[at : at + 1] == [key] and chunk.column(REVISION)[at] <= last_of(self.revision):
@@ -301,7 +308,7 @@ class Store:
     def take_batch(self) -> Batch:
         """Return the changes collected so far and start a new batch.
 
-        After a large delete, its rows are a sequence, but no list; see ``Capabilities.takes_lazy_batches``.
+        After a large delete, the batch's rows are a sequence but not a list; see ``Capabilities.takes_lazy_batches``.
         """
         batch = self.batch
         if batch:
@@ -315,7 +322,7 @@ class Store:
 
     def _new_batch(self) -> None:
         self.batch = Batch()
-        self.batch_bytes = 0  # approximate memory of the batch's rows
+        self.batch_bytes = 0  # The approximate memory of the batch's rows.
         self._later_rows: list[Insertion[RevisionRow]] = []
         self._later_row_count = 0
         self._cleared: list[ClearedPrefix] = []
@@ -359,7 +366,7 @@ def _tombstones(keys: Sequence[bytes], first: int) -> list[RevisionRow]:
 
 def _deletions(chunk: IndexChunk, main: int, before: Mapping[bytes, bytes | EvictedValue | None]) -> list[KeyChange]:
     """The events for deleted keys. ``before`` has the previous pairs of keys that the same transaction has put."""
-    mod_revision = b"\x18" + varint(main)  # the pair of a deletion has only this field and the key
+    mod_revision = b"\x18" + varint(main)  # The pair of a deletion has only this field and the key.
     return [
         _new(KeyChange, (key, prefixed(b"\n", key) + mod_revision, before.get(key, pair or chunk.entry(at)), True))
         for at, (key, pair) in enumerate(zip(chunk.keys, chunk.pairs, strict=True))

@@ -5,21 +5,25 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-MIN_PACKET_BYTES = 16 << 20  # MariaDB's default; statements with many small values have up to half of it
+MIN_PACKET_BYTES = 16 << 20  # This is MariaDB's default. Statements with many small values take up to half of it.
 
 # PyMySQL's OperationalError also stands for wrong statements, so errors are told apart by their numbers.
 DISK_FULL = frozenset({1021, 1114})
-_TOO_LARGE = frozenset({1153})  # for max_allowed_packet
+_TOO_LARGE = frozenset({1153})  # A statement exceeds max_allowed_packet.
 _DEADLOCK = 1213
 # The server has tried in vain to prepare a statement again, because FLUSH TABLES or a full table_definition_cache kept
 # closing its table. It has not run the statement.
 STALE_STATEMENT = 1615
-_LOGIN_REFUSED = frozenset({1044, 1045, 1129})  # no access to the database, wrong password, blocked host
-_OVERLOADED = frozenset({1040, 1041, 1135, 1203, 1226})  # too many connections, or no memory or threads
+# The user has no access to the database, the password is wrong, or the host is blocked.
+_LOGIN_REFUSED = frozenset({1044, 1045, 1129})
+# The server has too many connections, or is out of memory or threads.
+_OVERLOADED = frozenset({1040, 1041, 1135, 1203, 1226})
 _CONNECTION_FAILED = frozenset({1158, 1159, 1160, 1161, 2002, 2003, 2006, 2013, 2014, 2026, 2055})
-_ROLLED_BACK = frozenset({1180, 1205, 1213, 1317, 3100, 3101})  # a lock, a deadlock, KILL QUERY, or a failed commit
-_SESSION_ENDED = frozenset({1053, 1927, 3169, 4031})  # by a shutdown, KILL, or a timeout
-_SERVER_NOT_WRITABLE = frozenset({1047, 1290, 1792, 1836, 1874, 3032})  # no quorum, read-only, or offline
+# The cause is a lock timeout, a deadlock, KILL QUERY, or a failed commit.
+_ROLLED_BACK = frozenset({1180, 1205, 1213, 1317, 3100, 3101})
+_SESSION_ENDED = frozenset({1053, 1927, 3169, 4031})  # A shutdown, KILL or a timeout has ended the session.
+# The server has no quorum, is read-only, or is offline.
+_SERVER_NOT_WRITABLE = frozenset({1047, 1290, 1792, 1836, 1874, 3032})
 # A prepared statement is unknown: a proxy or Aurora has kept the connection, but replaced the session with its locks.
 _SESSION_REPLACED = frozenset({1243})
 
@@ -28,7 +32,7 @@ OUTAGES = frozenset({STALE_STATEMENT}).union(
     *(DISK_FULL, _LOGIN_REFUSED, _OVERLOADED, _CONNECTION_FAILED, _ROLLED_BACK),
     *(_SESSION_ENDED, _SESSION_REPLACED, _SERVER_NOT_WRITABLE),
 )
-# After these the session is replaced: another server may be the primary now, or a limit may have been raised.
+# After these errors the session is replaced: another server may be the primary now, or a limit may have been raised.
 RECONNECTS = _SESSION_ENDED | _SESSION_REPLACED | _SERVER_NOT_WRITABLE | _TOO_LARGE
 
 _GRANT = "run GRANT ALL ON {database}.* TO {user}@'HOST', with the host of that account"
@@ -59,7 +63,7 @@ _ADVICE = {
     (3100,): "see the server's log; a large snapshot needs a higher group_replication_transaction_size_limit",
     (3159,): "add ssl-ca=FILE or ssl-mode=required to --storage",
 }
-_ADVICE_BY_TEXT = {  # the driver has one number for all failed connections; the first match counts
+_ADVICE_BY_TEXT = {  # The driver has one error number for all failed connections. The first matching pattern counts.
     "(Hostname|IP address) mismatch": "use a name from the server's certificate as the host in --storage",
     "CERTIFICATE_VERIFY_FAILED": "set ssl-ca in --storage to the file of the server's CA",
     r"\[SSL": "check ssl-cert and ssl-key in --storage, and the server's settings for TLS",
@@ -69,8 +73,9 @@ _ADVICE_BY_TEXT = {  # the driver has one number for all failed connections; the
 # A server is read-only if any of these variables is on. The readers of Amazon Aurora set innodb_read_only.
 _READ_ONLY = ("read_only", "innodb_read_only", "transaction_read_only", "tx_read_only")
 _OLDEST_MARIADB = (10, 6)
-_OLDEST_MYSQL = (8, 0, 24)  # before it, ANALYZE makes all statements wait for the slowest query of any other program
-SETTINGS = (  # the server's variables that are read for each connection
+# In older versions, ANALYZE makes all statements wait for the slowest query of any other program.
+_OLDEST_MYSQL = (8, 0, 24)
+SETTINGS = (  # The server's variables that are read for each connection.
     *_READ_ONLY,
     *("version", "version_comment", "max_allowed_packet"),
     *("log_bin", "sync_binlog", "binlog_format", "binlog_storage_engine"),
@@ -88,9 +93,9 @@ def number_of(error: BaseException | None) -> int:
 
 
 def is_aborted(error: BaseException) -> bool:
-    """Whether this error of a backend means that the server has ended a transaction in favour of another one.
+    """Whether this error of a backend means that the server has aborted a transaction in favour of another one.
 
-    Galera does so even with a reader, whenever a table is rebuilt or altered on any node.
+    Galera aborts even a reading transaction whenever a table is rebuilt or altered on any node.
     """
     return number_of(getattr(error.__cause__, "orig", None)) == _DEADLOCK
 

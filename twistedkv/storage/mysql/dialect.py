@@ -41,15 +41,17 @@ if TYPE_CHECKING:
     from twistedkv.storage.mysql.owner import OwnerLock
     from twistedkv.storage.mysql.roles import MySQLHosts, OwnerHeartbeat
 
-STATE_LOCK = "state"  # see lock_name()
-LOCK_WAIT_S = 20.0  # longer than a lost member keeps its lock or its row
-LOCK_INTERVAL_S = 0.1  # between attempts
-RECONNECT_WAIT_S = 2.0  # a running member has to end soon if another process has taken over
-TABLE_WAIT_S = 5  # for a table or a row that another session has locked
-STATE_SILENCE_S = 10  # after which the server ends the session of a running member, and so frees its lock
-IDLE_TIMEOUT_S = 86_400  # the same for all other sessions
-MEASURE_BYTES = 1 << 20  # the size is measured again after statements of this length, or of 2 % of the size
-FRAGMENT_BYTES = 1 << 20  # Galera sends a snapshot to the other nodes in such parts, because transactions are limited
+STATE_LOCK = "state"  # See lock_name().
+LOCK_WAIT_S = 20.0  # This is longer than a lost member keeps its lock or its owner row.
+LOCK_INTERVAL_S = 0.1  # The pause between attempts to get the lock.
+RECONNECT_WAIT_S = 2.0  # A running member has to end soon if another process has taken over.
+TABLE_WAIT_S = 5  # How long to wait for a table or a row that another session has locked.
+STATE_SILENCE_S = 10  # After this much silence, the server ends the session of a running member, which frees its lock.
+IDLE_TIMEOUT_S = 86_400  # The server ends all other sessions after this much silence.
+# The size is measured again after statements of this total length, or of 2 % of the size if that is more.
+MEASURE_BYTES = 1 << 20
+# Galera sends a snapshot to the other nodes in fragments of this size, because it limits transactions.
+FRAGMENT_BYTES = 1 << 20
 
 # The numbers are the same in MySQL and MariaDB, unless noted; MariaDB's perror prints their names and texts.
 DAMAGE = {
@@ -63,34 +65,39 @@ DAMAGE = {
     1814: "ER_TABLESPACE_DISCARDED",
     1817: "ER_INNODB_INDEX_CORRUPT",
     1877: "ER_TABLE_CORRUPT",
-    1932: "ER_NO_SUCH_TABLE_IN_ENGINE",  # only in MariaDB
+    1932: "ER_NO_SUCH_TABLE_IN_ENGINE",  # Only MariaDB has this error.
 }
 READ_ERROR = 1024  # ER_ERROR_ON_READ
-ENGINE_ERROR = 1030  # ER_GET_ERRNO; its text has a number of the engine or the system, which may be a full disk
-ENGINE_DAMAGE = (126, 127, 180)  # a corrupt index, a corrupt file, a corrupt index in InnoDB
-NO_TABLESPACE = "Tablespace is missing"  # by its text, because MariaDB's number for it means "out of memory" in MySQL
-TEMPORARY_TABLE = "#sql"  # in the names of the server's own tables for a query, which are "corrupt" if tmpdir is full
+# The text of ER_GET_ERRNO has an error number of the engine or the system, which may mean a full disk.
+ENGINE_ERROR = 1030
+ENGINE_DAMAGE = (126, 127, 180)  # These mean a corrupt index, a corrupt file, and a corrupt index in InnoDB.
+# This error is recognized by its text, because MariaDB's number for it means "out of memory" in MySQL.
+NO_TABLESPACE = "Tablespace is missing"
+# This is in the names of the server's temporary tables, which it reports as corrupt if tmpdir is full.
+TEMPORARY_TABLE = "#sql"
 
 _SESSION = (
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', sql_safe_updates = 0, sql_big_selects = 1,"
     " sql_select_limit = 18446744073709551615, completion_type = 0, time_zone = '+00:00',"
-    f" max_sort_length = 4096, wait_timeout = {IDLE_TIMEOUT_S},"  # by default, only 1,024 bytes of a key are sorted
-    " group_concat_max_len = 67108864,"  # see joined_rows()
+    f" max_sort_length = 4096, wait_timeout = {IDLE_TIMEOUT_S},"  # By default, only 1,024 bytes of a key are sorted.
+    " group_concat_max_len = 67108864,"  # See joined_rows().
     f" lock_wait_timeout = {TABLE_WAIT_S}, innodb_lock_wait_timeout = {TABLE_WAIT_S}"
 )
 _MARIADB = (
     ", max_statement_time = 0, idle_transaction_timeout = 0, idle_write_transaction_timeout = 0,"
-    " idle_readonly_transaction_timeout = 0, use_stat_tables = NEVER"  # with those, ANALYZE would read all rows
+    # With statistics tables, ANALYZE would read all rows.
+    " idle_readonly_transaction_timeout = 0, use_stat_tables = NEVER"
 )
 _MYSQL = ", max_execution_time = 0, information_schema_stats_expiry = 0"
-_GALERA = ", wsrep_sync_wait = 7, wsrep_dirty_reads = OFF"  # otherwise a node answers before it has all commits
+# Without these settings, a node answers before it has all commits.
+_GALERA = ", wsrep_sync_wait = 7, wsrep_dirty_reads = OFF"
 _TABLES = "FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type = 'BASE TABLE'"
 
 _log = Logger()
 
 
 class ReplacedError(MustStopError):
-    """Another process owns the database. This one must not go on serving from its memory and its WAL."""
+    """Another process owns the database. This process must stop serving from its memory and its WAL."""
 
 
 class MySQL(DirectDialect):
@@ -113,12 +120,12 @@ class MySQL(DirectDialect):
     head_bytes = HEAD_BYTES
 
     def __init__(self, location: MySQLURL, lock_wait_s: float = LOCK_WAIT_S) -> None:
-        super().__init__(URL.create("mysql+pymysql"))  # which also recognizes MariaDB
+        super().__init__(URL.create("mysql+pymysql"))  # This driver name also recognizes MariaDB.
         self.display_url = location.shown()
         self.location = location
-        self.is_galera = False  # known after the first connection
+        self.is_galera = False  # This is known after the first connection.
         self._lock_wait_s = lock_wait_s
-        self._servers = list(location.servers)  # the one that answered last comes first
+        self._servers = list(location.servers)  # The server that answered last comes first.
         self._primaries = PrimaryMonitor(self.display_url, self._interrupted)
         self._heartbeats: dict[str, OwnerHeartbeat] = {}
         self._ask_replica_at_s = 0.0
@@ -130,7 +137,7 @@ class MySQL(DirectDialect):
         self._had_lock = False
         self._ends_if_silent = False
         self._size_bytes = 0
-        self._measure_at = 0  # of the session's sent_bytes
+        self._measure_at = 0  # The size is measured again when the session's sent_bytes reaches this.
         self._to_defragment: list[Table] = []
         self._lock_retry = LockRetry()
         self._limits = ServerLimits()
@@ -139,7 +146,8 @@ class MySQL(DirectDialect):
         self._had_lock = False
         engine = super().engine()
         event.listen(engine, "engine_disposed", lambda _: self._release())
-        # Not with the event handle_error, which SQLAlchemy turns off for a connection that has inspected a table.
+        # The event handle_error cannot be used, because SQLAlchemy turns it off for a connection that has inspected a
+        # table.
         dialect: Any = engine.dialect
         is_lost = dialect.is_disconnect
         dialect.is_disconnect = lambda error, *at: advice.number_of(error) in advice.RECONNECTS or is_lost(error, *at)
@@ -153,7 +161,7 @@ class MySQL(DirectDialect):
         return engine
 
     def reading_engine(self) -> Engine:
-        return self.engine_with(lambda _: None, connect_args={"writes": False})  # so this may be a replica
+        return self.engine_with(lambda _: None, connect_args={"writes": False})  # The server may be a replica.
 
     def _for_engine(self, writes: bool = True, client_flag: int = 0, password: str = "", **_: object) -> MySQLSession:
         session = self.connect(writes, client_flag, password)
@@ -170,7 +178,7 @@ class MySQL(DirectDialect):
         Raises:
             BackendError: the server's version or settings do not allow safe writes.
         """
-        from twistedkv.storage.mysql.driver import Error, MySQLSession  # needs the driver
+        from twistedkv.storage.mysql.driver import Error, MySQLSession  # This needs the driver.
 
         location = replace(self.location, password=password or self.fresh_password() or self.location.password)
         errors: list[Exception] = []
@@ -200,18 +208,18 @@ class MySQL(DirectDialect):
         raise min(errors, key=lambda error: advice.number_of(error) in (2003, 2013))
 
     def _hosts(self, password: str) -> MySQLHosts:
-        from twistedkv.storage.mysql.roles import MySQLHosts  # needs the driver
+        from twistedkv.storage.mysql.roles import MySQLHosts  # This needs the driver.
 
         return MySQLHosts(replace(self.location, password=password), self.lock_name(STATE_LOCK), self._heartbeats)
 
     def check_role(self, connection: Connection) -> None:
-        from twistedkv.storage.mysql.roles import change_of_role  # needs the driver
+        from twistedkv.storage.mysql.roles import change_of_role  # This needs the driver.
 
         session: Any = connection.connection.driver_connection
         try:
             reason = change_of_role(session)
             self._warn_of_replica(session)
-        except session.Error as error:  # SQLAlchemy does not see it
+        except session.Error as error:  # SQLAlchemy does not see this error.
             connection.invalidate()
             raise DBAPIError(None, None, error) from error
         if reason:
@@ -222,13 +230,14 @@ class MySQL(DirectDialect):
             self._primaries.watch(lambda: self._hosts(self.fresh_password() or self.location.password))
 
     def _warn_of_replica(self, session: MySQLSession) -> None:
-        from twistedkv.storage.mysql.roles import is_replica  # needs the driver
+        from twistedkv.storage.mysql.roles import is_replica  # This needs the driver.
 
         if monotonic() < self._ask_replica_at_s:
             return
         self._ask_replica_at_s = monotonic() + WATCH_S
         was_replica, self._is_replica = self._is_replica, is_replica(session, session.settings)
-        if self._is_replica and not was_replica:  # no refusal, because two servers may replicate from each other
+        # This is only a warning, because two servers may replicate from each other.
+        if self._is_replica and not was_replica:
             _log.warn(
                 "{database}: the server is a replica, but is writable; unless its source also replicates from it, the "
                 "source lacks this member's writes: set read_only on the replica, and name the source in --storage",
@@ -260,7 +269,7 @@ class MySQL(DirectDialect):
             self.is_galera = True
 
     def interrupt(self) -> None:
-        """Also end all connections, even those whose server does not answer, and allow no new ones."""
+        """Interrupt any wait, end all connections, even those whose server does not answer, and allow no new ones."""
         with self._sessions_lock:
             super().interrupt()
             for session in self._sessions:
@@ -273,11 +282,12 @@ class MySQL(DirectDialect):
     def on_connect(self, connection: MySQLSession) -> None:
         wait_s = min(self._lock_wait_s, RECONNECT_WAIT_S) if self._had_lock else self._lock_wait_s
         if self.is_galera:
-            from twistedkv.storage.mysql.owner import OwnerLock  # needs the driver
+            from twistedkv.storage.mysql.owner import OwnerLock  # This needs the driver.
 
             owner = self._owner = self._owner or OwnerLock(self.connect)
             is_mine = self._wait_for(lambda: owner.claim(connection), 0 if self._had_lock else wait_s)
-            if self._had_lock and not is_mine:  # unlike a lock, the row is never held by an old session of this process
+            # Unlike a lock, the row is never held by an old session of this process.
+            if self._had_lock and not is_mine:
                 raise ReplacedError(
                     f"{self.display_url}: another process has taken over the database while this one was silent; give "
                     "each member its own database, and run each member only once"
@@ -316,7 +326,7 @@ class MySQL(DirectDialect):
         name = self.lock_name(self._process)
         ((previous,),) = session.execute("SELECT IS_USED_LOCK(%s)", name)
         if previous:
-            with suppress(session.Error):  # it has just ended
+            with suppress(session.Error):  # The session may have just ended.
                 session.execute("KILL %s", previous)
         session.execute("SELECT GET_LOCK(%s, %s)", name, RECONNECT_WAIT_S)
 
@@ -338,7 +348,7 @@ class MySQL(DirectDialect):
     def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
         connection.exec_driver_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         connection.exec_driver_sql("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
-        for table in tables:  # otherwise a defragmentation could rebuild it, and this transaction would fail
+        for table in tables:  # Otherwise a defragmentation could rebuild a table, and this transaction would fail.
             connection.exec_driver_sql(f"SELECT 1 FROM `{table}` LIMIT 1").all()
 
     def column_type(self, column: Column[Any]) -> TypeEngine[Any]:
@@ -349,7 +359,7 @@ class MySQL(DirectDialect):
 
     def adapt(self, table: Table) -> None:
         table.dialect_kwargs.update(mysql_engine="InnoDB", mysql_row_format="DYNAMIC", mysql_charset="utf8mb4")
-        if not table.primary_key.columns:  # Galera and many cloud services require one
+        if not table.primary_key.columns:  # Galera and many cloud services require a primary key.
             table.append_column(Column("id", Integer, primary_key=True))
 
     def or_replace(self, columns: Sequence[str]) -> str:
@@ -358,7 +368,8 @@ class MySQL(DirectDialect):
     def indexed(self, key: ColumnElement[bytes]) -> ColumnElement[bytes]:
         hashed = func.concat(func.left(key, constant(HEAD_BYTES)), func.unhex(func.sha2(key, constant(256))))
         stored = func.if_(func.length(key) <= constant(HEAD_BYTES), key, hashed)
-        return func.left(stored, constant(HEAD_BYTES + 32), type_=LargeBinary)  # no BLOB, which is grouped on disk
+        # The result must not be a BLOB, because the server groups those on disk.
+        return func.left(stored, constant(HEAD_BYTES + 32), type_=LargeBinary)
 
     def many_rows(
         self, connection: Connection, query: Query, parameters: Mapping[str, object]
@@ -371,7 +382,7 @@ class MySQL(DirectDialect):
         try:
             return insert_revisions(session, rows)
         except DBAPIError as error:
-            if advice.number_of(error.orig) in advice.RECONNECTS:  # SQLAlchemy would keep the session
+            if advice.number_of(error.orig) in advice.RECONNECTS:  # SQLAlchemy would keep the session.
                 connection.invalidate()
             raise
 
@@ -404,7 +415,7 @@ class MySQL(DirectDialect):
             yield
         finally:
             if self.is_galera:
-                with suppress(SQLAlchemyError):  # a new connection has the setting anyway
+                with suppress(SQLAlchemyError):  # A new connection has the setting anyway.
                     connection.rollback()
                     connection.exec_driver_sql(FIT_FRAGMENTS)
 
@@ -413,17 +424,21 @@ class MySQL(DirectDialect):
         return int(connection.exec_driver_sql(query, ([table.name for table in STATE],)).scalar() or 0)
 
     def size(self, connection: Connection) -> Size:
-        # A running member asks every second. The server has no other way to notice soon that its machine is gone.
+        # A running member calls this every second. The timeout is the server's only way to notice soon that the
+        # member's machine is gone.
         session: Any = connection.connection.driver_connection
         if not self._ends_if_silent:
             connection.exec_driver_sql(f"SET SESSION wait_timeout = {STATE_SILENCE_S}")
         self._ends_if_silent = True
-        self.check_role(connection)  # first, because a node that has left its cluster rejects the next statements
+        # This comes first, because a node that has left its cluster rejects the next statements.
+        self.check_role(connection)
         self._follow_limits(session, partial(rows_of, connection))
         if self._owner is not None and not self._owner.is_kept(connection):
-            connection.invalidate()  # the next one has to claim the row, and finds out whether the data has changed
+            # The next connection has to claim the row, and finds out whether the data has changed.
+            connection.invalidate()
             raise DatabaseInUseError(f"{self.display_url}: another process has taken over this database")
-        if session.sent_bytes >= self._measure_at:  # without ANALYZE, which reads a few pages, the numbers are old
+        # Without ANALYZE, which reads a few pages, the sizes are out of date.
+        if session.sent_bytes >= self._measure_at:
             connection.exec_driver_sql(f"ANALYZE LOCAL TABLE {', '.join(table.name for table in STATE)}").all()
             self._size_bytes = self.stored_bytes(connection)
             self._measure_at = session.sent_bytes + max(MEASURE_BYTES, self._size_bytes // 50)

@@ -24,15 +24,16 @@ from twistedkv.storage.sql.drivers import require_names
 from twistedkv.storage.sql.remote import liveness
 from twistedkv.storage.sql.remote.liveness import LivenessMonitor, SessionStatus, traffic_of
 
-CONNECT_S = 3  # for each server in the URL
+CONNECT_S = 3  # The connection timeout for each server in the URL.
 # Detect a dead connection after about 10 s. macOS has TCP_KEEPALIVE in place of TCP_KEEPIDLE, and no TCP_USER_TIMEOUT.
 _KEEPALIVE = {"TCP_KEEPIDLE": 4, "TCP_KEEPALIVE": 4, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 3, "TCP_USER_TIMEOUT": 10_000}
 _SERVER_LOST = 2013
-_NO_ANSWER = (2003, 2006, _SERVER_LOST)  # the driver's own errors; with any other, the server has answered
-_NOT_READY = 1047  # a Galera node without a quorum
+# These are the driver's own errors. With any other error, the server has answered.
+_NO_ANSWER = (2003, 2006, _SERVER_LOST)
+_NOT_READY = 1047  # A Galera node has no quorum.
 _PRIMARY = ("wsrep_cluster_status", "Primary")
 _IDENTITY = "SELECT CONNECTION_ID(), CONCAT_WS(' ', @@hostname, @@port, @@server_id)"
-_COMMAND = "SELECT command FROM information_schema.processlist WHERE id = %s"  # users see their own sessions
+_COMMAND = "SELECT command FROM information_schema.processlist WHERE id = %s"  # Users see their own sessions.
 # The private names of PyMySQL's Connection that this class and its base class override or use.
 _PRIVATE_METHODS = (
     *("_process_auth", "_write_bytes", "_read_query_result", "_read_ok_packet", "_force_close"),
@@ -42,27 +43,27 @@ _PRIVATE_ATTRIBUTES = ("_sock", "_secure", "_read_timeout", "_write_timeout")
 
 
 class MySQLSession(PreparingConnection):
-    """A connection in autocommit mode to one of the servers in ``url``. It begins with :meth:`start`.
+    """A connection in autocommit mode to one of the servers in ``url``. Call :meth:`start` to connect.
 
     Raises:
         BackendError: PyMySQL lacks a private name that this class needs, for example to protect the password.
     """
 
     _sock: Any
-    _secure: bool  # TLS or a local socket
+    _secure: bool  # Whether the connection uses TLS or a local socket.
     _write_timeout: float | None
 
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
-        self.settings: dict[str, str] = {}  # some of the server's variables; the dialect reads them
+        self.settings: dict[str, str] = {}  # Some of the server's variables, which the dialect reads.
         self.watch = LivenessMonitor(partial(OperationalError, _SERVER_LOST))
-        self.semi_sync: SemiSync | None = None  # checks the commits, in the sessions of the WAL and the CA
+        self.semi_sync: SemiSync | None = None  # This checks the commits in the sessions of the WAL and the CA.
         self._closing = Lock()
         self._url = url
         self._server = ServerAddress(host, port)
-        self._peer: Any = None  # the address, because a name may have several
+        self._peer: Any = None  # The server's socket address, because a host name may have several.
         self._family = socket.AF_UNIX
         self._session_id = 0
-        self._server_name = ""  # as the server itself reports it
+        self._server_name = ""  # The name that the server reports for itself.
         mode = self._ssl_mode = url.tls["ssl-mode"]
         super().__init__(
             **({"host": host, "port": port} if port else {"unix_socket": host}),
@@ -73,8 +74,8 @@ class MySQLSession(PreparingConnection):
             autocommit=True,
             client_flag=client_flag,
             connect_timeout=CONNECT_S,
-            read_timeout=CONNECT_S,  # a frozen server accepts connections, but does not greet
-            write_timeout=CONNECT_S,  # also applies to the TLS handshake
+            read_timeout=CONNECT_S,  # A frozen server accepts connections, but sends no greeting.
+            write_timeout=CONNECT_S,  # This also applies to the TLS handshake.
             program_name="twistedkv",
             ssl=None if mode in ("disabled", "preferred") else _context(url.tls),
             ssl_disabled=mode == "disabled" or (mode == "preferred" and not port),
@@ -110,7 +111,7 @@ class MySQLSession(PreparingConnection):
             raise OperationalError(2026, "the server asks for the password in clear text, and has no TLS")
         try:
             return super()._process_auth(plugin_name, *arguments)  # type: ignore[misc]
-        except RuntimeError as error:  # MariaDB's ed25519 needs PyNaCl
+        except RuntimeError as error:  # MariaDB's ed25519 login needs PyNaCl.
             raise OperationalError(2059, str(error)) from error
 
     def limit_answers(self, wait_s: float | None) -> None:
@@ -125,13 +126,13 @@ class MySQLSession(PreparingConnection):
 
     def query(self, sql: str, unbuffered: bool = False) -> Any:
         packet_bytes = int(self.settings.get("max_allowed_packet", MAX_PACKET_BYTES))
-        if len(sql) >= packet_bytes - 1:  # the server would only disconnect
+        if len(sql) >= packet_bytes - 1:  # The server would disconnect without giving a reason.
             text = sql if isinstance(sql, str) else sql.decode()
             try:
                 return run_in_pieces(text, packet_bytes, self.query)
             except TooLargeError as error:
                 raise OperationalError(1153, f"a value is too large: {error}") from None
-        self.sent_bytes += 0 if sql[:6] == "SELECT" else len(sql)  # executemany() passes bytes
+        self.sent_bytes += 0 if sql[:6] == "SELECT" else len(sql)  # The text is in bytes if executemany() passes it.
         return super().query(sql, unbuffered)
 
     def _write_bytes(self, data: bytes) -> None:
@@ -139,11 +140,11 @@ class MySQLSession(PreparingConnection):
             super()._write_bytes(data)  # type: ignore[misc]
 
     def _read_query_result(self, unbuffered: bool = False) -> Any:
-        with self.watch:  # not for each packet, which would slow down large results
+        with self.watch:  # Monitoring each packet instead would slow down large results.
             return super()._read_query_result(unbuffered)
 
     def _read_ok_packet(self) -> Any:
-        with self.watch:  # the answer to commit() and rollback()
+        with self.watch:  # This reads the answer to commit() and rollback().
             return super()._read_ok_packet()  # type: ignore[misc]
 
     def _read_statement(self) -> PreparedStatement:
@@ -168,9 +169,9 @@ class MySQLSession(PreparingConnection):
         try:
             with closing(MySQLSession(url, *self._server)) as other:
                 other._read_timeout = other._write_timeout = liveness.ANSWER_S
-                other._secure = bool(self.unix_socket)  # PyMySQL only notes that for a socket of its own
+                other._secure = bool(self.unix_socket)  # PyMySQL sets this only for a socket that it has opened itself.
                 other.connect(link)
-                unanswered = SessionStatus.HIDDEN  # a proxy may accept logins itself
+                unanswered = SessionStatus.HIDDEN  # A proxy may accept logins itself.
                 return self._seen_from(other)
         except Error as error:
             if number_of(error) == _NOT_READY:
@@ -180,12 +181,12 @@ class MySQLSession(PreparingConnection):
     def _seen_from(self, other: MySQLSession) -> SessionStatus:
         is_node = is_galera(self.settings)
         if is_node:
-            other.execute("SET SESSION wsrep_sync_wait = 0")  # or flow control would hold up these queries, too
+            other.execute("SET SESSION wsrep_sync_wait = 0")  # Otherwise flow control would hold up these queries, too.
         ((_, server_name),) = other.execute(_IDENTITY)
-        if server_name != self._server_name:  # a load balancer has chosen another server
+        if server_name != self._server_name:  # A load balancer has chosen another server.
             return SessionStatus.HIDDEN
         if is_node and other.execute("SHOW STATUS LIKE 'wsrep_cluster_status'") != [_PRIMARY]:
-            return SessionStatus.NO_QUORUM  # a commit that had begun waits until the node is back in the cluster
+            return SessionStatus.NO_QUORUM  # A commit that had begun waits until the node is back in the cluster.
         commands = other.execute(_COMMAND, self._session_id)
         if not commands:
             return SessionStatus.GONE
@@ -198,11 +199,12 @@ class MySQLSession(PreparingConnection):
 
     def abort(self) -> None:
         """Make the current and all later calls fail. May be called on any thread."""
-        with self._closing, suppress(OSError, TypeError):  # it is closed already
-            socket.socket.shutdown(self._sock, socket.SHUT_RDWR)  # below TLS, whose state belongs to the other thread
+        with self._closing, suppress(OSError, TypeError):  # The socket may be closed already.
+            # This bypasses TLS, whose state belongs to the other thread.
+            socket.socket.shutdown(self._sock, socket.SHUT_RDWR)
 
     def close(self) -> None:
-        with suppress(Error):  # PyMySQL refuses a second call
+        with suppress(Error):  # PyMySQL refuses a second call.
             super().close()
 
     def _force_close(self) -> None:
@@ -217,10 +219,12 @@ def _context(tls: dict[str, str]) -> ssl.SSLContext:
     try:
         context = ssl.create_default_context(cafile=tls.get("ssl-ca"))
         if "ssl-cert" in tls:
-            context.load_cert_chain(tls["ssl-cert"], tls.get("ssl-key"), password="")  # never ask on the terminal
+            # An empty password prevents a prompt on the terminal.
+            context.load_cert_chain(tls["ssl-cert"], tls.get("ssl-key"), password="")
     except OSError as error:
         raise OperationalError(2026, f"cannot load a certificate or key: {error.strerror}") from error
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the certificates that MySQL generates would fail
+    # The certificates that MySQL generates would fail the strict check.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.check_hostname = tls["ssl-mode"] == "verify_identity"
     if tls["ssl-mode"] == "required":
         context.verify_mode = ssl.CERT_NONE

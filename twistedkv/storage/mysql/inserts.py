@@ -23,15 +23,17 @@ if TYPE_CHECKING:
     from twistedkv.storage.mysql.driver import MySQLSession
     from twistedkv.storage.mysql.prepared import PreparedStatement
 
-ROWS_PER_STATEMENT: Final = (256, 64, 16, 4, 1)  # the server keeps a statement for each number
-STATEMENT_BYTES: Final = 1 << 20  # of keys and values, unless there is one row
-ROW_TEXT_BYTES: Final = 300  # at most, in the text of an INSERT, beside the row's bytes
+# The server keeps a prepared statement for each of these numbers of rows.
+ROWS_PER_STATEMENT: Final = (256, 64, 16, 4, 1)
+# The keys and values of a statement have at most this size, unless it has only one row.
+STATEMENT_BYTES: Final = 1 << 20
+ROW_TEXT_BYTES: Final = 300  # In the text of an INSERT, a row takes at most this much in addition to its key and value.
 
 # The types of parameters in the binary protocol. Numbers are signed and little-endian. The length precedes a BLOB.
 _TINYINT: Final = b"\x01\0"
 _BIGINT: Final = b"\x08\0"
 _BLOB: Final = b"\xfc\0"
-_LENGTH_FOLLOWS: Final = 0xFE  # in 8 bytes
+_LENGTH_FOLLOWS: Final = 0xFE  # This byte says that the length follows in 8 bytes.
 
 _REVISION_TYPES: Final = b"".join([_BIGINT, _BLOB, _BIGINT, _BIGINT, _BIGINT, _BLOB, _TINYINT, _BIGINT])
 _BEFORE_KEY: Final = Struct("<qBQ")  # revision, length of the key
@@ -46,7 +48,7 @@ _REVISION_COLUMNS: Final = tuple(revisions.c.keys())
 
 class _Group(NamedTuple):
     rows: Sequence[RevisionRow]
-    size_bytes: int  # of their keys and values
+    size_bytes: int  # The size of the rows' keys and values.
 
 
 def insert_revisions(session: MySQLSession, rows: Sequence[RevisionRow]) -> bool:
@@ -64,7 +66,7 @@ def insert_revisions(session: MySQLSession, rows: Sequence[RevisionRow]) -> bool
             planned.append((statement, group.rows))
         for statement, some in planned:
             session.execute_prepared(statement, _REVISION_TYPES * len(some), _values(some))
-    except session.Error as error:  # SQLAlchemy does not see it
+    except session.Error as error:  # SQLAlchemy does not see this error.
         raise DBAPIError(f"INSERT INTO {revisions.name}", None, error) from error
     return True
 
@@ -99,7 +101,8 @@ def _groups(rows: Sequence[RevisionRow]) -> Iterator[_Group]:
         for end in (start + count for count in ROWS_PER_STATEMENT):
             if end <= len(rows) and bytes_before[end] - bytes_before[start] <= STATEMENT_BYTES:
                 break
-        yield _Group(rows[start:end], bytes_before[end] - bytes_before[start])  # if none fits, this is a single row
+        # If no group fits, this is a single row.
+        yield _Group(rows[start:end], bytes_before[end] - bytes_before[start])
         start = end
 
 

@@ -42,7 +42,7 @@ def joined_rows(connection: Connection, query: Query, parameters: Mapping[str, o
 
 @lru_cache(maxsize=32)
 def _joined(query: Query) -> tuple[Query, list[int]]:
-    """The statement that returns the one row, and the places of the binary columns."""
+    """The statement that returns the result of ``query`` as one row, and the positions of the binary columns."""
     columns = list(query.selected_columns)
     binary = [place for place, column in enumerate(columns) if isinstance(column.type, LargeBinary)]
     numbers = [func.length(column) if place in binary else column for place, column in enumerate(columns)]

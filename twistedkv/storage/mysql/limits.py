@@ -1,4 +1,4 @@
-"""How large a value can be on a MySQL server, and how the largest ones get there.
+"""How large a value can be on a MySQL server, and how the largest values are sent to it.
 
 ``max_allowed_packet`` limits a statement, and also the result of a function. A value has two hexadecimal digits for
 each byte in a statement. So a statement that is too long first puts its values together in variables of the session.
@@ -11,9 +11,11 @@ from collections.abc import Callable
 from itertools import count
 from typing import Final, NamedTuple
 
-MAX_PACKET_BYTES: Final = 1 << 30  # no server allows more
-OVERHEAD_BYTES: Final = 16 << 10  # of a row or a record of the WAL beyond its request, also with encryption
-PIECE_BYTES: Final = 4 << 20  # of a value in one statement; less than half of the smallest max_allowed_packet
+MAX_PACKET_BYTES: Final = 1 << 30  # No server allows more.
+# A row or a WAL record is at most this much larger than its request, also with encryption.
+OVERHEAD_BYTES: Final = 16 << 10
+# One statement sends this much of a value. It is less than half of the smallest max_allowed_packet.
+PIECE_BYTES: Final = 4 << 20
 
 # Galera limits the *write set* of a transaction. It sends a larger transaction in fragments, but cannot divide a row.
 # A write set then has the rest of a fragment, and up to two rows, each before and after its change.
@@ -31,7 +33,7 @@ class ServerLimits(NamedTuple):
     """The settings of a server that limit a value."""
 
     packet_bytes: int = MAX_PACKET_BYTES
-    write_set_bytes: int | None = None  # only in a Galera cluster
+    write_set_bytes: int | None = None  # Only a Galera cluster has this limit.
 
     def refusal(self, size_bytes: int) -> str:
         """Why a request of this size cannot be stored, and what to set; empty if it can."""
@@ -73,7 +75,7 @@ def run_in_pieces(statement: str, packet_bytes: int, run: Callable[[str], int]) 
 
     short = _LARGE_VALUE.sub(variable_for, statement)
     needed_bytes = max([len(short) + 2, *(len(digits) // 2 for digits in values.values())])
-    if needed_bytes > packet_bytes:  # CONCAT would return NULL, with only a warning
+    if needed_bytes > packet_bytes:  # CONCAT would return NULL, with only a warning.
         raise TooLargeError(_too_low("max_allowed_packet", packet_bytes, needed_bytes + OVERHEAD_BYTES))
     step = 2 * PIECE_BYTES
     for name, digits in values.items():
@@ -84,5 +86,5 @@ def run_in_pieces(statement: str, packet_bytes: int, run: Callable[[str], int]) 
 
 
 def _too_low(setting: str, present_bytes: int, needed_bytes: int) -> str:
-    needed_mib = -(-needed_bytes >> 20)  # rounded up
+    needed_mib = -(-needed_bytes >> 20)  # This rounds up.
     return f"{setting} is only {present_bytes} on the database server; set it to {needed_mib << 20} or more"

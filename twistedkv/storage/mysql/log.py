@@ -4,7 +4,7 @@ The settings that make a commit durable belong to the whole server and can chang
 server read-only without ending its sessions. So each confirmation of the WAL's owner reads these settings again.
 
 A commit that a semi-synchronous replica may lack counts as failed, and ends the session. Each session begins with a
-commit of its own, and a replica that confirms this one has all earlier ones, too. So no process continues with rows
+commit of its own, and a replica that confirms that commit has all earlier ones, too. So no process continues with rows
 that only the primary has.
 """
 
@@ -33,19 +33,19 @@ from twistedkv.storage.sql.schema import Moment, Now, log_metadata
 if TYPE_CHECKING:
     from twistedkv.storage.mysql.driver import MySQLSession
 
-WAL_LOCK: Final = "log"  # see MySQL.lock_name()
+WAL_LOCK: Final = "log"  # See MySQL.lock_name().
 AUTHORITY_LOCK: Final = "authority"
 AUTHORITY_WAIT_S: Final = 10.0
 
 _SETTINGS: Final = "SELECT @@read_only, @@innodb_flush_log_at_trx_commit, @@log_bin AND @@sync_binlog <> 1"
-_HOLDER: Final = (  # only finds the sessions of the same user, unless it has the right PROCESS
+_HOLDER: Final = (  # Without the PROCESS privilege, this finds only the sessions of the same user.
     "SELECT db, state FROM information_schema.processlist WHERE id = IS_USED_LOCK(%s)"
 )
 _NOT_INNODB: Final = (
     "SELECT table_name FROM information_schema.tables"
     " WHERE table_schema = DATABASE() AND engine <> 'InnoDB' AND table_name IN %s"
 )
-_REJECTED: Final = (*DISK_FULL, STALE_STATEMENT, 1205, 1213)  # also: a lock's timeout, a deadlock
+_REJECTED: Final = (*DISK_FULL, STALE_STATEMENT, 1205, 1213)  # The last two numbers are a lock timeout and a deadlock.
 _NO_SUCH_SESSION: Final = 1094
 _NO_PRIVILEGE: Final = (1095, 1227)
 
@@ -54,7 +54,7 @@ _log = Logger()
 
 @compiles(Moment, "mysql")
 def _moment(*_: object, **__: object) -> str:
-    return "DATETIME(6)"  # TIMESTAMP ends in 2038
+    return "DATETIME(6)"  # TIMESTAMP ends in 2038.
 
 
 @compiles(Now, "mysql")
@@ -65,7 +65,7 @@ def _now(*_: object, **__: object) -> str:
 class MySQLWithLog(MySQL, LogDialect):
     """A MySQL or MariaDB server that can also hold the WAL, unless it is a node of a Galera cluster."""
 
-    max_append_bytes = 4 << 20  # twice as much in a statement, which must fit into max_allowed_packet
+    max_append_bytes = 4 << 20  # The data takes twice as much in a statement, which must fit into max_allowed_packet.
 
     @cached_property
     def _report(self) -> ReplicationReport:
@@ -89,7 +89,10 @@ class MySQLWithLog(MySQL, LogDialect):
         return True
 
     def _refuse_namesake(self, connection: MySQLSession) -> None:
-        """Refuse to share the locks with another database. A takeover would end the session of that one's member."""
+        """Refuse to share the locks with another database.
+
+        A takeover would end the session of that database's member.
+        """
         ((own, ignores_case),) = connection.execute("SELECT DATABASE(), @@lower_case_table_names")
         for database, _ in connection.execute(_HOLDER, self.lock_name(STATE_LOCK)):
             if database not in (own, None) and not ignores_case:
@@ -115,7 +118,7 @@ class MySQLWithLog(MySQL, LogDialect):
             )
 
     def _check_settings(self, read_only: object, flush: int, lazy_binlog: int) -> None:
-        if read_only not in (0, "OFF"):  # another server may be the primary now, with another process
+        if read_only not in (0, "OFF"):  # Another server may be the primary now, with another process.
             raise DatabaseUnavailableError(f"{self.display_url}: the server has become read-only")
         if flush in (0, 2) or lazy_binlog:
             name = "innodb_flush_log_at_trx_commit" if flush in (0, 2) else "sync_binlog"
@@ -126,14 +129,15 @@ class MySQLWithLog(MySQL, LogDialect):
 
     def confirm(self, connection: Connection) -> None:
         self._check_settings(*connection.exec_driver_sql(_SETTINGS).one())
-        _with_semi_sync(connection, SemiSync.refresh)  # so that an earlier commit of another program is no failure
+        # This keeps an earlier commit of another program from counting as a failure.
+        _with_semi_sync(connection, SemiSync.refresh)
 
     def check_commit(self, connection: Connection) -> None:
         _with_semi_sync(connection, SemiSync.check_commit)
 
     @contextmanager
     def transaction(self, connection: Connection) -> Iterator[None]:
-        """For the WAL and the CA, also raises if the commit has succeeded, but a replica may not have it."""
+        """Run the block in a transaction. For the WAL and the CA, raise an error if a replica may lack the commit."""
         with super().transaction(connection):
             yield
             _with_semi_sync(connection, SemiSync.refresh)
@@ -193,7 +197,8 @@ class MySQLWithLog(MySQL, LogDialect):
         session: Any = connection.connection.driver_connection
 
         def write(row: WALRow) -> None:
-            # One packet each way, without a cursor. Hexadecimal digits are much faster to write than escapes.
+            # This sends one packet each way, without a cursor. Hexadecimal digits are much faster to write than
+            # escapes.
             number, kind, last_index, payload = row
             try:
                 if not insert_wal_row(session, row):
@@ -212,10 +217,13 @@ class MySQLWithLog(MySQL, LogDialect):
 
 
 def _with_semi_sync(connection: Connection, step: Callable[[SemiSync], None]) -> None:
-    """Take a step of the session's check, if it has one. The state's session needs none: the WAL can repair it."""
+    """Call ``step`` on the session's :class:`SemiSync`, if it has one.
+
+    The session that writes the state needs no such check, because the state can be repaired from the WAL.
+    """
     session: Any = connection.connection.driver_connection
     if session.semi_sync is not None:
         try:
             step(session.semi_sync)
-        except session.Error as error:  # SQLAlchemy does not see it
+        except session.Error as error:  # SQLAlchemy does not see this error.
             raise OperationalError("COMMIT", None, error) from error

@@ -1,8 +1,8 @@
-"""Who owns a database in a Galera cluster, where a lock only holds on one node: a row with a heartbeat.
+"""Locks a database in a Galera cluster, where a named lock holds on only one node, by a row with a heartbeat.
 
-The owner counts up in the row. Another process takes the row if the count has stood still for a while by its own clock,
-so the clocks need not agree. Of two changes of the row on different nodes, Galera commits only one. An owner that was
-merely slow cannot write afterwards, because of the mark of :mod:`twistedkv.storage.sql.commits`.
+The owner increments a counter in the row. Another process takes the row if the counter has not changed for a while by
+its own clock, so the clocks need not agree. Of two changes of the row on different nodes, Galera commits only one. An
+owner that was merely slow cannot write afterwards, because of the mark of :mod:`twistedkv.storage.sql.commits`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from twistedkv.storage.mysql.advice import number_of
 from twistedkv.storage.mysql.driver import CONNECT_S, Error, MySQLSession
 
 BEAT_S = 1.0
-SILENCE_S = 15.0  # longer than a cluster stands still when it has lost a node
+SILENCE_S = 15.0  # This is longer than a cluster pauses when it has lost a node.
 _CONFLICT, _NO_TABLE = 1213, 1146
 _CREATE = (
     "CREATE TABLE IF NOT EXISTS member_owner"
@@ -43,8 +43,8 @@ class OwnerLock:
     def __init__(self, connect: Callable[[], MySQLSession]) -> None:
         self._connect = connect
         self._process = uuid4().hex
-        self._seen: object = None  # the row of another owner
-        self._seen_since_s = 0.0  # when that row has last changed
+        self._seen: object = None  # The row of another owner.
+        self._seen_since_s = 0.0  # When that row last changed.
         self._released = Event()
         self._heart = Thread(target=self._beat, name="heartbeat", daemon=True)
 
@@ -54,7 +54,8 @@ class OwnerLock:
             is_mine = self._claim(session)
         except Error as error:
             if number_of(error) == _NO_TABLE:
-                session.execute(_CREATE)  # only now, because it stops the whole cluster for a moment
+                # The table is created only when it is missing, because that pauses the whole cluster.
+                session.execute(_CREATE)
                 return self.claim(session)
             if number_of(error) != _CONFLICT:
                 raise
@@ -94,7 +95,7 @@ class OwnerLock:
         while True:
             try:
                 self._beat_in_one_session()
-            except Exception as error:  # without a heartbeat, another process would take the row
+            except Exception as error:  # Without a heartbeat, another process would take the row.
                 if last.is_new(error):
                     _log.failure("unexpected error in the heartbeat, will retry")
             if self._released.wait(BEAT_S / 4):

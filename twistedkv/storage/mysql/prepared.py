@@ -16,7 +16,7 @@ from pymysql.constants import COMMAND
 
 from twistedkv.storage.mysql.advice import number_of
 
-TOO_MANY_STATEMENTS: Final = 1461  # for max_prepared_stmt_count, which may be 0
+TOO_MANY_STATEMENTS: Final = 1461  # The server has reached max_prepared_stmt_count, which may be 0.
 
 _PREPARED: Final = "<xIHH"  # the statement's ID, the number of its columns, and that of its parameters
 _EXECUTE: Final = Struct("<IBI")  # the statement's ID, the type of cursor, and the number of executions
@@ -28,7 +28,7 @@ class PreparedStatement(NamedTuple):
     """A statement that the server keeps until the session ends."""
 
     id: int
-    parameters: int  # how many it has
+    parameters: int  # The number of parameters.
 
 
 class PreparingConnection(Connection):
@@ -39,7 +39,7 @@ class PreparingConnection(Connection):
     _read_query_result: Any
 
     def __init__(self, **options: Any) -> None:
-        self.sent_bytes = 0  # of statements other than queries
+        self.sent_bytes = 0  # The total size of the statements sent, not counting queries.
         self._statements: dict[str, PreparedStatement | None] = {}
         super().__init__(**options)
 
@@ -49,7 +49,7 @@ class PreparingConnection(Connection):
             try:
                 self._statements[text] = self._prepare(text)
             except Error as error:
-                if number_of(error) != TOO_MANY_STATEMENTS:  # any other error may have ended the transaction
+                if number_of(error) != TOO_MANY_STATEMENTS:  # Any other error may have ended the transaction.
                     raise
                 self._statements[text] = None
         return self._statements[text]
@@ -65,7 +65,7 @@ class PreparingConnection(Connection):
         request = b"".join([_EXECUTE.pack(statement.id, _NO_CURSOR, 1), null_bits, _TYPES_FOLLOW, types, *values])
         self.sent_bytes += len(request)
         self._execute_command(COMMAND.COM_STMT_EXECUTE, request)
-        self._read_query_result()  # without rows, the answer is the same as to a query
+        self._read_query_result()  # Without rows, the answer has the same format as the answer to a query.
 
     def _prepare(self, text: str) -> PreparedStatement:
         self._execute_command(COMMAND.COM_STMT_PREPARE, text)
@@ -74,6 +74,6 @@ class PreparingConnection(Connection):
     def _read_statement(self) -> PreparedStatement:
         statement_id, columns, parameters = self._read_packet().read_struct(_PREPARED)
         for count in filter(None, (parameters, columns)):
-            for _ in range(count + 1):  # a description of each, and an EOF packet
+            for _ in range(count + 1):  # The server sends a description of each parameter or column, and an EOF packet.
                 self._read_packet()
         return PreparedStatement(statement_id, parameters)

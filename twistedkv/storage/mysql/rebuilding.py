@@ -13,16 +13,16 @@ from twistedkv.storage.mysql.advice import number_of
 from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.schema import dialect_of
 
-PROBE_S: Final = 0.1  # how long MariaDB waits for the table before the rebuilding begins
-LOCK_WAIT_S: Final = 1  # at the beginning and the end of the rebuilding; MySQL has no shorter limit
+PROBE_S: Final = 0.1  # How long MariaDB waits for the table before the rebuild begins.
+LOCK_WAIT_S: Final = 1  # The lock timeout at the beginning and the end of a rebuild. MySQL allows no shorter one.
 
-_TIMED_OUT: Final = (1205, 1969)  # the wait for a lock, or the statement
+_TIMED_OUT: Final = (1205, 1969)  # The wait for a lock, or the statement, has timed out.
 _NO_PRIVILEGE: Final = (1044, 1142)
-_LOCK_TIMEOUT: Final = "Lock wait timeout"  # OPTIMIZE reports its errors as rows, without their numbers
+_LOCK_TIMEOUT: Final = "Lock wait timeout"  # OPTIMIZE reports its errors as rows, without their numbers.
 
 
 def try_to_rebuild(connection: Connection, table: str, retry: LockRetry) -> bool:
-    """Take one step. Returns whether the table is rebuilt; if not, it is in use, and the caller should call again.
+    """Try once to rebuild a table. Returns False if the table is in use, and the caller should call again.
 
     Raises:
         BackendError: the table has been in use for too long, or the server has failed.
@@ -70,6 +70,6 @@ def _optimize(connection: Connection, table: str) -> list[str]:
     try:
         rows = rows_of(connection, f"OPTIMIZE TABLE {table}")
     finally:
-        with suppress(SQLAlchemyError):  # a new connection has the setting anyway
+        with suppress(SQLAlchemyError):  # A new connection has the setting anyway.
             connection.exec_driver_sql(f"SET SESSION lock_wait_timeout = {usual_s}")
     return [row.Msg_text for row in rows if row.Msg_type.lower() == "error"]

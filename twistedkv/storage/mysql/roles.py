@@ -32,7 +32,7 @@ _CLUSTER: Final = ("wsrep_cluster_state_uuid", "wsrep_cluster_conf_id", "wsrep_i
 _NODE: Final = ("wsrep_ready", "wsrep_cluster_size", "wsrep_gcomm_uuid")
 _NO_TABLE: Final = 1146
 _NO_PRIVILEGE: Final = 1227
-_NO_REPLICATION: Final = 1794  # server_id is 0, or the tables of replication are unusable, as after some restores
+_NO_REPLICATION: Final = 1794  # The server_id is 0, or the tables of replication are unusable, as after some restores.
 _UNREACHABLE: Final = (2003, 2013)
 
 
@@ -49,7 +49,7 @@ class MySQLHosts:
     Args:
         location: the database, with the password.
         lock: the name of the lock that a process holds while it uses the database.
-        heartbeats: by address; is kept up to date, and must outlast this object.
+        heartbeats: the last heartbeat at each address. The dictionary is updated, and must outlast this object.
     """
 
     def __init__(self, location: MySQLURL, lock: str, heartbeats: dict[str, OwnerHeartbeat]) -> None:
@@ -66,7 +66,7 @@ class MySQLHosts:
             session.execute("SET SESSION lock_wait_timeout = 1, sql_select_limit = 100")
             settings = read_settings(session, advice.SETTINGS)
             is_cluster = advice.is_galera(settings)
-            if settings.get("wsrep_provider_options"):  # the other nodes may be healthy
+            if settings.get("wsrep_provider_options"):  # The other nodes may be healthy.
                 for reason in advice.refusals(settings):
                     raise DatabaseUnavailableError(f"{self._location.shown()}: {reason}")
             server = _cluster_of(session) if is_cluster else session.execute(_SERVER)[0][0]
@@ -102,7 +102,7 @@ class MySQLHosts:
 def read_settings(session: MySQLSession, names: Sequence[str]) -> dict[str, str]:
     """Read these global variables, omitting any that the server does not have."""
     settings = dict(session.execute("SHOW GLOBAL VARIABLES WHERE variable_name IN %s", names))
-    if advice.is_galera(settings):  # SHOW may cut it off
+    if advice.is_galera(settings):  # SHOW may truncate wsrep_provider_options.
         settings["wsrep_provider_options"] = session.execute("SELECT @@wsrep_provider_options")[0][0] or ""
     return settings
 
@@ -110,7 +110,7 @@ def read_settings(session: MySQLSession, names: Sequence[str]) -> dict[str, str]
 def change_of_role(session: MySQLSession) -> str:
     """Why a session that was allowed to write must not go on; empty if it may."""
     settings = session.settings | read_settings(session, _ROLE_SETTINGS)
-    if advice.is_read_only(settings):  # a user with SUPER could still write
+    if advice.is_read_only(settings):  # A user with SUPER could still write.
         return "the server has become read-only"
     for reason in advice.refusals(settings):
         return reason
@@ -138,7 +138,7 @@ def is_replica(session: MySQLSession, settings: Mapping[str, str]) -> bool:
 def _role_of(session: MySQLSession, settings: Mapping[str, str]) -> ServerRole:
     if advice.is_read_only(settings):
         return ServerRole.READ_ONLY
-    if advice.is_galera(settings):  # one node may replicate for its whole cluster
+    if advice.is_galera(settings):  # One node may replicate for its whole cluster.
         return ServerRole.PRIMARY
     return ServerRole.WRITABLE_REPLICA if is_replica(session, settings) else ServerRole.PRIMARY
 

@@ -22,21 +22,23 @@ from twisted.logger import Logger
 
 from twistedkv.storage.sql.log.replication import ReplicationMode, ReplicationReport
 
-NOTICE_S: Final = 1.0  # how long it may go unnoticed that semi-synchronous replication was turned on
-LONG_TIMEOUT_MS: Final = 86_400_000  # with this or more, the operator does not want a fallback
+NOTICE_S: Final = 1.0  # How long it may go unnoticed that semi-synchronous replication was turned on.
+# A timeout at least this long means that the operator wants no fallback to asynchronous replication.
+LONG_TIMEOUT_MS: Final = 86_400_000
 
-# Not GLOBAL, which has the same values but adds up the counters of all sessions first.
+# SHOW GLOBAL STATUS has the same values, but adds up the counters of all sessions first.
 _STATUS: Final = "SHOW STATUS LIKE 'Rpl_semi_sync_%'"
-_COUNTERS: Final = "SHOW STATUS LIKE 'Rpl_semi_sync_%_tx'"  # takes half as long
+_COUNTERS: Final = "SHOW STATUS LIKE 'Rpl_semi_sync_%_tx'"  # This takes half as long as _STATUS.
 _VARIABLES: Final = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%'"
-_NAME: Final = re.compile("(?P<prefix>rpl_semi_sync_(?:master|source))_(?P<rest>.*)")  # "source" since MySQL 8.0.26
+# The names have "source" since MySQL 8.0.26.
+_NAME: Final = re.compile("(?P<prefix>rpl_semi_sync_(?:master|source))_(?P<rest>.*)")
 
 _log = Logger()
 
 
 @dataclass(frozen=True, slots=True)
 class _Counters:
-    """The numbers of commits on the whole server that a replica has confirmed, and that have returned without."""
+    """The numbers of commits on the whole server that have returned with and without a replica's confirmation."""
 
     confirmed: int = 0
     unconfirmed: int = 0
@@ -46,7 +48,8 @@ class _Counters:
         return cls(int(status.get("yes_tx", 0)), int(status.get("no_tx", 0)))
 
     def are_all_confirmed_since(self, earlier: _Counters) -> bool:
-        was_reset = self.confirmed < earlier.confirmed  # by FLUSH STATUS, which could hide an increase
+        # FLUSH STATUS resets the counters, which could hide an increase.
+        was_reset = self.confirmed < earlier.confirmed
         return self.unconfirmed == earlier.unconfirmed and not was_reset
 
 
@@ -80,7 +83,7 @@ class SemiSync:
         self._read_s = -inf
 
     def warn_of_timeout(self, database: str) -> None:
-        """Say how to keep the server from falling back to asynchronous replication, if it could."""
+        """Log a warning with advice if the server could fall back to asynchronous replication."""
         variables = _Values(self._session.execute(_VARIABLES))
         if self._has_binlog and variables.get("enabled") == "ON" and int(variables["timeout"]) < LONG_TIMEOUT_MS:
             _log.warn(

@@ -15,7 +15,8 @@ from twistedkv.storage.urls import with_query
 
 SCHEMES: Final = ("mysql", "mariadb", "mysql+pymysql", "mariadb+pymysql")
 PORT: Final = 3306
-SSL_MODES: Final = ("disabled", "preferred", "required", "verify_ca", "verify_identity")  # as in the program mysql
+# These are the modes of the mysql command-line client.
+SSL_MODES: Final = ("disabled", "preferred", "required", "verify_ca", "verify_identity")
 
 _REST: Final = r"/(?P<database>[^/?@]+)(\?(?P<query>[^@]*))?"
 _LOGIN: Final = r"((?P<user>[^:/]*)(:(?P<password>.*))?@)?"
@@ -26,7 +27,7 @@ _SERVER: Final = re.compile(
 )
 _KINE_TLS: Final = {"true": "verify_identity", "false": "disabled", "skip-verify": "required", "preferred": "preferred"}
 _PARAMETERS: Final = ("ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "unix-socket")
-_IGNORED: Final = (  # those of kine's driver that have no effect here
+_IGNORED: Final = (  # These parameters of kine's driver have no effect here.
     *("charset", "collation", "interpolateparams", "loc", "multistatements", "parsetime", "maxallowedpacket"),
     *("allownativepasswords", "allowcleartextpasswords", "rejectreadonly", "timeout", "readtimeout", "writetimeout"),
     *("allowallfiles", "allowoldpasswords", "checkconnliveness", "clientfoundrows", "columnswithalias", "compress"),
@@ -37,8 +38,8 @@ _IGNORED: Final = (  # those of kine's driver that have no effect here
 class ServerAddress(NamedTuple):
     """The address of one MySQL server."""
 
-    host: str  # or the path of a socket
-    port: int  # 0 for a socket
+    host: str  # A host, or the path of a socket.
+    port: int  # It is 0 for a socket.
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -52,7 +53,7 @@ class MySQLURL:
     password: str = field(repr=False)
     servers: tuple[ServerAddress, ...]
     database: str
-    tls: dict[str, str]  # ssl-mode, and those of ssl-ca, ssl-cert and ssl-key that are given
+    tls: dict[str, str]  # This has ssl-mode, and those of ssl-ca, ssl-cert and ssl-key that are given.
 
     def shown(self, with_user: bool = True, with_tls: bool = False) -> str:
         """A valid URL for the same database, without the password."""
@@ -87,7 +88,8 @@ def parse(url: str) -> MySQLURL:
     tls = _parameters(parts["query"])
     socket = tls.pop("unix-socket", parts.get("socket"))
     hosts = parts["servers"].split(",")
-    if len(hosts) > 1 and not all(hosts):  # it would stand for localhost, and the password would be sent there
+    # An empty host would stand for localhost, and the password would be sent there.
+    if len(hosts) > 1 and not all(hosts):
         raise ValueError("each comma must be between two servers")
     servers = (ServerAddress(socket, 0),) if socket else tuple(map(_server, hosts))
     return MySQLURL(user, password, servers, unquote(parts["database"]), tls)
@@ -111,7 +113,7 @@ def _parameters(query: str) -> dict[str, str]:
             name, value = "ssl-mode", _KINE_TLS.get(value.lower(), "unknown")
         if name in _PARAMETERS and value:
             found[name] = value
-        elif name not in _IGNORED:  # a misspelled parameter must not turn the verification off
+        elif name not in _IGNORED:  # A misspelled parameter must not turn the verification off.
             raise ValueError(f"its parameters must be name=value, with the names {', '.join(_PARAMETERS)}")
     default = "verify_identity" if "ssl-ca" in found or "ssl-cert" in found else "preferred"
     mode = found["ssl-mode"] = found.get("ssl-mode", default).lower().replace("-", "_")
@@ -119,7 +121,7 @@ def _parameters(query: str) -> dict[str, str]:
         raise ValueError(f"ssl-mode must be one of {', '.join(SSL_MODES)}")
     if "ssl-ca" in found and not mode.startswith("verify"):
         raise ValueError("ssl-ca requires the ssl-mode verify_identity or verify_ca")
-    if mode == "verify_ca" and "ssl-ca" not in found:  # anyone can get a certificate from a public CA
+    if mode == "verify_ca" and "ssl-ca" not in found:  # Anyone can get a certificate from a public CA.
         raise ValueError("the ssl-mode verify_ca requires ssl-ca")
     if ("ssl-key" in found and "ssl-cert" not in found) or ("ssl-cert" in found and mode in ("disabled", "preferred")):
         raise ValueError("ssl-key requires ssl-cert, which requires an ssl-mode that enforces TLS")

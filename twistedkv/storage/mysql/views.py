@@ -14,8 +14,8 @@ from twistedkv.storage.sql.views.expressions import Expressions, Value
 
 # Otherwise 'a' would equal 'A' and 'a '. Each server has its own name for this, and skips the other's comment.
 _EXACT = "/*M! COLLATE utf8mb4_nopad_bin */ /*!80017 COLLATE utf8mb4_0900_bin */"
-_SURROGATE = "_latin1 x'ed5ba02dbf5d' COLLATE latin1_bin"  # the pattern \xed[\xa0-\xbf]
-_WINDOWS = [16**power for power in range(1, 6)]  # in revisions; see time_of_row()
+_SURROGATE = "_latin1 x'ed5ba02dbf5d' COLLATE latin1_bin"  # This is the pattern \xed[\xa0-\xbf].
+_WINDOWS = [16**power for power in range(1, 6)]  # The sizes of the windows, in revisions; see time_of_row().
 _OF_OTHER_USERS = (
     "SELECT table_name FROM information_schema.views"
     " WHERE table_schema = DATABASE() AND CAST(definer AS BINARY) <> CAST(CURRENT_USER() AS BINARY)"
@@ -44,7 +44,7 @@ class MySQLExpressions(Expressions):
 
     def text(self, data: Value) -> Value:
         raw = _sql(data)
-        text = f"CONVERT({raw} USING utf8mb4)"  # invalid bytes do not survive this, except for surrogates in MariaDB
+        text = f"CONVERT({raw} USING utf8mb4)"  # Invalid bytes do not survive this, except for surrogates in MariaDB.
         is_text = (
             f"instr({raw}, x'00') = 0 AND CAST({text} AS BINARY) = {raw}"
             f" AND (instr({raw}, x'ed') = 0 OR CONVERT({raw} USING latin1) NOT REGEXP {_SURROGATE})"
@@ -63,16 +63,16 @@ class MySQLExpressions(Expressions):
         return self.ascii(func.lpad(func.lower(func.hex(number)), 16, "0"))
 
     def groups(self, entry_key: Value) -> Sequence[Value]:
-        return entry_key, func.right(entry_key, 64)  # the server may sort by the first 1,024 bytes only
+        return entry_key, func.right(entry_key, 64)  # The server may sort by the first 1,024 bytes only.
 
     def bound(self, subquery: Value) -> Value:
-        return select(subquery.label("revision")).subquery("bound").c.revision  # otherwise MariaDB reads all rows
+        return select(subquery.label("revision")).subquery("bound").c.revision  # Otherwise MariaDB reads all rows.
 
     def time_of_row(self, revision: Value) -> Value:
         # These servers use another row's value as a bound in an index only in a join, and then cannot read backwards.
         # So look at ever more revisions before this one. Later times have higher seconds.
         row, (first, second) = revisions.alias("timed"), revision_times.c
-        main = row.c.revision.op("DIV", precedence=8)(1 << SUB_BITS)  # the result of >> has no sign
+        main = row.c.revision.op("DIV", precedence=8)(1 << SUB_BITS)  # The result of >> has no sign.
         latest = (
             select(func.max(second))
             .prefix_with("STRAIGHT_JOIN")

@@ -46,9 +46,9 @@ ADVICE_BY_TEXT = (
     ),
 )
 DAMAGED = "its disk may be faulty; restore a backup, or replace this member of the cluster"
-ADVICE = {  # by SQLSTATE
+ADVICE = {  # The keys are SQLSTATE codes.
     "25006": "name the primary server in --storage, and check its default_transaction_read_only",
-    # Without USAGE on a schema, it is not even found.
+    # Without USAGE on a schema, the server does not even find the schema.
     "3F000": "create the schema that search_path names, or run GRANT CREATE, USAGE ON SCHEMA … TO {user}",
     "53100": "make room on the disk of the database server",
     "XX001": DAMAGED,
@@ -58,7 +58,7 @@ ADVICE = {  # by SQLSTATE
 
 def with_advice(cause: BaseException, user: str) -> str:
     """Describe an error of the driver in one line, and say what to do if that is known."""
-    reason = " ".join(str(cause).partition("\n")[0].split())  # further lines repeat it, or are for developers
+    reason = " ".join(str(cause).partition("\n")[0].split())  # Further lines repeat it, or are for developers.
     advice = ADVICE.get(getattr(cause, "sqlstate", None) or "", "")
     name = ""
     for pattern, text in ADVICE_BY_TEXT:

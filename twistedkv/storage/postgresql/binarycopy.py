@@ -11,7 +11,7 @@ from struct import Struct
 from twistedkv.storage.backend import RevisionRow
 from twistedkv.storage.checksums import with_checksums
 
-COPIED_BYTES = 1 << 20  # are joined and sent at a time
+COPIED_BYTES = 1 << 20  # This much data is joined and sent at a time.
 
 # https://www.postgresql.org/docs/current/sql-copy.html, "Binary Format": a length precedes each column.
 _COPY_HEADER = b"PGCOPY\n\xff\r\n\0" + bytes(8)

@@ -77,37 +77,39 @@ from twistedkv.storage.wal.base import NO_ANSWER, NO_ANSWER_S
 if TYPE_CHECKING:
     from twistedkv.storage.postgresql.libpq import DriverConnection
 
-LOCK_WAIT_S = 20.0  # longer than the server needs to detect a lost client
-LOCK_INTERVAL_S = 0.1  # between attempts
-# When a running member reconnects. It repeats its writes anyway, and has to end soon if another process has taken over.
+LOCK_WAIT_S = 20.0  # This is longer than the server needs to detect a lost client.
+LOCK_INTERVAL_S = 0.1  # The pause between attempts to get the lock.
+# How long a running member waits for the lock when it reconnects. It repeats its writes anyway, and has to end soon if
+# another process has taken over.
 RECONNECT_WAIT_S = 2.0
-TABLE_WAIT_S = 5.0  # for a table that another session has locked
-# For an exclusive lock on a table, during which new readers wait. PostgreSQL only cancels a conflicting autovacuum
-# after deadlock_timeout, by default one second.
+TABLE_WAIT_S = 5.0  # How long to wait for a table that another session has locked.
+# How long to wait for an exclusive lock on a table, during which new readers wait. PostgreSQL only cancels a
+# conflicting autovacuum after deadlock_timeout, by default one second.
 WHOLE_TABLE_WAIT_S = 2.5
-STATE_SILENCE_S = 10  # see _END_IF_SILENT
-LOCK_NOT_AVAILABLE = "55P03"  # SQLSTATE, as are the next three
+STATE_SILENCE_S = 10  # See _END_IF_SILENT.
+LOCK_NOT_AVAILABLE = "55P03"  # This constant and the next three are SQLSTATE codes.
 DAMAGE = ("XX001", "XX002", "42P01")  # data_corrupted, index_corrupted, undefined_table
 IO_ERROR = "58030"
 UNDEFINED_FILE = "58P01"
 # A missing library or an unmounted tablespace has that state, too. The path is the same in all languages.
 TABLE_FILE = re.compile(r"\bbase/\d+/\d+")
-MIN_ROWS_TO_COPY = 10  # from this number on, COPY is faster than INSERT; with 1,000 rows three times as fast
-ROWS_PER_FETCH = 256  # the driver keeps the interpreter lock while it converts them
+# From this number of rows on, COPY is faster than INSERT. With 1,000 rows, it is three times as fast.
+MIN_ROWS_TO_COPY = 10
+ROWS_PER_FETCH = 256  # The driver keeps the interpreter lock while it converts the rows of a fetch.
 
-IMITATIONS = {  # servers that speak the protocol, and what they lack without reporting an error
+IMITATIONS = {  # The servers that speak PostgreSQL's protocol, and what they lack without reporting an error.
     "CockroachDB": "session locks, so two members could use one database",
     "YugabyteDB": "transactional TRUNCATE, so a failure could leave half of a snapshot",
 }
 
 SERVER_SETTINGS = {
-    "client_min_messages": "warning",  # some failures are only reported as warnings
+    "client_min_messages": "warning",  # Some failures are only reported as warnings.
     # Detect a dead connection after about 10 s, as the client does.
     "tcp_keepalives_idle": 4,
     "tcp_keepalives_interval": 2,
     "tcp_keepalives_count": 3,
     "tcp_user_timeout": 10_000,
-    "client_connection_check_interval": 1000,  # in ms; applies while a statement runs
+    "client_connection_check_interval": 1000,  # This is in ms, and applies while a statement runs.
     # A role or a database may have limits for interactive use. Installing a snapshot can take minutes.
     "statement_timeout": 0,
     "transaction_timeout": 0,
@@ -161,32 +163,33 @@ class PostgreSQL(SeekingDialect):
     extra = "postgres"
     driver = "psycopg"
     is_remote = True
-    max_key_bytes = 2000  # an index entry can have at most 2,704
+    max_key_bytes = 2000  # An index entry can have at most 2,704 bytes.
     head_bytes = HEAD_BYTES
 
     def __init__(self, url: URL, lock_wait_s: float = LOCK_WAIT_S) -> None:
         # Messages only show the parameters that select the database. Any other one may be a secret.
         super().__init__(url.difference_update_query(url.query.keys() - {*LOCATION, "user"}))
         self.connect_args = {
-            "target_session_attrs": "read-write",  # during a failover, the name may lead to a standby for a while
+            "target_session_attrs": "read-write",  # During a failover, the name may lead to a standby for a while.
             **{
                 name: str(value)
                 for name, value in url.translate_connect_args(username="user", database="dbname").items()
             },
             **url.query,
-            "client_encoding": "UTF8",  # the default is the database's; with SQL_ASCII, psycopg returns bytes for text
+            "client_encoding": "UTF8",  # The default is the database's; with SQL_ASCII, psycopg returns bytes for text.
         }
         self._user = url.username or "…"
         self._schema = MemberSchema(self.display_url)
         self._lock_wait_s = lock_wait_s
-        self._locked: DriverConnection | None = None  # the last session that has locked the database
-        self._ends_if_silent = False  # _END_IF_SILENT was run in it
+        self._locked: DriverConnection | None = None  # The last session that has locked the database.
+        self._ends_if_silent = False  # Whether _END_IF_SILENT was run in that session.
         self._sessions: WeakSet[DriverConnection] = WeakSet()
         self._sessions_lock = Lock()
         self._servers = ServerConnector(self.display_url, self._schema, self._interrupted, self.fresh_password)
         self._to_defragment: list[str] = []
         self._lock_retry = LockRetry()
-        self._erased_at = ""  # a transaction after the last deletion, while erase() waits for older ones
+        # The ID of a transaction after the last deletion, while erase() waits for older transactions.
+        self._erased_at = ""
 
     def engine_with(
         self, on_connect: Callable[[Any], None], url: URL | None = None, connect_args: dict[str, Any] | None = None
@@ -198,14 +201,14 @@ class PostgreSQL(SeekingDialect):
         return engine
 
     def _connect(self, /, context: Any = None, **parameters: str) -> DriverConnection:
-        from twistedkv.storage.postgresql import libpq  # needs the driver
+        from twistedkv.storage.postgresql import libpq  # This needs the driver.
 
         if not self._interrupted.is_set():
             parameters = libpq.complete(parameters)
             self._user = parameters.get("user", self._user)
             session = self._servers.connect(parameters, context)
             with self._sessions_lock:
-                self._sessions.add(session)  # before the first query, which a pooler may keep waiting
+                self._sessions.add(session)  # It is added before the first query, which a pooler may keep waiting.
             imitation = None if self._interrupted.is_set() else session.imitation()
             if not (imitation or self._interrupted.is_set()):
                 return session
@@ -224,7 +227,7 @@ class PostgreSQL(SeekingDialect):
         return self._servers.primaries.are_several
 
     def interrupt(self) -> None:
-        """Also end all connections, even those whose server does not answer, and allow no new ones."""
+        """Interrupt any wait, end all connections, even those whose server does not answer, and allow no new ones."""
         with self._sessions_lock:
             super().interrupt()
             sessions = [session for session in self._sessions if not session.closed]
@@ -233,11 +236,11 @@ class PostgreSQL(SeekingDialect):
 
     def reading_engine(self) -> Engine:
         connect_args = {name: value for name, value in self.connect_args.items() if name != "target_session_attrs"}
-        return self.engine_with(_configure, connect_args=connect_args)  # so this may be a standby
+        return self.engine_with(_configure, connect_args=connect_args)  # The server may be a standby.
 
     def foreign_engine(self) -> Engine:
         engine = self.reading_engine()
-        event.remove(engine, "connect", self._schema.enter)  # other programs use the whole search_path
+        event.remove(engine, "connect", self._schema.enter)  # Other programs use the whole search_path.
         return engine
 
     def on_connect(self, connection: Any) -> None:
@@ -254,13 +257,14 @@ class PostgreSQL(SeekingDialect):
         connection.mark()
         self._servers.primaries.begin_serving()
         connection.execute(_FOLLOW_INDEXES)
-        connection.execute("SET work_mem = '4MB'")  # the default; with much less, a compaction takes quadratic time
+        # This is the default. With much less, a compaction takes quadratic time.
+        connection.execute("SET work_mem = '4MB'")
         if not had_lock:
             self._schema.warn_if_elsewhere(connection)
 
     @contextmanager
     def transaction(self, connection: Connection) -> Iterator[None]:
-        """Also raises if the commit has succeeded, but a synchronous standby may not have it."""
+        """Run the block in a transaction. Raise an error if a synchronous standby may lack the commit."""
         session: Any = connection.connection.driver_connection
         warning = Timer(
             NO_ANSWER_S, _log.warn, ["{database}: {reason}"], {"database": self.display_url, "reason": NO_ANSWER}
@@ -269,7 +273,7 @@ class PostgreSQL(SeekingDialect):
         try:
             with super().transaction(connection):
                 yield
-                if session is not self._locked:  # its commits wait for no standby
+                if session is not self._locked:  # The commits of the locking session wait for no standby.
                     warning.start()
         finally:
             warning.cancel()
@@ -279,7 +283,7 @@ class PostgreSQL(SeekingDialect):
         """Set up a new driver connection and acquire a lock for its session. Returns whether that succeeded.
 
         Args:
-            lock: which one; see :mod:`twistedkv.storage.postgresql.locks`.
+            lock: the lock to acquire; see :mod:`twistedkv.storage.postgresql.locks`.
             wait_s: how long to wait for it.
 
         Raises:
@@ -292,7 +296,7 @@ class PostgreSQL(SeekingDialect):
             connection.execute("SELECT pg_advisory_unlock_all()")
             return False
         if connection.is_shared(keys[0]):
-            connection.execute("SELECT pg_advisory_unlock_all()")  # the pooler keeps the session open
+            connection.execute("SELECT pg_advisory_unlock_all()")  # The pooler keeps the session open.
             raise BackendError(
                 f"{self.display_url}: a connection pooler shares this connection, so that other members could open the "
                 "same database; connect to PostgreSQL itself, or set the pooler to session mode"
@@ -374,22 +378,23 @@ class PostgreSQL(SeekingDialect):
         return number == any_(_array(joined))
 
     def join_by_index(self, outer: FromClause, table: FromClause, condition: ColumnElement[bool]) -> Join:
-        found = select(table).where(condition).correlate(outer).offset(constant(0))  # or it would become a plain join
+        # Without OFFSET, it would become a plain join.
+        found = select(table).where(condition).correlate(outer).offset(constant(0))
         return outer.outerjoin(found.lateral(), true())
 
     def one_of(self, value: ColumnElement[bytes], query: Select[bytes]) -> ColumnElement[bool]:
-        return value == any_(func.array(query.scalar_subquery()))  # IN would become a join
+        return value == any_(func.array(query.scalar_subquery()))  # IN would become a join.
 
     def parts(self, key: ColumnElement[bytes]) -> tuple[ColumnElement[bytes], ...]:
         return head(key), key
 
     def adapt(self, table: Table) -> None:
-        if table.name == key_revisions.name:  # a long key would not fit into a primary key
+        if table.name == key_revisions.name:  # A long key would not fit into a primary key.
             table.primary_key.ddl_if(callable_=lambda *_, **__: False)
             Index("key_revisions_head", head(table.c.key), table.c.revision)
 
     def prepare_tables(self, connection: Connection) -> None:
-        allow_copies(connection)  # before a migration, whose changes a publication would prevent
+        allow_copies(connection)  # This comes before a migration, whose changes a publication would prevent.
 
     def bulk_insert(self, connection: Connection, rows: Sequence[RevisionRow]) -> bool:
         if len(rows) < MIN_ROWS_TO_COPY:
@@ -399,7 +404,7 @@ class PostgreSQL(SeekingDialect):
             with driver.cursor() as cursor, cursor.copy(f"COPY {revisions.name} FROM STDIN (FORMAT BINARY)") as copy:
                 for data in copied(rows):
                     copy.write(data)
-        except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not know this statement
+        except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not know this statement.
             raise DBAPIError("COPY", None, error) from error
         return True
 
@@ -407,7 +412,7 @@ class PostgreSQL(SeekingDialect):
         # TRUNCATE replaces the files when the transaction commits. DELETE leaves all dead rows for a later vacuum, and
         # doubles the size of the tables, but does not have to wait for other sessions that read them.
         names = ", ".join(f'"{table.name}"' for table in tables)
-        connection.exec_driver_sql(_ALLOW_PAUSES)  # the new rows come from a file, which may be slow to read
+        connection.exec_driver_sql(_ALLOW_PAUSES)  # The new rows come from a file, which may be slow to read.
         connection.exec_driver_sql("SAVEPOINT truncation")
         connection.exec_driver_sql(_limit_waiting(WHOLE_TABLE_WAIT_S, "LOCAL"))
         try:
@@ -440,7 +445,7 @@ class PostgreSQL(SeekingDialect):
         return int(total)
 
     def size(self, connection: Connection) -> Size:
-        if not self._ends_if_silent:  # size() is only called once the member has started
+        if not self._ends_if_silent:  # The member calls size() only once it has started.
             connection.exec_driver_sql(_END_IF_SILENT, (f"{STATE_SILENCE_S}s",))
             self._ends_if_silent = True
         self.check_role(connection)
@@ -458,7 +463,7 @@ class PostgreSQL(SeekingDialect):
         table = self._to_defragment[-1]
         is_done = self.defragment(connection)
         if table not in self._to_defragment:
-            connection.exec_driver_sql(f'ANALYZE "{table}"')  # the statistics have samples of the values
+            connection.exec_driver_sql(f'ANALYZE "{table}"')  # The statistics have samples of the values.
         return is_done
 
     def defragment(self, connection: Connection) -> bool:
@@ -483,9 +488,9 @@ class PostgreSQL(SeekingDialect):
                 raise
             raise in_use_error(connection, table) from error
         finally:
-            with suppress(SQLAlchemyError):  # a new connection has the setting anyway
+            with suppress(SQLAlchemyError):  # A new connection has the setting anyway.
                 connection.exec_driver_sql(_limit_waiting(TABLE_WAIT_S))
-        if connection.exec_driver_sql(file).scalar_one() == before:  # without the rights, VACUUM only warns
+        if connection.exec_driver_sql(file).scalar_one() == before:  # Without the rights, VACUUM only warns.
             self._to_defragment.clear()
             raise BackendError(f"{self.display_url}: cannot defragment table {table}: {session.warning}")
         self._to_defragment.pop()
@@ -515,7 +520,8 @@ def url_with(parameters: Mapping[str, str]) -> URL:
     """The URL for :class:`PostgreSQL` with these parameters of libpq."""
     query = dict(parameters)
     host = port = None
-    if re.fullmatch(r"[\w.:-]+", query.get("host", "")) and query.get("port", "1").isdigit():  # one server, by TCP
+    # The parameters name one server, over TCP.
+    if re.fullmatch(r"[\w.:-]+", query.get("host", "")) and query.get("port", "1").isdigit():
         host, port = query.pop("host"), int(query.pop("port", 0)) or None
     user, password, database = (query.pop(name, None) for name in ("user", "password", "dbname"))
     return URL.create("postgresql+psycopg", user, password, host, port, database, query)

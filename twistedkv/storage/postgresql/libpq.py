@@ -26,7 +26,7 @@ from twistedkv.storage.sql.remote import liveness
 from twistedkv.storage.sql.remote.liveness import LivenessMonitor, SessionStatus, traffic_of
 
 CANCEL_WAIT_S: Final = 2.0
-POOLER_WAIT_S: Final = 3.0  # for a session from a connection pooler
+POOLER_WAIT_S: Final = 3.0  # How long to wait for a session from a connection pooler.
 POOLER_PROBES: Final = 20
 
 # Detect a dead connection after about 10 s. TCP alone takes 15 minutes to two hours.
@@ -41,9 +41,11 @@ _ADDRESS: Final = ("host", "hostaddr", "port")
 
 # A failed login has no SQLSTATE. libpq puts two spaces after the severity of a server's message, in all languages.
 _REFUSAL: Final = re.compile(r"\w:  |could not fork")
-_SERVER: Final = "extract(epoch FROM pg_postmaster_start_time())"  # tells the servers behind a load balancer apart
-_AS_LOGIN: Final = "SET LOCAL ROLE NONE"  # the role that a login acts as can neither see nor end the login's sessions
-_ACTIVITY: Final = (  # the server, and whether any of these sessions is working; NULL if there is none
+# This tells the servers behind a load balancer apart.
+_SERVER: Final = "extract(epoch FROM pg_postmaster_start_time())"
+_AS_LOGIN: Final = "SET LOCAL ROLE NONE"  # The role that a login acts as can neither see nor end the login's sessions.
+# This selects the server, and whether any of the matching sessions is working, or NULL if there is none.
+_ACTIVITY: Final = (
     f"{_AS_LOGIN}; SELECT {_SERVER}, bool_or((state LIKE 'idle%' OR wait_event_type = 'Client') IS NOT TRUE)"
     " FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND "
 )
@@ -61,7 +63,7 @@ class DriverConnection(psycopg.Connection[Any]):
     Attributes:
         warning: the last warning that the server has sent.
         is_unreplicated: a commit has returned although a synchronous standby has not confirmed it.
-        watch: must surround each call that uses ``pgconn`` directly.
+        watch: the liveness monitor, which must surround each call that uses ``pgconn`` directly.
     """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
@@ -69,10 +71,11 @@ class DriverConnection(psycopg.Connection[Any]):
         self.warning = ""
         self.is_unreplicated = False
         self.watch = LivenessMonitor(psycopg.OperationalError)
-        self._attempt: ConnMapping = {}  # the parameters of this connection
-        self._server: bytes | None = None  # see _SERVER
-        self._process = self.info.backend_pid  # on the server; a pooler makes one up, until _identify() has asked
-        self._keeps_process = True  # a pooler in transaction mode may choose another one at any time
+        self._attempt: ConnMapping = {}  # The parameters of this connection.
+        self._server: bytes | None = None  # See _SERVER.
+        # The process ID on the server. A pooler reports a made-up one, which _identify() corrects.
+        self._process = self.info.backend_pid
+        self._keeps_process = True  # A pooler in transaction mode may choose another server process at any time.
         self._mark = (randbits(31), randbits(31))
         self._closing = Lock()
         # libpq closes its descriptor as soon as the connection is lost, and another file may then get the same number.
@@ -80,12 +83,12 @@ class DriverConnection(psycopg.Connection[Any]):
         self.add_notice_handler(self._note)
 
     def start_watch(self, attempt: ConnMapping, fresh_password: Callable[[], str | None]) -> None:
-        """From now on, calls may only take as long as the server is working on them."""
+        """Start the liveness monitor. From now on, calls may only take as long as the server is working on them."""
         self._attempt = attempt
         self.watch.start(self, f"{self.info.host}:{self.info.port}", fresh_password)
 
     def wait(self, *arguments: Any, **options: Any) -> Any:
-        """psycopg waits for the server only here."""
+        """Wait for the server under the liveness monitor. psycopg waits only in this method."""
         with self.watch:
             return super().wait(*arguments, **options)
 
@@ -130,10 +133,11 @@ class DriverConnection(psycopg.Connection[Any]):
     def is_shared(self, lock: int) -> bool:
         """Whether a pooler gives the server's session, which holds this advisory lock, to other connections as well."""
         if self.execute("SELECT pg_backend_pid()").fetchone() == (self.info.backend_pid,):
-            return False  # no pooler
+            return False  # There is no pooler.
         other = psycopg.connect(self.info.dsn, password=self.info.password, autocommit=True)
-        with closing(other), suppress(TimeoutError):  # a pooler without a free session does not share this one
-            if any(_can_lock(other.pgconn, lock) for _ in range(POOLER_PROBES)):  # each may get another session
+        with closing(other), suppress(TimeoutError):  # A pooler without a free session does not share this one.
+            # Each attempt may get another session.
+            if any(_can_lock(other.pgconn, lock) for _ in range(POOLER_PROBES)):
                 return True
         self._keeps_process = True
         return False
@@ -143,7 +147,7 @@ class DriverConnection(psycopg.Connection[Any]):
         self.execute("SELECT pg_try_advisory_lock(%s::int, %s::int)", self._mark)
 
     def end_abandoned(self, former: DriverConnection | None) -> None:
-        """End a marked session that was given up. Behind a proxy that hangs, it would keep its locks for ever."""
+        """End a marked session that was given up. Behind a proxy that hangs, it would keep its locks forever."""
         if former is None or not former.watch.reason:
             return
         upper, lower = former._mark
@@ -161,7 +165,8 @@ class DriverConnection(psycopg.Connection[Any]):
         parameters = {**self._attempt, "target_session_attrs": "any"}
         if password:
             parameters["password"] = password
-        if parameters.get("connect_timeout") == TIME_LIMITS["connect_timeout"]:  # else the user knows better
+        # A timeout that the user has set is kept.
+        if parameters.get("connect_timeout") == TIME_LIMITS["connect_timeout"]:
             parameters["connect_timeout"] = liveness.ANSWER_S
         try:
             other = psycopg.connect(make_conninfo("", **parameters))
@@ -171,7 +176,7 @@ class DriverConnection(psycopg.Connection[Any]):
         try:
             with closing(other):
                 result = _answer(other.pgconn, (_ACTIVITY + sessions).encode(), liveness.ANSWER_S)
-        except (TimeoutError, psycopg.OperationalError):  # a pooler accepts logins itself, even if it is full
+        except (TimeoutError, psycopg.OperationalError):  # A pooler accepts logins itself, even if it is full.
             return SessionStatus.HIDDEN
         except psycopg.Error:
             return SessionStatus.REFUSED
@@ -183,13 +188,13 @@ class DriverConnection(psycopg.Connection[Any]):
         """Make the current call and all later ones fail. Blocks. May be called on any thread."""
         if self.watch.reason:
             _failed.add(_address(self._attempt))
-        with self._closing:  # keeps the PGconn from being freed
+        with self._closing:  # This keeps the PGconn from being freed.
             # Before libpq 17, a cancellation has no time limit, and blocks all threads.
             if self.pgconn.transaction_status == pq.TransactionStatus.ACTIVE and psycopg.capabilities.has_cancel_safe():
                 # While the server waits for a standby, it does not notice that its client is gone, and keeps the locks.
                 with suppress(psycopg.Error):
                     self.cancel_safe(timeout=CANCEL_WAIT_S)
-            with suppress(OSError):  # it is closed already
+            with suppress(OSError):  # The socket may be closed already.
                 self._duplicate.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
@@ -201,7 +206,8 @@ class DriverConnection(psycopg.Connection[Any]):
     def _note(self, notice: Diagnostic) -> None:
         if notice.severity_nonlocalized == "WARNING":
             self.warning = notice.message_primary or ""
-            if notice.source_function == "SyncRepWaitForLSN":  # it has no SQLSTATE, and its text may be translated
+            # This warning has no SQLSTATE, and its text may be translated.
+            if notice.source_function == "SyncRepWaitForLSN":
                 self.is_unreplicated = True
 
 
@@ -276,7 +282,7 @@ def _answer(server: pq.abc.PGconn, statements: bytes, wait_s: float) -> pq.abc.P
     """
     server.send_query(statements)
     results: list[pq.abc.PGresult] = []
-    with DefaultSelector() as selector:  # select() fails in a process with more than 1,024 connections
+    with DefaultSelector() as selector:  # A plain select() fails in a process with more than 1,024 connections.
         selector.register(server.socket, EVENT_READ)
         while True:
             while server.is_busy():

@@ -9,17 +9,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-ADVISORY_LOCK: Final = 0x7477_6B76  # "twkv"; held by the session that writes the state
-WAL_LOCK: Final = ADVISORY_LOCK + 1  # held by the session that writes the WAL
-AUTHORITY_LOCK: Final = WAL_LOCK + 1  # held briefly by the process that may create the CA; the same for all schemas
-LOCKS: Final = (  # a query for the advisory locks in this database, each with the process ID of its session
+ADVISORY_LOCK: Final = 0x7477_6B76  # The session that writes the state holds this lock. The number spells "twkv".
+WAL_LOCK: Final = ADVISORY_LOCK + 1  # The session that writes the WAL holds this lock.
+# The process that may create the CA holds this lock briefly. It is the same for all schemas.
+AUTHORITY_LOCK: Final = WAL_LOCK + 1
+LOCKS: Final = (  # A query for the advisory locks in this database, each with the process ID of its session.
     "SELECT pid, classid::bigint << 32 | objid::bigint AS key"
     " FROM pg_locks JOIN pg_database ON pg_database.oid = pg_locks.database"
-    " WHERE datname = current_database() AND locktype = 'advisory' AND granted AND objsubid = 1"  # keys of 64 bits
+    # An objsubid of 1 selects the 64-bit keys.
+    " WHERE datname = current_database() AND locktype = 'advisory' AND granted AND objsubid = 1"
 )
-_FIRST_VERSION: Final = 5  # of the tables; all releases that only know the former keys refuse it
+_FIRST_VERSION: Final = 5  # All releases that know only the former keys refuse this version of the tables.
 
-# An earlier release registers as the owner of the WAL before it looks at the version. This makes it take the new lock.
+# An earlier release registers as the owner of the WAL before it looks at the version. This trigger makes it take the
+# new lock.
 GUARD_OWNER: Final = f"""DO $do$ BEGIN
     CREATE OR REPLACE FUNCTION raft_log_lock() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
         IF EXISTS (SELECT FROM ({LOCKS}) AS lock WHERE pid = pg_backend_pid() AND key = {WAL_LOCK}) THEN

@@ -1,8 +1,8 @@
 """PostgreSQL's :class:`~twistedkv.storage.sql.log.dialect.LogDialect`.
 
 A commit whose wait for a synchronous standby was cancelled counts as failed, and ends the session. Each session begins
-with a commit of its own, and a standby that confirms this one has all earlier ones, too. So no process continues with
-rows that only the primary has.
+with a commit of its own, and a standby that confirms that commit has all earlier ones, too. So no process continues
+with rows that only the primary has.
 
 The server's settings decide whether commits wait for a standby. The WAL's session follows them when they are reloaded.
 """
@@ -48,7 +48,8 @@ _COPY: Final = "COPY (SELECT number, kind, last_index, payload FROM raft_log ORD
 _WAITS_FOR_STANDBY: Final = (
     f"SELECT 1 FROM ({LOCKS}) AS lock JOIN pg_stat_activity USING (pid) WHERE key = ANY(%s) AND wait_event = 'SyncRep'"
 )
-_SETTINGS_LOADED: Final = "extract(epoch FROM pg_conf_load_time())::text"  # psycopg only reads times in DateStyle ISO
+# It is text, because psycopg reads times only in DateStyle ISO.
+_SETTINGS_LOADED: Final = "extract(epoch FROM pg_conf_load_time())::text"
 # The server's setting decides whether acknowledged writes also survive the loss of its disk. With "off" they would not
 # even survive a crash. It is set in any case, because a reload could change it to "off" right before a commit.
 _COMMIT_DURABLY: Final = (
@@ -56,13 +57,13 @@ _COMMIT_DURABLY: Final = (
     f" current_setting('synchronous_standby_names'), {_SETTINGS_LOADED}"
     " FROM pg_settings WHERE name = 'synchronous_commit'"
 )
-_NO_PRIVILEGE: Final = "42501"  # SQLSTATE
+_NO_PRIVILEGE: Final = "42501"  # This constant and the next two are SQLSTATE codes.
 _NOT_PREPARED: Final = "26000"
 _DISK_FULL: Final = "53100"
 
 _INSERT: Final = b"insert_wal"
-_INSERT_FORMATS: Final = [0, 0, 0, 1]  # the numbers are text, the payload is binary
-_COMMAND_OK: Final = 1  # libpq's PGRES_COMMAND_OK
+_INSERT_FORMATS: Final = [0, 0, 0, 1]  # The numbers are text, and the payload is binary.
+_COMMAND_OK: Final = 1  # This is libpq's PGRES_COMMAND_OK.
 
 _log = Logger()
 
@@ -75,7 +76,7 @@ def _now(*_: object, **__: object) -> str:
 class PostgreSQLWithLog(PostgreSQL, LogDialect):
     """A PostgreSQL server that can also hold the WAL. It ends silent sessions from version 14 on."""
 
-    _settings_loaded = ""  # when the WAL's session read the server's configuration
+    _settings_loaded = ""  # When the WAL's session read the server's configuration.
 
     @cached_property
     def _report(self) -> ReplicationReport:
@@ -84,11 +85,12 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
     def lock_wal(self, connection: Any, wait_s: float) -> bool:
         self._follow_settings(connection.execute)
         if self.begin_session(connection, WAL_LOCK, wait_s):
-            if wait_s and connection.execute(f"SELECT {IS_UNGUARDED}").fetchone()[0]:  # an earlier release created it
+            # An earlier release created the table without the trigger.
+            if wait_s and connection.execute(f"SELECT {IS_UNGUARDED}").fetchone()[0]:
                 connection.execute(GUARD_OWNER)
             return True
         if wait_s and connection.execute(_WAITS_FOR_STANDBY, (keys_of(WAL_LOCK, connection.execute),)).fetchone():
-            raise DatabaseUnavailableError(  # such a session remains even after a kill
+            raise DatabaseUnavailableError(  # A session that waits for a standby remains even after a kill.
                 f"{self.display_url}: the last commit of this member still waits for a synchronous standby; "
                 "start it, or change synchronous_standby_names"
             )
@@ -106,7 +108,7 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
 
     def confirm(self, connection: Connection) -> None:
         if connection.exec_driver_sql(f"SELECT {_SETTINGS_LOADED}").scalar() != self._settings_loaded:
-            self._follow_settings(connection.exec_driver_sql)  # which takes much longer
+            self._follow_settings(connection.exec_driver_sql)  # This takes much longer than the check.
 
     def unlock_wal(self, connection: Connection) -> None:
         connection.exec_driver_sql("SELECT pg_advisory_unlock_all()")
@@ -126,7 +128,7 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
     def end_state_session(self, connection: Connection) -> bool:
         keys = ", ".join(map(str, keys_of(ADVISORY_LOCK, connection.exec_driver_sql)))
         end = f"SELECT pg_terminate_backend(pid) FROM (SELECT DISTINCT pid FROM ({LOCKS}) l WHERE key IN ({keys})) s"
-        for role in ("", "SET LOCAL ROLE NONE; "):  # the login may have more rights than the role that it acts as
+        for role in ("", "SET LOCAL ROLE NONE; "):  # The login may have more rights than the role that it acts as.
             try:
                 connection.exec_driver_sql(role + end)
             except DBAPIError as error:
@@ -143,13 +145,13 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
 
     def lock_authority(self, connection: Connection) -> None:
         connection.exec_driver_sql(_COMMIT_DURABLY)
-        connection.exec_driver_sql("SET client_min_messages = warning")  # a cancelled wait is only a warning
+        connection.exec_driver_sql("SET client_min_messages = warning")  # A cancelled wait is only a warning.
         connection.exec_driver_sql(f"SELECT pg_advisory_xact_lock({AUTHORITY_LOCK})")
 
     def begin_watching(self, connection: Any, timeout_s: int) -> None:
-        connection.prepare_threshold = None  # a plan without the parameters could read and sort the whole table
+        connection.prepare_threshold = None  # A plan without the parameters could read and sort the whole table.
         connection.execute(f"SET statement_timeout = '{timeout_s}s'")
-        connection.execute("SET default_transaction_isolation = 'read committed'")  # see LogDialect.lock_authority
+        connection.execute("SET default_transaction_isolation = 'read committed'")  # See LogDialect.lock_authority.
 
     def keeps_session(self, error: SQLAlchemyError) -> bool:
         diagnostic = getattr(getattr(error, "orig", None), "diag", None)
@@ -178,29 +180,34 @@ class PostgreSQLWithLog(PostgreSQL, LogDialect):
             with driver.cursor() as cursor, cursor.copy(_COPY) as copy:
                 copy.set_types(("int8", "int2", "int8", "bytea"))
                 yield from map(WALRow._make, copy.rows())
-        except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not know this statement
+        except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not know this statement.
             raise DBAPIError("COPY", None, error) from error
 
     def existing(self, connection: Connection, wanted: Sequence[int]) -> Sequence[int]:
-        query = "SELECT revision FROM revisions WHERE revision = ANY(%s)"  # one parameter instead of thousands
+        # This needs one parameter instead of thousands.
+        query = "SELECT revision FROM revisions WHERE revision = ANY(%s)"
         return connection.exec_driver_sql(query, (list(wanted),)).scalars().all()
 
     def file_of(self, table: Table) -> ColumnElement[int]:
-        return func.pg_relation_filenode(literal_column(f"'{table.name}'"))  # also changes with VACUUM FULL
+        return func.pg_relation_filenode(literal_column(f"'{table.name}'"))  # This also changes with VACUUM FULL.
 
 
 class _PreparedInsert:
-    """Inserts through libpq. psycopg itself takes four times the CPU time, and the interpreter lock several times."""
+    """Inserts WAL rows directly through libpq.
+
+    Through psycopg, an insert takes four times the CPU time, and acquires the interpreter lock several times.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self._driver: Any = connection.connection.driver_connection
-        self._psycopg: Any = connection.dialect.loaded_dbapi  # the module
+        self._psycopg: Any = connection.dialect.loaded_dbapi  # The psycopg module.
         self._is_prepared = False
 
     def write(self, row: WALRow) -> None:
         number, kind, last_index, payload = row
         server = self._driver.pgconn
-        values = [b"%d" % number, b"%d" % kind, b"%d" % last_index, payload]  # psycopg 3.2 takes no tuples
+        # This is a list, because psycopg 3.2 takes no tuples.
+        values = [b"%d" % number, b"%d" % kind, b"%d" % last_index, payload]
         try:
             with self._driver.watch:
                 if not self._is_prepared:
@@ -209,7 +216,7 @@ class _PreparedInsert:
                 self._check(server.exec_prepared(_INSERT, values, _INSERT_FORMATS))
             self._driver.check_replicated()
         except self._psycopg.Error as error:
-            if error.sqlstate == _NOT_PREPARED:  # psycopg runs DEALLOCATE ALL when it drops its own statements
+            if error.sqlstate == _NOT_PREPARED:  # The driver runs DEALLOCATE ALL when it drops its own statements.
                 self._is_prepared = False
             raise DBAPIError("INSERT INTO raft_log", None, error) from error
 

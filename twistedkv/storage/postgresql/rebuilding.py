@@ -11,9 +11,9 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql.remote.lockretry import LockRetry
 from twistedkv.storage.sql.schema import dialect_of
 
-PROBE_S: Final = 0.1  # the rebuilding waits for transactions that are shorter
+PROBE_S: Final = 0.1  # A rebuild waits for transactions that are shorter than this.
 
-_READERS: Final = (  # not the member's own writes to its WAL, and not autovacuum, which gives way
+_READERS: Final = (  # This leaves out the member's own writes to its WAL, and autovacuum, which gives way.
     "SELECT virtualtransaction FROM pg_locks"
     " WHERE granted AND relation = %s::regclass AND mode IN ('AccessShareLock', 'RowShareLock')"
     " AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"

@@ -22,17 +22,18 @@ from twistedkv.storage.postgresql.schemas import FIRST_SCHEMA
 from twistedkv.storage.sql.commits import MARK
 from twistedkv.storage.sql.remote.primaries import ServerRole, ServerStatus
 
-PROBE_TIMEOUT_S: Final = 10.0  # for all statements of one probe
-SLOT_PAUSES_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)  # between attempts at a full server; less than primaries.ANSWER_S
+PROBE_TIMEOUT_S: Final = 10.0  # The timeout for all statements of one probe together.
+# The pauses between attempts to connect to a full server. They add up to less than primaries.ANSWER_S.
+SLOT_PAUSES_S: Final = (0.05, 0.1, 0.2, 0.4, 0.8)
 
-_FULL: Final = re.compile("too many (connections|clients)|connection slots")  # a failed login has no SQLSTATE
+_FULL: Final = re.compile("too many (connections|clients)|connection slots")  # A failed login has no SQLSTATE.
 
 # A promoted standby has the system identifier of its primary, but was started at another microsecond.
 _ROLE: Final = "SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_setting('transaction_read_only')"
 _SETTINGS: Final = (
-    "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # a hot standby refuses SERIALIZABLE, which may be the default
+    "SET TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # A hot standby refuses SERIALIZABLE, which may be the default.
     " SET LOCAL lock_timeout = '1s';"
-    " SELECT set_config('search_path', quote_ident({schema}), true)"  # a later schema may have another member's tables
+    " SELECT set_config('search_path', quote_ident({schema}), true)"  # A later schema may have another member's tables.
 )
 
 
@@ -40,12 +41,12 @@ class PostgreSQLHosts:
     """The :class:`ServerList` of a PostgreSQL URL: each address of each of its names. Blocks.
 
     Args:
-        parameters: of libpq, after :func:`~twistedkv.storage.postgresql.libpq.complete`.
-        schema: the member's; None as long as no session has chosen it.
-        pauses_s: before each further attempt at a server that has no free connection.
+        parameters: libpq's parameters, after :func:`~twistedkv.storage.postgresql.libpq.complete`.
+        schema: the member's schema; None as long as no session has chosen it.
+        pauses_s: the pause before each further attempt at a server that has no free connection.
 
     Attributes:
-        parameters: those for each address.
+        parameters: libpq's parameters for each address.
         are_several: whether there is a choice, now or when all names can be resolved.
 
     Raises:
@@ -66,8 +67,8 @@ class PostgreSQLHosts:
     def when_free(self, connect: Callable[[], libpq.DriverConnection]) -> libpq.DriverConnection:
         """Call ``connect``, and try again if the server is full.
 
-        All addresses of one server are asked at once, and a closed session counts until its process has ended. So a
-        survey can use up a connection limit that is enough for the member.
+        All addresses of one server are probed at once, and a closed session counts until its process has ended. So the
+        probes can use up a connection limit that is enough for the member.
         """
         for pause_s in self._pauses_s if self.are_several else ():
             try:

@@ -20,10 +20,11 @@ from twistedkv.storage.backend import BackendError
 from twistedkv.storage.sql.schema import STATE, columns_of, key_revisions, log_metadata, revisions
 
 _TABLES: Final = {table.name: table for table in (*STATE, *log_metadata.tables.values())}
-_HISTORY: Final = {revisions.name, key_revisions.name}  # every release has them
-_SYSTEM_SCHEMAS: Final = ("pg_catalog", "pg_temp")  # prefixes; they may be in the path, but a member cannot be in them
+_HISTORY: Final = {revisions.name, key_revisions.name}  # Every release has these tables.
+# Schemas with these prefixes may be in the path, but a member cannot be in them.
+_SYSTEM_SCHEMAS: Final = ("pg_catalog", "pg_temp")
 
-FIRST_SCHEMA: Final = (  # an expression for the schema that a member's first session chooses
+FIRST_SCHEMA: Final = (  # An expression for the schema that a member's first session chooses.
     f"(SELECT name FROM unnest(current_schemas(false)) AS name WHERE name !~ '^({'|'.join(_SYSTEM_SCHEMAS)})' LIMIT 1)"
 )
 _PATH: Final = "SELECT current_setting('search_path'), current_schemas(false)::text[], pg_backend_pid()"
@@ -45,7 +46,7 @@ class MemberSchema:
     """The schema of a member. The first session chooses it, and later changes of ``search_path`` do not move it.
 
     Args:
-        database: for messages.
+        database: the name for messages.
     """
 
     def __init__(self, database: str) -> None:
@@ -71,7 +72,7 @@ class MemberSchema:
             raise
 
     def warn_if_elsewhere(self, connection: Any) -> None:
-        """Warn if the schema has no member's tables, but one outside of the path has."""
+        """Warn if the schema has no member's tables, but a schema outside of the path has them."""
         elsewhere = connection.execute(_ELSEWHERE).fetchone()
         if elsewhere:
             _log.warn(
@@ -85,14 +86,14 @@ class MemberSchema:
         setting, usable, backend_pid = connection.execute(_PATH).fetchone()
         path = [name for name in usable if not name.startswith(_SYSTEM_SCHEMAS)]
         if not path and self._name is None:
-            return  # the server finds no tables, and refuses to create any
+            return  # The server finds no tables, and refuses to create any.
         tables = _tables_in(connection, path)
         if self._name is None:
             self._check(_first_named(setting, path), tables)
             self._name = path[0]
         is_pooled = backend_pid != connection.info.backend_pid
         if is_pooled and path[:1] == [self._name] and tables.keys() <= {self._name}:
-            return  # there is no need, and a pooler in transaction mode would pass the path on to other programs
+            return  # The path need not change, and a pooler in transaction mode would pass it on to other programs.
         connection.execute("SELECT set_config('search_path', quote_ident(%s), false)", (self._name,))
 
     def _check(self, first: str, tables: Mapping[str, Set[str]]) -> None:
@@ -100,7 +101,7 @@ class MemberSchema:
         own = tables.get(first, set())
         for schema, found in tables.items():
             missing = ", ".join(sorted(found - own))
-            if not missing or (own & _HISTORY and found & _HISTORY):  # each of the two schemas has its own member
+            if not missing or (own & _HISTORY and found & _HISTORY):  # Each of the two schemas has its own member.
                 continue
             if own:
                 raise BackendError(
@@ -136,7 +137,7 @@ def _first_named(setting: str, path: Sequence[str]) -> str:
     ]
     for name in names:
         if name == "$user" and path[0] not in names:
-            break  # the role has a schema
+            break  # The role has a schema of its own.
         if name and not name.startswith(("$user", *_SYSTEM_SCHEMAS)):
             return name
     return path[0]

@@ -1,4 +1,4 @@
-"""Connects to the right one of the servers in a URL, and leaves it when its role changes."""
+"""Connects to the right server among those in a URL, and disconnects when that server's role changes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class ServerConnector:
         self._database = database
         self._schema = schema
         self._fresh_password = fresh_password
-        self._several: Mapping[str, str] | None = None  # the parameters of libpq, if they name several servers
+        self._several: Mapping[str, str] | None = None  # The parameters of libpq, if they name several servers.
 
     def connect(self, parameters: Mapping[str, str], context: Any) -> DriverConnection:
         """Open a session. Without ``target_session_attrs`` it only reads, and so a standby will do.
@@ -41,7 +41,7 @@ class ServerConnector:
         Raises:
             DatabaseUnavailableError: the roles of the servers do not allow safe writes, or there are two primaries.
         """
-        from twistedkv.storage.postgresql import libpq, roles  # need the driver
+        from twistedkv.storage.postgresql import libpq, roles  # These need the driver.
 
         hosts = roles.PostgreSQLHosts(parameters, self._schema.name, roles.SLOT_PAUSES_S)
         if "target_session_attrs" not in parameters:
@@ -69,12 +69,13 @@ class ServerConnector:
     def _hosts(self, parameters: Mapping[str, str]) -> ServerList:
         from psycopg import OperationalError
 
-        from twistedkv.storage.postgresql.roles import PostgreSQLHosts  # needs the driver
+        from twistedkv.storage.postgresql.roles import PostgreSQLHosts  # This needs the driver.
 
         password = self._fresh_password()
         if password:
             parameters = {**parameters, "password": password}
         try:
-            return PostgreSQLHosts(parameters, self._schema.name, pauses_s=())  # the next survey follows soon
+            # The servers are probed again soon, so there is no retry.
+            return PostgreSQLHosts(parameters, self._schema.name, pauses_s=())
         except OperationalError as error:
             raise DatabaseUnavailableError(f"{self._database}: {error}") from error

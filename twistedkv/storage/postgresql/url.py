@@ -14,13 +14,15 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 SCHEMES: Final = ("postgresql", "postgres", "postgresql+psycopg")
-LOCATION: Final = ("host", "hostaddr", "port", "dbname", "service")  # the parameters that select the database
+LOCATION: Final = ("host", "hostaddr", "port", "dbname", "service")  # The parameters that select the database.
 ENCODING: Final = "in a password, % must be written as %25, @ as %40, : as %3A and / as %2F"
 
 _AFTER_LOGIN: Final = r"(?P<servers>[^/?]*)(?P<path>/[^?]*)?(\?(?P<query>.*))?"
 _READINGS: Final = (
-    re.compile(rf"((?P<user>[^:/@]*)(:(?P<password>[^/@]*))?@)?{_AFTER_LOGIN}", re.DOTALL),  # libpq's
-    re.compile(rf"(?P<user>[^:/]*)(:(?P<password>[^@]*))?@{_AFTER_LOGIN}", re.DOTALL),  # @ in the user, / in a password
+    # This is how libpq reads a URL.
+    re.compile(rf"((?P<user>[^:/@]*)(:(?P<password>[^/@]*))?@)?{_AFTER_LOGIN}", re.DOTALL),
+    # This allows @ in the user, and / in a password.
+    re.compile(rf"(?P<user>[^:/]*)(:(?P<password>[^@]*))?@{_AFTER_LOGIN}", re.DOTALL),
 )
 _SERVER: Final = re.compile(r"(\[(?P<address>[^]]+)\]|(?P<name>[^:@[\]]*))(:(?P<port>[^:]*))?")
 
@@ -29,9 +31,9 @@ class PostgreSQLURL(NamedTuple):
     """The parts of a PostgreSQL URL. Except for the parameters, they are as they were written."""
 
     user: str
-    place: str  # servers and database
-    query: list[str]  # each is name=value
-    parameters: dict[str, str]  # all parts of the URL, as parameters for libpq
+    place: str  # The servers and the database.
+    query: list[str]  # Each item is name=value.
+    parameters: dict[str, str]  # All parts of the URL, as parameters for libpq.
 
 
 def parse(url: str) -> PostgreSQLURL:
@@ -58,13 +60,13 @@ def _read(parts: dict[str, str]) -> PostgreSQLURL:
     written = {"user": parts["user"], "password": parts["password"], "host": hosts, "port": ports}
     parameters = {name: _decode(value) for name, value in {**written, "dbname": parts["path"][1:]}.items() if value}
     query = [parameter for parameter in parts["query"].split("&") if parameter]
-    listed = []  # the values of all parameters named host
+    listed = []  # The values of all parameters named host.
     for parameter in query:
         name, value = parameter.split("=", 1)
         name, value = _decode(name), _decode(value.replace("+", " ") if name == "options" else value)
         if not re.fullmatch(r"[\w.-]+", name):
             raise ValueError("this is not the name of a parameter")
-        if (name, value) == ("ssl", "true"):  # as in JDBC
+        if (name, value) == ("ssl", "true"):  # This is JDBC's spelling.
             name, value = "sslmode", "require"
         if value:
             parameters[name] = value

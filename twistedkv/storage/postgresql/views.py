@@ -29,7 +29,7 @@ class PostgreSQLExpressions(Expressions):
     """PostgreSQL's expressions for the views. Its text has no zero bytes, and only the encoding's characters."""
 
     def replace_view(self, name: str, query: str) -> Sequence[str]:
-        return (f"CREATE OR REPLACE VIEW {name} AS {query}",)  # unlike DROP, it keeps the rights of other roles
+        return (f"CREATE OR REPLACE VIEW {name} AS {query}",)  # Unlike DROP, this keeps the rights of other roles.
 
     def changes_of_owner(self, connection: Connection, queries: Mapping[str, str]) -> Mapping[str, Sequence[str]]:
         # A view reads with the rights of its owner. The owner of the tables has them whichever login the member uses.
@@ -51,7 +51,8 @@ class PostgreSQLExpressions(Expressions):
         )
 
     def member_text(self, data: Value) -> Value:
-        return self.text(data).collate("default")  # as in earlier releases; a column of a view cannot change it
+        # The collation is that of earlier releases, because a column of a view cannot change its collation.
+        return self.text(data).collate("default")
 
     def ascii(self, data: Value) -> Value:
         return func.convert_from(data, "UTF8")

@@ -80,10 +80,11 @@ from twistedkv.storage.sql.views.queries import update_views
 from twistedkv.storage.sql.writer import BatchWriter
 from twistedkv.storage.wal.base import WALStorage
 
-INDEX_EVERY_ROWS = 50_000  # maximum lag of key_revisions; catching up takes about 150 ms
-SCRUB_ROWS = 1_000  # per step of the scan; takes about 10 ms
-QUICK_CHECK_ROWS = 20_000  # takes about 40 ms
-_FAILURES = (SQLAlchemyError, UnicodeDecodeError)  # sqlite3 cannot decode a message that quotes a corrupt schema
+INDEX_EVERY_ROWS = 50_000  # The table key_revisions lags by at most this many rows. Catching up takes about 150 ms.
+SCRUB_ROWS = 1_000  # One step of the background scan reads this many rows, which takes about 10 ms.
+QUICK_CHECK_ROWS = 20_000  # The quick check covers this many rows, which takes about 40 ms.
+# The sqlite3 module raises UnicodeDecodeError for a message that quotes a corrupt schema.
+_FAILURES = (SQLAlchemyError, UnicodeDecodeError)
 _LAST = last_of(MAX_MAIN)
 
 
@@ -110,10 +111,10 @@ class SQLBackend:
         self._index_rows = index_rows(dialect)
         self._engine: Engine | None = None
         self._connection: Connection | None = None
-        self._commits: CommitTracker | None = None  # if a server has the database
-        self._newest = 0  # the last revision written
-        self._indexed = 0  # key_revisions is complete up to this revision
-        self._unindexed_rows = 0  # number of rows after it
+        self._commits: CommitTracker | None = None  # Only a database on a server has a tracker.
+        self._newest = 0  # The last revision written.
+        self._indexed = 0  # The table key_revisions is complete up to this revision.
+        self._unindexed_rows = 0  # The number of rows after _indexed.
 
     def open(self) -> None:
         """Connect, lock, migrate, and check how far ``key_revisions`` lags behind."""
@@ -122,7 +123,7 @@ class SQLBackend:
             self._engine = self._dialect.engine()
             self._commits = CommitTracker(self._dialect.display_url) if self.is_remote else None
             self._connect(self._engine, is_first=True)
-        except (*_FAILURES, ImportError) as error:  # ImportError: the driver is missing
+        except (*_FAILURES, ImportError) as error:  # An ImportError means that the driver is missing.
             self.close()
             raise self._dialect.failure(error) from error
         except BaseException:
@@ -280,7 +281,8 @@ class SQLBackend:
         with self._connected() as connection:
             self._catch_up(connection, bound)
             with self._transaction(connection):
-                # Not the argument ``after``: the position is stored with the deletions, so it is lost if they are.
+                # The argument ``after`` is not used. The position is stored with the deletions, so it is lost if they
+                # are.
                 position = read_position(self._dialect, connection)
                 deleted, stop, earlier = self._queries.compaction.step(connection, bound, position, limit)
                 if stop:
@@ -320,7 +322,7 @@ class SQLBackend:
     def size(self) -> Size:
         with self._connected() as connection:
             size = self._dialect.size(connection)
-            if self._commits is not None:  # an idle member has no other occasion to notice a restore
+            if self._commits is not None:  # An idle member has no other occasion to notice a restore.
                 self._commits.verify(connection)
                 check_entries(self._dialect, connection, self._indexed, self._indexed)
             return size
@@ -364,7 +366,8 @@ class SQLBackend:
             newest = select(revision).where(revision <= self._indexed).order_by(revision.desc())
             first = connection.execute(newest.offset(QUICK_CHECK_ROWS).limit(1)).scalar() or 0
             check_entries(self._dialect, connection, first, self._indexed)
-            if self.is_remote or not first:  # a file is copied as a whole, which is not worth a slower start
+            # A file is copied as a whole, so counting its rows is not worth a slower start.
+            if self.is_remote or not first:
                 check_counts(connection, read_records(self._dialect, connection, Bucket.META), self._indexed)
 
     def scrub(self) -> Iterator[None]:
@@ -378,7 +381,7 @@ class SQLBackend:
 
     def _scrub_records(self) -> Iterator[None]:
         for bucket, table in buckets.items():
-            self.records(bucket)  # verifies them
+            self.records(bucket)  # Reading the records verifies them.
             old = select(*table.c["key", "value"]).where(table.c.checksum.is_(None), table.c.key != MARK)
             while self._renew(bucket, old.limit(SCRUB_ROWS)):
                 yield
@@ -456,15 +459,17 @@ class SQLBackend:
         try:
             with self._dialect.transaction(connection):
                 bring_up_to_date(connection)
-            with self._dialect.transaction(connection):  # creating a table may have ended the first one
+            with self._dialect.transaction(connection):  # Creating a table may have ended the first one.
                 if self._commits is not None:
                     for batch in self._commits.resume(connection):
                         self._writer.write(connection, batch)
-                    if is_first:  # before the first read, so that a loss of data or a former owner's write is detected
+                    # The mark is set before the first read, so that a loss of data or a former owner's write is
+                    # detected.
+                    if is_first:
                         self._commits.begin(connection, None)
                 known = self._newest
                 self._find_ends(connection)
-                if self._newest < known:  # a compaction never deletes the newest row
+                if self._newest < known:  # A compaction never deletes the newest row.
                     self._newest = known
                     raise DatabaseChangedError(self._dialect.display_url)
                 update_views(connection, self._dialect)
@@ -503,7 +508,7 @@ class SQLBackend:
         connection = self._connection
         if connection is None:
             return
-        with suppress(SQLAlchemyError):  # if the connection was lost, so was the transaction
+        with suppress(SQLAlchemyError):  # If the connection was lost, so was the transaction.
             connection.rollback()
         if connection.invalidated:
             self._disconnect()
@@ -517,5 +522,5 @@ def parse_url(url: str) -> URL:
     """
     try:
         return make_url(url)
-    except (ArgumentError, ValueError):  # ValueError: a port that is not a number
+    except (ArgumentError, ValueError):  # A ValueError means that the port is not a number.
         raise ValueError("it cannot be parsed") from None

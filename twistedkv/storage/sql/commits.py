@@ -24,11 +24,12 @@ from twistedkv.storage.backend import Batch, Bucket, DamagedError
 from twistedkv.storage.sql.checks.consistency import check_ends
 from twistedkv.storage.sql.schema import buckets
 
-MARK = b"session"  # the key in Bucket.META; the value is the name of the process, a space, and a number
-KEPT_BYTES = 64 << 20  # of batches; a standby that lags by more than that is behind by several seconds of full load
+MARK = b"session"  # The key of the mark in Bucket.META. The value is the name of the process, a space, and a number.
+# Batches are kept up to this total size. A standby that lags by more is behind by several seconds of full load.
+KEPT_BYTES = 64 << 20
 
 _PART_ROWS = 10_000
-_ROW_BYTES = 200  # what a row costs in memory beside its key and value
+_ROW_BYTES = 200  # The memory that a row takes in addition to its key and value.
 _meta = buckets[Bucket.META]
 
 
@@ -51,8 +52,8 @@ class DatabaseEmptiedError(DatabaseChangedError, DamagedError):
 
 
 class _Kept(NamedTuple):
-    number: int  # of the transaction
-    parts: list[Batch]  # of its batch, so that no single call frees millions of rows
+    number: int  # The number of the transaction.
+    parts: list[Batch]  # The transaction's batch is split into parts, so that no single call frees millions of rows.
     size_bytes: int
 
 
@@ -66,13 +67,13 @@ class CommitTracker:
     def __init__(self, database: str) -> None:
         self._database = database
         self._process = uuid4().hex
-        self._number = 0  # of the last transaction that was certainly committed
+        self._number = 0  # The number of the last transaction that was certainly committed.
         self._kept: deque[_Kept] = deque()
         self._kept_bytes = 0
-        self._kept_after = 0  # the batches of all transactions after this one are kept
-        self._attempted: Batch | None = None  # the batch of transaction _number + 1
-        self._answer_lost: Batch | None = None  # a batch that was committed, although the connection was lost
-        self._is_in_doubt = False  # a COMMIT was sent that the server may still execute
+        self._kept_after = 0  # The batches of all transactions after this one are kept.
+        self._attempted: Batch | None = None  # The batch of transaction _number + 1.
+        self._answer_lost: Batch | None = None  # A batch that was committed, although the connection was lost.
+        self._is_in_doubt = False  # Whether a COMMIT was sent that the server may still execute.
 
     def begin(self, connection: Connection, batch: Batch | None) -> None:
         """Count the transaction that has just begun. The first one replaces the mark of another process.
@@ -134,14 +135,14 @@ class CommitTracker:
         """
         found = _read_mark(connection)
         if self._is_in_doubt and not _exclude_late_commit(connection, found):
-            found = _read_mark(connection)  # it has just been executed
+            found = _read_mark(connection)  # The late COMMIT has just been executed.
         process, _, digits = found.partition(b" ")
         if process != self._process.encode():
             if self._number:
                 raise (DatabaseChangedError if found else DatabaseEmptiedError)(self._database)
-            return []  # this process has not written yet
+            return []  # This process has not written yet.
         number = int(digits)
-        if number > self._number:  # the answer to the last commit was lost, but not the commit
+        if number > self._number:  # The answer to the last commit was lost, but not the commit.
             self._answer_lost = self._attempted or self._answer_lost
             self.committed()
         elif number < self._kept_after:
@@ -198,6 +199,6 @@ def _exclude_late_commit(connection: Connection, mark: bytes) -> bool:
 
     In a Galera cluster, a lost session can outlast the reconnection, and its COMMIT may still be on its way. If that
     succeeded later, it would look like the write of another process. The server skips an update that changes nothing,
-    so this takes two.
+    so this takes two updates.
     """
     return _replace_mark(connection, mark, mark + b" ") and _replace_mark(connection, mark + b" ", mark)

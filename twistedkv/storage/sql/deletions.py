@@ -17,9 +17,9 @@ from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import buckets, revisions
 
-TOMBSTONES_PER_STATEMENT = 320  # 960 parameters; SQLite before 3.32 allowed 999
-STATEMENT_BYTES = 4 << 20  # of their keys
-_COLLECTED_ROWS: Final = 2_000  # other rows are inserted when there are so many
+TOMBSTONES_PER_STATEMENT = 320  # This makes 960 parameters. SQLite before 3.32 allowed 999.
+STATEMENT_BYTES = 4 << 20  # The keys in one statement have at most this size.
+_COLLECTED_ROWS: Final = 2_000  # The other rows are inserted once this many have been collected.
 _INSERT: Final = f"INSERT INTO {revisions.name} ({', '.join(revisions.c.keys())}) VALUES "
 
 _table: Final = buckets[BUCKET]
@@ -62,7 +62,7 @@ def clear_prefixes(
     """Delete the records that a batch deletes by their prefix. Returns the records that are still to be written.
 
     Args:
-        sums: of the checksums in each bucket; they are updated.
+        sums: the sum of the checksums in each bucket, which this function updates.
     """
     # A database with a lower limit stores some keys as hashes, which do not have the prefix.
     if not isinstance(records, ClearingRecords) or dialect.max_key_bytes < MAX_KEY_BYTES:

@@ -82,10 +82,11 @@ from twistedkv.storage.wal.format import RecoveredLog
 
 Query: TypeAlias = "Select[*tuple[Any, ...]]"
 
-NO_LIMIT = 1 << 62  # of rows or bytes; no database reaches it
+NO_LIMIT = 1 << 62  # No database reaches this number of rows or bytes.
 IN_USE = "another member uses this database; each member needs its own"
-ATTEMPT_INTERVAL_S = 0.1  # of wait_for_lock()
-# For a consistent read, best first. SERIALIZABLE is last because some databases implement it by blocking writers.
+ATTEMPT_INTERVAL_S = 0.1  # The pause between the attempts of wait_for_lock().
+# The isolation levels for a consistent read, best first. SERIALIZABLE is last because some databases implement it by
+# blocking writers.
 READING_LEVELS = ("SNAPSHOT", "REPEATABLE READ", "SERIALIZABLE")
 
 
@@ -119,7 +120,7 @@ class Dialect(ABC):
 
     def __init__(self, url: URL) -> None:
         self.url = url
-        self.display_url = url.render_as_string(hide_password=True)  # for messages
+        self.display_url = url.render_as_string(hide_password=True)  # The URL for messages.
         self._interrupted = Event()
         self._passwords: PasswordCommand | None = None
 
@@ -171,8 +172,8 @@ class Dialect(ABC):
             url or self.url,
             poolclass=NullPool,
             connect_args=connect_args or self.connect_args,
-            hide_parameters=True,  # keep users' data out of error messages
-            execution_options={"display_url": self.display_url, "twistedkv": self},  # see schema.dialect_of()
+            hide_parameters=True,  # Keep users' data out of error messages.
+            execution_options={"display_url": self.display_url, "twistedkv": self},  # See schema.dialect_of().
             **self.engine_options(),
         )
         drivers.ignore_errors_of_close(engine)
@@ -187,20 +188,21 @@ class Dialect(ABC):
         return {}
 
     def _end_setup(self, connection: Any) -> None:
-        connection.commit()  # otherwise the first rollback would undo the settings
+        connection.commit()  # Otherwise the first rollback would undo the settings.
 
     connect_args: dict[str, Any] = {}
-    extra = ""  # the extra of twistedkv that installs the driver; empty if the standard library has it
-    driver = ""  # the module that this extra installs
-    has_transactional_ddl = True  # if not, a start completes the tables that an interrupted one has left
-    is_remote = False  # whether a server has the database, which may lose what was written while the member runs
-    lock_wait_s = 5.0  # see wait_for_lock()
-    max_key_bytes = 1 << 30  # of a record; longer ones cannot be in an index
-    max_value_bytes = 500_000_000  # PostgreSQL's messages and dumps have up to 1 GB, with two digits for each byte
-    head_bytes: int | None = None  # how much of a key the index of key_revisions has; None for all of it
-    tombstone_row = ""  # for the driver's INSERT, with placeholders for revision, key and checksum; saves time
-    views: Expressions | None = Expressions()  # None for a database without views
-    files: DatabaseFiles | None = None  # if the member itself has the files of the database
+    extra = ""  # The extra of twistedkv that installs the driver. It is empty if the standard library has the driver.
+    driver = ""  # The module that this extra installs.
+    has_transactional_ddl = True  # If this is false, a start completes the tables that an interrupted start has left.
+    is_remote = False  # Whether the database is on a server, which may lose written data while the member runs.
+    lock_wait_s = 5.0  # See wait_for_lock().
+    max_key_bytes = 1 << 30  # The maximum length of a record's key. Longer keys cannot be in an index.
+    max_value_bytes = 500_000_000  # PostgreSQL's messages and dumps have up to 1 GB, with two digits for each byte.
+    head_bytes: int | None = None  # How much of a key the index of key_revisions has, or None for all of it.
+    # A tombstone's row for the driver's INSERT, with placeholders for revision, key and checksum. It saves time.
+    tombstone_row = ""
+    views: Expressions | None = Expressions()  # This is None for a database without views.
+    files: DatabaseFiles | None = None  # This is set if the member itself has the files of the database.
 
     @abstractmethod
     def on_connect(self, connection: Any) -> None:
@@ -232,7 +234,7 @@ class Dialect(ABC):
     @contextmanager
     def transaction(self, connection: Connection) -> Iterator[None]:
         """Run the block in a transaction and commit. After an error, the caller must roll back."""
-        self.end_call(connection)  # so that the block sees all commits up to now
+        self.end_call(connection)  # This lets the block see all commits up to now.
         drivers.begin(connection)
         yield
         connection.commit()
@@ -245,7 +247,7 @@ class Dialect(ABC):
         connection.commit()
 
     def maintenance(self, connection: Connection) -> AbstractContextManager[None]:
-        """Surrounds :meth:`defragment` and :meth:`erase`, whose statements many databases reject in a transaction."""
+        """A context around :meth:`defragment` and :meth:`erase`, which many databases reject in a transaction."""
         self.end_call(connection)
         return drivers.autocommit(connection) if "AUTOCOMMIT" in drivers.isolation_levels(connection) else nullcontext()
 
@@ -253,7 +255,7 @@ class Dialect(ABC):
         """Check that this process may still write to the server of this connection. Called about once a second.
 
         Raises:
-            BackendError: it may not, and must connect again.
+            BackendError: the process may no longer write, and must connect again.
         """
 
     def has_several_primaries(self) -> bool:
@@ -278,7 +280,7 @@ class Dialect(ABC):
 
     def begin_reading(self, connection: Connection, tables: Sequence[str]) -> None:
         """Begin a transaction that sees ``tables`` as they are at its first query, until the connection is closed."""
-        self.end_call(connection)  # the level cannot change within a transaction
+        self.end_call(connection)  # The level cannot change within a transaction.
         offered = drivers.isolation_levels(connection)
         levels = [level for level in READING_LEVELS if level in offered]
         if levels:
@@ -335,13 +337,13 @@ class Dialect(ABC):
 
     def column_names(self, connection: Connection, name: str) -> set[str]:
         """The columns of a table or view that exists."""
-        # Not by reflection, which is incomplete in many of SQLAlchemy's external dialects.
+        # This uses no reflection, which is incomplete in many of SQLAlchemy's external dialects.
         no_rows: Query = select(literal_column("*")).select_from(TableClause(name)).where(false())
         with connection.execute(no_rows) as result:
             return set(result.keys())
 
     def adapt(self, table: Table) -> None:  # noqa: B027
-        """Change the options or indexes of a table that is about to be created. It is a copy."""
+        """Change the options or indexes of a table that is about to be created. ``table`` is a copy."""
 
     def prepare_tables(self, connection: Connection) -> None:  # noqa: B027
         """Called for each new connection, in a transaction, when the tables exist but may still need a migration."""
@@ -356,7 +358,10 @@ class Dialect(ABC):
         return ""
 
     def indexed(self, key: ColumnElement[bytes]) -> ColumnElement[bytes]:
-        """What ``key_revisions`` stores for a key: itself up to :attr:`head_bytes`, else that much and a hash."""
+        """What ``key_revisions`` stores for a key: the key itself, or its head and a hash if it is longer than that.
+
+        The head is the first :attr:`head_bytes` of the key.
+        """
         return key
 
     def equal(self, key: ColumnElement[bytes], other: ColumnElement[bytes]) -> ColumnElement[bool]:
@@ -380,11 +385,14 @@ class Dialect(ABC):
         """Drop or empty those of ``tables`` that may be too corrupt to be read. The caller creates missing ones."""
 
     def replacing(self, connection: Connection) -> AbstractContextManager[None]:
-        """Surrounds the transaction that replaces all data, which may be huge and slow."""
+        """A context around the transaction that replaces all data, which may be huge and slow."""
         return nullcontext()
 
     def sync(self, connection: Connection) -> None:
-        """Return when all commits are durable. By default they are, and this shows that the session has survived."""
+        """Return when all commits are durable.
+
+        By default, each commit is durable already, and this only checks that the session has survived.
+        """
         connection.execute(select(constant(1))).all()
 
     @abstractmethod
@@ -393,7 +401,7 @@ class Dialect(ABC):
 
     def size(self, connection: Connection) -> Size:
         """See :meth:`~twistedkv.storage.backend.Backend.size`."""
-        total = int(self.stored_bytes(connection))  # some drivers return a sum as a Decimal
+        total = int(self.stored_bytes(connection))  # Some drivers return a sum as a Decimal.
         return Size(total, total)
 
     def defragment(self, connection: Connection) -> bool:
@@ -445,7 +453,7 @@ class Dialect(ABC):
             reason = f"the database driver {error.name} is not installed"
         else:
             reason = f"the database driver cannot be loaded: {' '.join(str(error).split())}"
-        if self.extra and (error.name or "").partition(".")[0] in ("", self.driver):  # the URL may name another one
+        if self.extra and (error.name or "").partition(".")[0] in ("", self.driver):  # The URL may name another one.
             reason += f"; run {shlex.quote(sys.executable)} -m pip install 'twistedkv[{self.extra}]'"
         return reason
 
@@ -461,7 +469,8 @@ class DirectDialect(Dialect):
     - raise ``OperationalError`` for an outage, unless :meth:`is_outage` is overridden.
     """
 
-    paramstyle: str  # of the driver: "qmark" or "format". Both are positional, so rows can be passed as tuples.
+    # The driver's parameter style, "qmark" or "format". Both are positional, so rows can be passed as tuples.
+    paramstyle: str
 
     def engine_options(self) -> dict[str, Any]:
         return {"isolation_level": "AUTOCOMMIT", "paramstyle": self.paramstyle}
@@ -491,7 +500,7 @@ class DirectDialect(Dialect):
         with connection.execute(query, parameters) as result:
             try:
                 yield result.cursor  # type: ignore[misc]
-            except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not see it
+            except connection.dialect.loaded_dbapi.Error as error:  # SQLAlchemy does not see this error.
                 raise DBAPIError(None, None, error) from error
 
     def column_names(self, connection: Connection, name: str) -> set[str]:

@@ -60,7 +60,8 @@ def begin(connection: Connection) -> None:
 def isolation_levels(connection: Connection) -> Sequence[str]:
     """The levels that SQLAlchemy can set on this connection."""
     driver: Any = connection.connection.dbapi_connection
-    if connection.default_isolation_level is None:  # the list may then be inherited from another database's dialect
+    # The list of levels may then be inherited from another database's dialect.
+    if connection.default_isolation_level is None:
         return ()
     try:
         return connection.dialect.get_isolation_level_values(driver)
@@ -78,8 +79,8 @@ def autocommit(connection: Connection) -> Iterator[None]:
     finally:
         try:
             connection.rollback()
-            if not connection.invalidated:  # otherwise this would connect again
+            if not connection.invalidated:  # Otherwise this would connect again.
                 connection.execution_options(isolation_level=usual)
         except BaseException:
-            connection.invalidate()  # later writes would not be atomic
+            connection.invalidate()  # Otherwise later writes would not be atomic.
             raise

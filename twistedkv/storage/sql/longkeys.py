@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-_MARK = b"\0long "  # followed by the SHA-256 of the key
+_MARK = b"\0long "  # This is followed by the SHA-256 of the key.
 _LENGTH_BYTES = 4
 
 
@@ -22,6 +22,6 @@ def restore(key: bytes, value: bytes) -> tuple[bytes, bytes]:
     if key.startswith(_MARK):
         end = _LENGTH_BYTES + int.from_bytes(value[:_LENGTH_BYTES], "big")
         whole = value[_LENGTH_BYTES:end]
-        if key == _MARK + sha256(whole).digest():  # otherwise it is a short key that only looks like a hash
+        if key == _MARK + sha256(whole).digest():  # Otherwise it is a short key that only looks like a hash.
             return whole, value[end:]
     return key, value

@@ -19,19 +19,20 @@ from twistedkv.scheduling.commands import run_command
 TIMEOUT_S: Final = 10.0
 # How long the result of a run is used again, by the number of runs in a row. The last value holds for all later ones.
 KEEP_S: Final = (1.0, 2.0, 4.0, 5.0)
-RETRY_S: Final = (0.0, 0.0, 1.0, 2.0, 4.0, 5.0)  # if the command has failed, or the server has rejected the password
-QUIET_S: Final = 15.0  # after this time without a run, the counting begins again
+# This replaces KEEP_S if the command has failed, or the server has rejected the password.
+RETRY_S: Final = (0.0, 0.0, 1.0, 2.0, 4.0, 5.0)
+QUIET_S: Final = 15.0  # After this time without a run, the counting begins again.
 
-_CHECK_S: Final = 0.1  # a thread that waits for another one's run notices an interruption after this time
+_CHECK_S: Final = 0.1  # A thread that waits for another one's run notices an interruption after this time.
 
 
 @dataclass(kw_only=True)
 class _Result:
     password: str = ""
-    failure: str = ""  # why there is no password
+    failure: str = ""  # Why there is no password.
     ended_s: float = -inf
     expires_s: float = -inf
-    is_bad: bool = False  # the run has failed, or the server has rejected the password
+    is_bad: bool = False  # Whether the run has failed, or the server has rejected the password.
 
 
 class PasswordCommand:
@@ -46,8 +47,8 @@ class PasswordCommand:
         self._now_s = now_s
         self._running = Lock()
         self._last = _Result()
-        self._runs = 0  # in a row, before the last one
-        self._bad_runs = 0  # the same for those with a bad result
+        self._runs = 0  # The number of runs in a row before the last one.
+        self._bad_runs = 0  # The same count for the runs with a bad result.
 
     def password(self, interrupted: Event) -> str:
         """A recent output of the command. Blocks while the command runs, also if another thread has started it.
@@ -60,7 +61,7 @@ class PasswordCommand:
             if interrupted.is_set():
                 raise ValueError("was interrupted")
         try:
-            if asked_s >= self._last.expires_s:  # so all who have waited for a run share its result
+            if asked_s >= self._last.expires_s:  # All threads that have waited for a run share its result.
                 self._run(interrupted)
             result = self._last
         finally:
@@ -70,7 +71,7 @@ class PasswordCommand:
         return result.password
 
     def note_rejection(self) -> None:
-        """The server has refused a login, so get another password as soon as :data:`RETRY_S` allows."""
+        """Note that the server has refused a login, and get another password as soon as :data:`RETRY_S` allows."""
         result = self._last
         result.is_bad = True
         result.expires_s = min(result.expires_s, result.ended_s + _step(RETRY_S, self._bad_runs))
@@ -81,7 +82,7 @@ class PasswordCommand:
         try:
             result.password = run_password_command(self._command, interrupted)
         except ValueError as error:
-            if interrupted.is_set():  # that says nothing about the command
+            if interrupted.is_set():  # An interruption says nothing about the command.
                 raise
             result.failure = str(error)
             result.is_bad = True
@@ -95,7 +96,7 @@ class PasswordCommand:
 
 @lru_cache(maxsize=16)
 def shared_command(command: str) -> PasswordCommand:
-    """The one object for this command, which all sessions of the process use."""
+    """The :class:`PasswordCommand` for this command, which all sessions of the process share."""
     return PasswordCommand(command)
 
 
@@ -130,6 +131,9 @@ def run_password_command(command: str, interrupted: Event, is_one_line: bool = T
 
 
 def _with_home(word: str, command: str) -> str:
-    """Expand ``~`` in an unquoted word that names a file here. Others may be for a remote shell, as with ``ssh``."""
+    """Expand ``~`` in an unquoted word that names a local file.
+
+    Other words may be for a remote shell, as with ``ssh``.
+    """
     path = expand_home(word)
     return path if word in command.split() and os.path.exists(path) else word

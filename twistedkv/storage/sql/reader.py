@@ -31,17 +31,17 @@ from twistedkv.storage.sql.schema import (
 )
 from twistedkv.storage.wal.format import RecoveredLog
 
-WAL_TABLE = raft_log.name  # exists if the member keeps its WAL in the database
+WAL_TABLE = raft_log.name  # This table exists if the member keeps its WAL in the database.
 _ROWS_AT_A_TIME = 1_000
-_CHECKSUMS_VERSION = 6  # the first schema with checksums
+_CHECKSUMS_VERSION = 6  # The first schema with checksums.
 
 
 class IndexGaps(NamedTuple):
     """How ``key_revisions`` differs from ``revisions``, up to the last revision that it has."""
 
-    missing: int  # rows without an entry
-    first_missing: int  # the packed revision of the first such row
-    surplus: int  # entries without a row
+    missing: int  # The number of rows without an entry.
+    first_missing: int  # The packed revision of the first row without an entry.
+    surplus: int  # The number of entries without a row.
 
 
 class SQLReader:
@@ -60,16 +60,17 @@ class SQLReader:
         self._dialect = dialect
         if not has_schema(connection):
             raise BackendError(f"{dialect.display_url}: no member has its data here")
-        known = {*metadata.tables, *(bucket.value for bucket in Bucket), WAL_TABLE}  # before schema 3 without bucket_
+        # Before schema 3, the tables of records had no prefix bucket_.
+        known = {*metadata.tables, *(bucket.value for bucket in Bucket), WAL_TABLE}
         self._tables = known.intersection(inspect(connection).get_table_names())
         dialect.begin_reading(connection, sorted(self._tables))
         self.version = stored_version(connection, dialect.display_url)
         check_version(dialect.display_url, self.version)
-        self._queries = queries_of(dialect, _CHECKSUMS_VERSION - 1)  # they ignore the checksums; see verify()
+        self._queries = queries_of(dialect, _CHECKSUMS_VERSION - 1)  # These queries ignore the checksums; see verify().
 
     def missing_tables(self) -> list[str]:
         """The tables of this schema that do not exist. Without them, the other methods fail."""
-        if self.version >= 3:  # later versions have the same tables
+        if self.version >= 3:  # Later versions have the same tables.
             return sorted(metadata.tables.keys() - self._tables)
         return sorted({revisions.name, key_revisions.name, self._table_of(Bucket.META)} - self._tables)
 
@@ -103,7 +104,7 @@ class SQLReader:
     def records(self, bucket: Bucket) -> dict[bytes, bytes]:
         """All records of one bucket."""
         name = self._table_of(bucket)
-        if name not in self._tables:  # schema 1 had no v2 store
+        if name not in self._tables:  # Schema 1 had no v2 store.
             return {}
         stored = table(name, column("key", LargeBinary), column("value", LargeBinary))
         rows = self._dialect.rows(self._connection, select(stored), {})
@@ -123,7 +124,7 @@ class SQLReader:
 
     def scan_times(self, first: int, last: int, limit: int) -> list[RevisionTime]:
         """Up to ``limit`` times with ``first <= revision <= last`` (main, both inclusive), ascending."""
-        if revision_times.name not in self._tables:  # before schema 3
+        if revision_times.name not in self._tables:  # The table did not exist before schema 3.
             return []
         return self._queries.times.scan(self._connection, first, last, limit)
 
@@ -131,7 +132,7 @@ class SQLReader:
         """Compare all records and rows with their checksums, which the other methods ignore.
 
         Raises:
-            DamagedError: one does not match.
+            DamagedError: a record or row does not match its checksum.
         """
         if self.version < _CHECKSUMS_VERSION:
             return
@@ -160,7 +161,7 @@ class SQLReader:
         if self.version < 4:
             return 0
         entry = key_revisions.c
-        end = None if self.version >= _CHECKSUMS_VERSION else -1  # without the checksum
+        end = None if self.version >= _CHECKSUMS_VERSION else -1  # Earlier schemas have no checksum column.
         differs = or_(*map(ne, entry[2:end], entries_of_rows.selected_columns[2:end]))
         is_same = self._dialect.indexed(revisions.c.key) == entry.key
         row = _has_row(revisions.c.revision == entry.revision, is_same, differs)
@@ -174,5 +175,5 @@ class SQLReader:
 
 
 def _has_row(*conditions: ColumnElement[bool]) -> ColumnElement[bool]:
-    """Like EXISTS, which with wrong statistics becomes a join that compares all pairs of rows."""
+    """Whether a row matches. This avoids EXISTS, which with wrong statistics compares all pairs of rows in a join."""
     return select(constant(1)).where(*conditions).limit(1).scalar_subquery().is_not(None)

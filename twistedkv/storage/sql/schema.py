@@ -47,7 +47,7 @@ from sqlalchemy.sql.functions import FunctionElement
 from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, Bucket, DamagedError, RevisionRow
-from twistedkv.storage.checksums import DELETED as DELETED  # key_revisions.value_bytes of a tombstone
+from twistedkv.storage.checksums import DELETED as DELETED  # This is key_revisions.value_bytes of a tombstone.
 from twistedkv.storage.columns import FIELDS
 
 if TYPE_CHECKING:
@@ -58,8 +58,8 @@ Migration = Callable[[Connection], None]
 
 # On database servers an index entry can have a few KiB, but a key 1 MiB: only the beginning of each key is indexed.
 HEAD_BYTES = 1024
-MIGRATED_ROWS = 1_000_000  # per statement and line in the log; takes a few seconds
-MIGRATED_RECORDS = 500  # per query
+MIGRATED_ROWS = 1_000_000  # A migration handles this many rows per statement and log line, which takes a few seconds.
+MIGRATED_RECORDS = 500  # A migration reads this many records per query.
 
 _log = Logger()
 
@@ -73,7 +73,7 @@ class ByteLength(FunctionElement[int]):
 
 @compiles(ByteLength)
 def _byte_length(element: ByteLength, compiler: SQLCompiler, **options: Any) -> str:
-    name = "length" if compiler.dialect.name == "sqlite" else "octet_length"  # SQLite has the latter since 3.43
+    name = "length" if compiler.dialect.name == "sqlite" else "octet_length"  # SQLite has octet_length only since 3.43.
     return f"{name}({compiler.process(element.clauses, **options)})"
 
 
@@ -89,7 +89,7 @@ revisions = Table(
     Column("lease", BigInteger, nullable=False),
     Column("value", LargeBinary, nullable=False),
     Column("tombstone", Boolean, nullable=False),
-    Column("checksum", BigInteger),  # since version 6, as in the other tables; see twistedkv.storage.checksums
+    Column("checksum", BigInteger),  # All tables have this column since version 6; see twistedkv.storage.checksums.
 )
 
 key_revisions = Table(
@@ -97,16 +97,16 @@ key_revisions = Table(
     metadata,
     Column("key", LargeBinary, nullable=False),
     Column("revision", BigInteger, nullable=False),
-    # Since version 4. A column needs a default to be added to a table.
+    # These columns exist since version 4. A column needs a default to be added to a table.
     Column("create_revision", BigInteger, nullable=False, server_default=text("0")),
     Column("version", BigInteger, nullable=False, server_default=text("0")),
     Column("lease", BigInteger, nullable=False, server_default=text("0")),
     Column("value_bytes", Integer, nullable=False, server_default=text("0")),
-    Column("checksum", BigInteger),  # that of the row
+    Column("checksum", BigInteger),  # The checksum of the row.
     PrimaryKeyConstraint("key", "revision"),
 )
 
-# Of the tables that have more columns now.
+# The original columns of the tables that have more columns now.
 _FIRST_COLUMNS = {key_revisions.name: ("key", "revision"), revisions.name: RevisionRow._fields} | {
     f"bucket_{bucket.value}": ("key", "value") for bucket in Bucket
 }
@@ -138,7 +138,7 @@ def index_rows(dialect: Dialect, *conditions: ColumnElement[bool]) -> Insert:
 
 buckets: Mapping[Bucket, Table] = {
     bucket: Table(
-        f"bucket_{bucket.value}",  # the plain names are those of views
+        f"bucket_{bucket.value}",  # The names without the prefix are those of views.
         metadata,
         Column("key", LargeBinary, primary_key=True),
         Column("value", LargeBinary, nullable=False),
@@ -146,24 +146,25 @@ buckets: Mapping[Bucket, Table] = {
     for bucket in Bucket
 }
 _TYPES: Mapping[type, type] = {int: BigInteger, bool: Boolean, bytes: LargeBinary}
-for _bucket, _fields in FIELDS.items():  # since version 5; only the views read them
+for _bucket, _fields in FIELDS.items():  # These columns exist since version 5. Only the views read them.
     for _name, _type in _fields.types.items():
         buckets[_bucket].append_column(Column(_name, _TYPES[_type]))
 for _table in buckets.values():
     _table.append_column(Column("checksum", BigInteger))
 
-revision_times = Table(  # when each revision was reached: a row for each second that had changes
+# This table records when each revision was reached. It has a row for each second that had changes.
+revision_times = Table(
     "revision_times",
     metadata,
     # The first main revision of that second. The next row tells where it ended.
     Column("revision", BigInteger, primary_key=True, autoincrement=False),
-    Column("second", BigInteger, nullable=False),  # Unix time; higher than in the row before
+    Column("second", BigInteger, nullable=False),  # The Unix time, which is higher than in the previous row.
 )
 Index("revision_times_second", revision_times.c.second)
 
-STATE = (revisions, key_revisions, revision_times, *buckets.values())  # all tables with data of the cluster
+STATE = (revisions, key_revisions, revision_times, *buckets.values())  # All tables with data of the cluster.
 
-view_queries = Table(  # the views that twistedkv.storage.sql.views has created
+view_queries = Table(  # The views that twistedkv.storage.sql.views has created.
     "view_queries",
     metadata,
     Column("name", Text, primary_key=True),
@@ -191,21 +192,21 @@ def _now(*_: object, **__: object) -> str:
 # The tables that only exist with --log-in-storage. Every release takes raft_log as the sign that the WAL is here.
 log_metadata = MetaData()
 
-raft_log = Table(  # see twistedkv.storage.sql.log.table
+raft_log = Table(  # See twistedkv.storage.sql.log.table.
     "raft_log",
     log_metadata,
     Column("number", BigInteger, primary_key=True, autoincrement=False),
     Column("kind", SmallInteger, nullable=False),
-    Column("last_index", BigInteger, nullable=False),  # of the WAL before this record
-    Column("payload", LargeBinary, nullable=False),  # see twistedkv.storage.wal.format
+    Column("last_index", BigInteger, nullable=False),  # The last index of the WAL before this record.
+    Column("payload", LargeBinary, nullable=False),  # See twistedkv.storage.wal.format.
     Column("written", Moment(timezone=True), nullable=False, server_default=Now()),
 )
 
-raft_log_owner = Table(  # a single row, after the first start
+raft_log_owner = Table(  # This table has a single row after the first start.
     "raft_log_owner", log_metadata, Column("process", String(64), primary_key=True)
 )
 
-authority = Table(  # a single row, and only if twistedkv.app.pki.files.shared has created it
+authority = Table(  # This table has a single row, and exists only if twistedkv.app.pki.files.shared has created it.
     "certificate_authority",
     log_metadata,
     Column("certificate", LargeBinary, nullable=False),
@@ -220,7 +221,7 @@ def dialect_of(connection: Connection) -> Dialect:
 
 
 def create_tables(connection: Connection, tables: Iterable[Table]) -> None:
-    """Create those of the tables and their indexes that are missing, with the types of the connection's database."""
+    """Create the tables and indexes that are missing, with the types of the connection's database."""
     for table in tables:
         adapted = _adapted(connection, table)
         adapted.create(connection, checkfirst=True)
@@ -260,7 +261,7 @@ def _widen_index(connection: Connection) -> None:
     dialect, revision = dialect_of(connection), revisions.c.revision
     dialect.empty(connection, [key_revisions])
     _add_columns(connection, key_revisions)
-    _add_columns(connection, revisions)  # entries are copied from the columns of the latest version
+    _add_columns(connection, revisions)  # Entries are copied from the columns of the latest version.
     total = connection.execute(select(func.count()).select_from(revisions)).scalar_one()
     after = 0
     for done in range(0, total, MIGRATED_ROWS):
@@ -400,7 +401,7 @@ def bring_up_to_date(
     check_version(_display_url(connection), found, version)
     dialect_of(connection).prepare_tables(connection)
     if found < version:
-        for table in metadata.tables.values():  # a migration would mistake another program's table for the member's
+        for table in metadata.tables.values():  # A migration would mistake another program's table for the member's.
             has_own_table(connection, table.name, columns_of(table))
     for step in range(found + 1, version + 1):
         migrations[step](connection)
@@ -420,7 +421,7 @@ def _name_in_use(connection: Connection, name: str) -> BackendError:
     # In a member's own file, a corrupt name of one of these tables or their columns looks the same.
     may_be_damage = name in (revisions.name, schema_version.name) and not dialect_of(connection).is_remote
     if name in metadata.tables and has_columns(connection, name, columns_of(metadata.tables[name])):
-        may_be_damage |= name != schema_version.name  # the table is a member's, and the others were dropped
+        may_be_damage |= name != schema_version.name  # The table is a member's, and the others were dropped.
     return (DamagedError if may_be_damage else BackendError)(
         f"{_display_url(connection)}: another program has a table or view with the name {name}; give the member a "
         "database of its own, or, if this is a copy of a member's database, restore it again with all tables"

@@ -54,24 +54,28 @@ from twistedkv.storage.sql.views.sqlite import SQLiteExpressions
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
 CACHE_KIB = 16 * 1024
-# Of the -wal file. A sync of the Raft log on the same disk waits for a checkpoint's syncs, so each should be short.
+# A checkpoint is due when the -wal file is larger than this. A sync of the Raft log on the same disk waits for a
+# checkpoint's syncs, so each checkpoint should be short.
 CHECKPOINT_BYTES = 4 * 1024 * 1024
-WAL_LIMIT_BYTES = 32 * 1024 * 1024  # the -wal file is truncated to this size after a huge transaction
-ROOM_BYTES = 256 * 1024 * 1024  # free disk space required beyond the -wal file's size: two large transactions
-BUSY_TIMEOUT_S = 5.0  # how long to wait for another program's write
-READ_LOCKS = range(123, 128)  # bytes of the -shm file; https://www.sqlite.org/walformat.html#locks
-INDEX_HEADER_BYTES = 96  # of the -shm file; https://www.sqlite.org/walformat.html#the_wal_index_header
+WAL_LIMIT_BYTES = 32 * 1024 * 1024  # The -wal file is truncated to this size after a huge transaction.
+# This much disk space must be free beyond the -wal file's size, which is enough for two large transactions.
+ROOM_BYTES = 256 * 1024 * 1024
+BUSY_TIMEOUT_S = 5.0  # How long to wait for another program's write.
+# These bytes of the -shm file are the read locks: https://www.sqlite.org/walformat.html#locks
+READ_LOCKS = range(123, 128)
+# The size of the -shm file's header: https://www.sqlite.org/walformat.html#the_wal_index_header
+INDEX_HEADER_BYTES = 96
 FAILED_SYNCS = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
 # Within a statement, SQLite reports EIO as SQLITE_CORRUPT instead; SQLiteFiles.check_readable() tells them apart.
 FAILED_READS = (sqlite3.SQLITE_IOERR_READ, sqlite3.SQLITE_IOERR_FSTAT, sqlite3.SQLITE_IOERR | 33 << 8)  # CORRUPTFS
-INCREMENTAL = 2  # the auto_vacuum mode that releases free pages on request
-DAMAGE_SHOWN = 5  # lines of damage()
-PAGES_MOVED = 1000  # per call of defragment(); takes about 20 ms
+INCREMENTAL = 2  # The auto_vacuum mode that releases free pages on request.
+DAMAGE_SHOWN = 5  # The integrity check of damage() reports at most this many problems.
+PAGES_MOVED = 1000  # One call of defragment() moves this many pages, which takes about 20 ms.
 
 MAGIC = b"SQLite format 3\0"  # https://www.sqlite.org/fileformat.html#the_database_header
 NOT_WRITABLE = "the user that runs the member must be able to write to the file and its directory"
 NOT_A_DATABASE = "name another file or, if this one was damaged, restore a backup"
-ADVICE = {  # by the error code without its upper bits, which only add details
+ADVICE = {  # The keys are error codes without their upper bits, which only add details.
     sqlite3.SQLITE_CANTOPEN: NOT_WRITABLE,
     sqlite3.SQLITE_CORRUPT: "restore a backup, or replace this member of the cluster",
     sqlite3.SQLITE_FULL: "make room on the disk",
@@ -111,19 +115,19 @@ class SQLite(SeekingDialect):
 
     files: SQLiteFiles
     paramstyle = "qmark"
-    max_value_bytes = 999_000_000  # a row can have 1 GB; https://www.sqlite.org/limits.html#max_length
+    max_value_bytes = 999_000_000  # A row can have 1 GB: https://www.sqlite.org/limits.html#max_length
     tombstone_row = "(?, ?, 0, 0, 0, x'', 1, ?)"
     views = SQLiteExpressions()
     connect_args = {"timeout": BUSY_TIMEOUT_S}
 
     def __init__(self, url: URL) -> None:
         super().__init__(url)
-        self._path = os.path.realpath(url.database or "")  # SQLite also resolves links to name its other files
+        self._path = os.path.realpath(url.database or "")  # SQLite also resolves links to name its other files.
         self.files = SQLiteFiles(self._path, self._lock)
-        self._shared = True  # whether other programs can read the database
-        self._warned_bytes = 0  # size of the -wal file in the last warning
+        self._shared = True  # Whether other programs can read the database.
+        self._warned_bytes = 0  # The size of the -wal file in the last warning.
         self._sync_failed = False
-        self._is_vacuumed = False  # erase() only waits for readers
+        self._is_vacuumed = False  # Whether erase() has run VACUUM, and now only waits for readers.
 
     def engine(self) -> Engine:
         """Like :meth:`Dialect.engine`. The lock is held until the engine is disposed.
@@ -132,7 +136,8 @@ class SQLite(SeekingDialect):
             BackendError: another member has the lock, the directory does not exist, or SQLite has no JSON functions.
         """
         _check_library()
-        lock = self._lock()  # must come first: opening and closing the database could release the owner's locks
+        # This must come first, because opening and closing the database could release the owner's locks.
+        lock = self._lock()
         try:
             self.files.finish_move()
             self._check_content()
@@ -146,7 +151,7 @@ class SQLite(SeekingDialect):
                 "other programs cannot read {database}: its file system has no shared memory", database=self._path
             )
         with suppress(OSError), open(self._path, "ab", opener=opener):
-            pass  # SQLite creates its other files with the same mode, and reports any error itself
+            pass  # SQLite creates its other files with the same mode, and reports any error itself.
         for ending in ("", "-lock", "-wal", "-shm", "-journal"):
             keep_private(Path(f"{self._path}{ending}"))
         self.files.forget()
@@ -168,9 +173,9 @@ class SQLite(SeekingDialect):
         if self._sync_failed:
             raise self._stop_reason()
         if not self._shared:
-            connection.execute("PRAGMA locking_mode = EXCLUSIVE")  # before the first access
+            connection.execute("PRAGMA locking_mode = EXCLUSIVE")  # This must come before the first access.
         (pages,) = connection.execute("PRAGMA page_count").fetchone()
-        if not pages:  # only possible in an empty file
+        if not pages:  # The auto_vacuum mode can be set only in an empty file.
             connection.execute(f"PRAGMA auto_vacuum = {INCREMENTAL}")
         else:
             (page_bytes,) = connection.execute("PRAGMA page_size").fetchone()
@@ -181,17 +186,20 @@ class SQLite(SeekingDialect):
         for pragma in (
             "synchronous = NORMAL",
             f"cache_size = -{CACHE_KIB}",
-            "secure_delete = OFF",  # some builds overwrite deleted data, which doubles the writes of a compaction
+            "secure_delete = OFF",  # Some builds overwrite deleted data, which doubles the writes of a compaction.
             "wal_autocheckpoint = 0",
-            f"journal_size_limit = {CHECKPOINT_BYTES}",  # so the file is only larger while a checkpoint is due
+            # With this limit, the -wal file is larger only while a checkpoint is due.
+            f"journal_size_limit = {CHECKPOINT_BYTES}",
         ):
             connection.execute(f"PRAGMA {pragma}").fetchall()
 
     @contextmanager
     def transaction(self, connection: Connection) -> Iterator[None]:
         driver: Any = connection.connection.driver_connection
-        if not driver.in_transaction:  # at the start, after an error, or if another program took the lock
-            if self._wal_bytes() > WAL_LIMIT_BYTES:  # a killed member may leave it, and _check_room() could refuse it
+        # No transaction is open at the start, after an error, or if another program took the lock.
+        if not driver.in_transaction:
+            # A killed member may leave a large -wal file, for which _check_room() could refuse to write.
+            if self._wal_bytes() > WAL_LIMIT_BYTES:
                 self._try_checkpoint(connection, "TRUNCATE")
             connection.exec_driver_sql("BEGIN IMMEDIATE")
         self._check_room()
@@ -215,7 +223,8 @@ class SQLite(SeekingDialect):
         statistics = connection.exec_driver_sql("SELECT name FROM sqlite_master WHERE name GLOB 'sqlite_stat[14]'")
         for table in statistics.scalars().all():
             if connection.exec_driver_sql(f"DELETE FROM {table} WHERE tbl IN ({names})").rowcount:
-                connection.exec_driver_sql("PRAGMA writable_schema = RESET")  # reads schema and statistics again
+                # This reloads the schema and the statistics.
+                connection.exec_driver_sql("PRAGMA writable_schema = RESET")
 
     def rename_table(self, connection: Connection, name: str, new_name: str) -> None:
         try:
@@ -231,7 +240,7 @@ class SQLite(SeekingDialect):
         driver: Any = connection.connection.driver_connection
         try:
             driver.create_function("visit", len(revisions.c), visit)
-        except sqlite3.OperationalError:  # SQLite does not replace a function while any statement is active
+        except sqlite3.OperationalError:  # SQLite does not replace a function while any statement is active.
             return False
         connection.exec_driver_sql(_VISIT, (first, last)).all()
         return True
@@ -279,7 +288,7 @@ class SQLite(SeekingDialect):
     def damage(self, connection: Connection, tables: Sequence[str]) -> list[str]:
         try:
             found = connection.exec_driver_sql(f"PRAGMA integrity_check({DAMAGE_SHOWN})").scalars().all()
-        except DatabaseError as error:  # with some corruption, it fails instead of describing it
+        except DatabaseError as error:  # With some corruption, the check fails instead of describing it.
             if getattr(error.orig, "sqlite_errorcode", 0) & 0xFF != sqlite3.SQLITE_CORRUPT:
                 raise
             found = [str(error.orig)]
@@ -302,7 +311,7 @@ class SQLite(SeekingDialect):
         return int(page_bytes * pages)
 
     def size(self, connection: Connection) -> Size:
-        self.files.check_unchanged()  # a running member asks every second
+        self.files.check_unchanged()  # A running member calls size() every second.
         wal_bytes = self._wal_bytes()
         if wal_bytes > WAL_LIMIT_BYTES:
             with self._outside_transaction(connection):
@@ -318,7 +327,7 @@ class SQLite(SeekingDialect):
 
     def defragment(self, connection: Connection) -> bool:
         # Each call moves some pages from the end of the file to free ones. VACUUM, which rewrites the whole file and
-        # blocks everybody, is only needed for files that were created without auto_vacuum.
+        # blocks all other calls, is only needed for files that were created without auto_vacuum.
         with self._outside_transaction(connection):
             if connection.exec_driver_sql("PRAGMA auto_vacuum").scalar_one() != INCREMENTAL:
                 connection.exec_driver_sql(f"PRAGMA auto_vacuum = {INCREMENTAL}")
@@ -328,7 +337,7 @@ class SQLite(SeekingDialect):
             try:
                 # This statement returns a row for each page; only the driver's executescript fetches them all.
                 driver.executescript(f"PRAGMA incremental_vacuum({PAGES_MOVED})")
-            except sqlite3.Error as error:  # SQLAlchemy does not see it
+            except sqlite3.Error as error:  # SQLAlchemy does not see this error.
                 if self._note_error(error):
                     connection.invalidate()
                 raise self.failure(error) from error
@@ -360,8 +369,9 @@ class SQLite(SeekingDialect):
         return (
             code & 0xFF in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
             or isinstance(cause, UnicodeDecodeError)
-            or code == sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY  # only this member writes, and it writes each row once
-            or (any(text in str(cause) for text in DAMAGE) and not str(cause).startswith("error in"))  # a user's view
+            or code == sqlite3.SQLITE_CONSTRAINT_PRIMARYKEY  # Only this member writes, and it writes each row once.
+            # A message that begins with "error in" is about a user's view.
+            or (any(text in str(cause) for text in DAMAGE) and not str(cause).startswith("error in"))
         )
 
     def is_read_error(self, cause: BaseException | None) -> bool:
@@ -377,12 +387,12 @@ class SQLite(SeekingDialect):
 
     def _on_error(self, context: ExceptionContext) -> None:
         if self._note_error(context.original_exception):
-            context.is_disconnect = True  # SQLAlchemy then closes the connection
+            context.is_disconnect = True  # SQLAlchemy then closes the connection.
 
     def _on_close(self, driver: sqlite3.Connection, _record: object) -> None:
         """Prevent the checkpoint of a closing connection after a failed sync, and in a start that is refused."""
         if self._sync_failed or not driver.total_changes:
-            driver.interrupt()  # SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE needs Python 3.12
+            driver.interrupt()  # SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE needs Python 3.12.
 
     def _unlock(self, lock: int) -> None:
         if self._sync_failed:
@@ -401,7 +411,7 @@ class SQLite(SeekingDialect):
         self._keep_writers_out(connection)
 
     def _keep_writers_out(self, connection: Connection) -> None:
-        with suppress(OperationalError):  # another program took the lock; the next transaction waits for it
+        with suppress(OperationalError):  # If another program took the lock, the next transaction waits for it.
             connection.exec_driver_sql("BEGIN IMMEDIATE")
 
     def _check_room(self) -> None:
@@ -426,14 +436,15 @@ class SQLite(SeekingDialect):
         """Try a checkpoint. Raises only if a sync failed: after any other error the caller would repeat its commit."""
         try:
             self._checkpoint(connection, mode)
-        except SQLAlchemyError:  # if the error persists, size() reports it
+        except SQLAlchemyError:  # If the error persists, size() reports it.
             if self._sync_failed:
                 raise
 
     def _checkpoint(self, connection: Connection, mode: str) -> bool:
         """Copy the -wal file's pages to the database file. Returns False if a reader or a full disk prevented some."""
-        self.files.check_unchanged()  # the member would shorten its log, although the data has not reached the file
-        connection.exec_driver_sql("PRAGMA busy_timeout = 0")  # do not wait for readers
+        # Otherwise the member would shorten its log, although the data has not reached the file.
+        self.files.check_unchanged()
+        connection.exec_driver_sql("PRAGMA busy_timeout = 0")  # Do not wait for readers.
         try:
             busy, _, _ = connection.exec_driver_sql(f"PRAGMA wal_checkpoint({mode})").one()
         except OperationalError as error:
@@ -442,12 +453,13 @@ class SQLite(SeekingDialect):
             busy = True
         finally:
             connection.exec_driver_sql(f"PRAGMA busy_timeout = {BUSY_TIMEOUT_S * 1000:.0f}")
-            self.files.remember()  # only a checkpoint changes the length of the main file
+            self.files.remember()  # Only a checkpoint changes the length of the main file.
         self.files.note_content(self.stored_bytes(connection))
         return not busy
 
     def _lock(self) -> int:
-        # Not a lock on the database file: closing any descriptor of that file would release SQLite's locks on it.
+        # The database file itself is not locked, because closing any descriptor of it would release SQLite's locks on
+        # it.
         lock = -1
         try:
             lock = os.open(f"{self._path}-lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -467,19 +479,19 @@ class SQLite(SeekingDialect):
             with open(self._path, "r+b") as file:
                 begin = file.read(len(MAGIC))
         except FileNotFoundError:
-            return  # it will be created
+            return  # The file will be created.
         except OSError as error:
             if error.errno == errno.EIO:
                 raise UnreadableError(f"{self.display_url}: {error.strerror}; {CHECK_THE_DISK}") from error
             raise BackendError(f"{self.display_url}: {error.strerror}; {NOT_WRITABLE}") from error
-        if begin.strip(b"\0") and begin != MAGIC:  # a crash may have left zeros, which SQLite repairs
+        if begin.strip(b"\0") and begin != MAGIC:  # A crash may have left zeros, which SQLite repairs.
             raise DamagedError(f"{self.display_url}: this file is not a database; {NOT_A_DATABASE}")
 
     def _wal_bytes(self) -> int:
         try:
             return os.stat(f"{self._path}-wal").st_size
         except FileNotFoundError:
-            return 0  # nothing was written yet
+            return 0  # Nothing was written yet.
 
     def _free_bytes(self) -> int:
         return shutil.disk_usage(os.path.dirname(self._path)).free

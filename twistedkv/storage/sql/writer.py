@@ -31,21 +31,23 @@ from twistedkv.storage.sql.schema import buckets, revision_times, revisions
 # Rows or records per statement, largest first. The driver releases the interpreter lock for each statement, which costs
 # more than a row while the reactor is busy. 120 rows are 960 parameters; SQLite before 3.32 allowed 999.
 ROWS_PER_STATEMENT = (120, 32, 8, 1)
-STATEMENT_BYTES = 4 << 20  # of keys and values, unless there is one row; the driver copies them in one go
-SORTED_RECORDS = 10_000  # at a time, which holds the interpreter lock for about 3 ms
+# The keys and values of a statement have at most this size, unless it has only one row. The driver copies them in one
+# call.
+STATEMENT_BYTES = 4 << 20
+SORTED_RECORDS = 10_000  # This many records are sorted at a time, which holds the interpreter lock for about 3 ms.
 
 # The positions of the columns that count towards STATEMENT_BYTES.
 _ROW_BLOBS: Final = (RevisionRow._fields.index("key"), RevisionRow._fields.index("value"))
 _RECORD_BLOBS: Final = (0, 1)  # key and value
 _KEY_BLOBS: Final = (0,)
 
-_key_of: Final = itemgetter(0)  # of the columns of a record
+_key_of: Final = itemgetter(0)  # This gets the key from the columns of a record.
 _checksum_of: Final = itemgetter(-1)
 
 
 class _Statement(NamedTuple):
     table: Table
-    deletes: bool  # records by their keys; otherwise it inserts
+    deletes: bool  # Whether the statement deletes records by their keys. Otherwise it inserts rows.
     rows: int
 
 
@@ -54,7 +56,7 @@ class BatchWriter:
 
     def __init__(self, dialect: Dialect) -> None:
         self._dialect = dialect
-        self._texts: dict[_Statement, str] = {}  # for the driver
+        self._texts: dict[_Statement, str] = {}  # The statements as text for the driver.
         self._portable: dict[_Statement, Executable] = {}
 
     def write(self, connection: Connection, batch: Batch) -> None:
@@ -77,7 +79,7 @@ class BatchWriter:
         sums = read_sums(self._dialect, connection)
         for (bucket, key), value in clear_prefixes(self._dialect, connection, records, sums).items():
             if len(key) > self._dialect.max_key_bytes:
-                deleted[bucket].append(key)  # earlier releases stored a long key as it is if it could be compressed
+                deleted[bucket].append(key)  # Earlier releases stored a long key as it is if it could be compressed.
                 key, value = shorten(key, value)
             if value is None:
                 deleted[bucket].append(key)
@@ -98,7 +100,7 @@ class BatchWriter:
     def _upsert(self, connection: Connection, table: Table, rows: Sequence[tuple[Any, ...]]) -> None:
         if not self._dialect.or_replace(["value"]):
             self._delete(connection, table, list(map(_key_of, rows)))
-        self._insert(connection, table, sorted(rows, key=_key_of), _RECORD_BLOBS)  # sorting halves the cost in SQLite
+        self._insert(connection, table, sorted(rows, key=_key_of), _RECORD_BLOBS)  # Sorting halves the cost in SQLite.
 
     def _insert(self, connection: Connection, table: Table, rows: Sequence[Any], blobs: Sequence[int]) -> None:
         for group in _groups(rows, blobs):
@@ -135,7 +137,7 @@ class BatchWriter:
         table = statement.table
         if statement.deletes:
             return _delete_of(statement)
-        # As a text, because SQLAlchemy would compile an insert() of many rows again for each execution.
+        # The statement is a text, because SQLAlchemy would compile an insert() of many rows again for each execution.
         names = _names(statement.rows * len(table.c))
         rows = ", ".join(f"(:{', :'.join(row)})" for row in in_slices(names, len(table.c)))
         preparer = connection.dialect.identifier_preparer
@@ -156,7 +158,7 @@ class BatchWriter:
 
     def _ending(self, table: Table) -> str:
         """What follows the values of an INSERT."""
-        if table in (revisions, revision_times):  # their rows are never replaced
+        if table in (revisions, revision_times):  # Their rows are never replaced.
             return ""
         replaced = [column.name for column in table.c if column.name != "key"]
         return f" {self._dialect.or_replace(replaced)}"
@@ -188,7 +190,7 @@ def _groups(rows: Sequence[Any], blobs: Sequence[int]) -> Iterator[Sequence[Any]
             group = rows[start : start + count]
             if len(group) == count and _bytes_in(group, blobs) <= STATEMENT_BYTES:
                 break
-        yield group  # if none fits, this is a single row
+        yield group  # If no group fits, this is a single row.
         start += len(group)
 
 

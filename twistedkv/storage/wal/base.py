@@ -1,8 +1,8 @@
 """The interface of the write-ahead log (WAL), wherever it is stored.
 
 A WAL is a sequence of records: entries with the hard state, or a snapshot that replaces everything up to its index.
-:mod:`twistedkv.storage.wal.files` stores them in files, :mod:`twistedkv.storage.sql.log.table` in a table of
-PostgreSQL.
+:mod:`twistedkv.storage.wal.files` stores them in files, :mod:`twistedkv.storage.sql.log.table` in a table of a database
+server.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from twistedkv.storage.wal.format import (
     sealed_append,
 )
 
-NO_ANSWER_S = 5.0  # after this time, a server that has the WAL counts as unavailable
+NO_ANSWER_S = 5.0  # After this time, a server that has the WAL counts as unavailable.
 NO_ANSWER = (
     f"no answer for {NO_ANSWER_S:g} s; if the server is running, check whether commits wait for a replica "
     "(PostgreSQL: SyncRep in pg_stat_activity; MySQL and MariaDB: SHOW PROCESSLIST)"
@@ -49,7 +49,9 @@ class WALFailedError(WALError):
 class WALSegment:
     """A part of a WAL that is deleted as a whole."""
 
-    highest_index: int = 0  # of its entries, except those replaced before the last segment began; 0 if it has none
+    # The highest index of the segment's entries, except those replaced before the last segment began. It is 0 if the
+    # segment has no entries.
+    highest_index: int = 0
 
 
 _SegmentT = TypeVar("_SegmentT", bound=WALSegment)
@@ -92,7 +94,7 @@ class WALLocation(WALStorage):
     """Where a member stores its WAL, with the keys that it encrypts the WAL with."""
 
     def with_keyring(self, keyring: Keyring | None) -> WALLocation:
-        """By default, a location cannot encrypt."""
+        """Return this location, and refuse a keyring. By default, a location cannot encrypt."""
         if keyring is not None:
             raise BackendError(f"the write-ahead log in {self} cannot be encrypted; leave out --log-in-storage")
         return self
@@ -124,19 +126,21 @@ class DurableWAL(ABC):
     the bytes since the WAL was opened.
     """
 
-    is_remote = False  # whether a server has the WAL, so that another process could take it over while this one runs
+    is_remote = False  # Whether a server has the WAL, so that another process could take it over while this one runs.
 
-    def __init__(self, keyring: Keyring | None = None) -> None:  # plugins for release 0.1.1 pass no keyring
+    def __init__(self, keyring: Keyring | None = None) -> None:  # Plugins for release 0.1.1 pass no keyring.
         self._keyring = keyring
         self._metadata = b""
-        self._key_ids: set[str] = set()  # see WALContents; without those of retired segments
-        self._retired = 0  # number of segments, from the first one on
+        self._key_ids: set[str] = set()  # See WALContents. The key IDs of retired segments are left out.
+        self._retired = 0  # The number of retired segments, counted from the first one.
         self.write_s = self.sync_s = 0.0
         self.bytes_written = 0
-        self._hard_state = self._durable_state = HardState()  # they differ by a commit index that was only noted
+        # The two states differ by a commit index that was only noted.
+        self._hard_state = self._durable_state = HardState()
         self._snapshot = SnapshotMeta()
         self._last_index = 0
-        self._runs: list[tuple[int, int]] = []  # (first index, term), both ascending: the terms of the entries
+        # The terms of the entries, as pairs of first index and term. Both ascend.
+        self._runs: list[tuple[int, int]] = []
         self._failure: str | None = None
 
     @property
@@ -177,7 +181,7 @@ class DurableWAL(ABC):
             WALFailedError: the WAL cannot be used any more.
             ValueError: the indexes are not consecutive.
         """
-        if self._failure is not None:  # saves a call for every batch
+        if self._failure is not None:  # This test saves a call for every batch.
             self._check_usable()
         last = self._last_index
         if entries:
@@ -246,7 +250,7 @@ class DurableWAL(ABC):
         """
 
     def retire_segments(self) -> None:
-        """If any record lacks the current encryption key, end the segment, so that :meth:`release` can delete all."""
+        """End the segment if any record lacks the current encryption key, so that :meth:`release` can delete all."""
         if self._keyring is not None and self._key_ids - {self._keyring.current}:
             self._retire()
             self._key_ids.clear()

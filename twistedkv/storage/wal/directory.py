@@ -38,7 +38,7 @@ class WALDirectory(WALLocation):
         if self.exists():
             raise FileExistsError(f"{self.path} already contains a write-ahead log")
         unfinished = self.path.with_name(self.path.name + _UNFINISHED)
-        if unfinished.exists():  # left by a crash, and never used
+        if unfinished.exists():  # A crash has left this directory, and it was never used.
             shutil.rmtree(unfinished)
         try:
             wal = WAL.create(unfinished, contents.metadata, disk=self._disk, keyring=self.keyring)
@@ -52,7 +52,7 @@ class WALDirectory(WALLocation):
         except BaseException:
             shutil.rmtree(unfinished, ignore_errors=True)
             raise
-        unfinished.rename(self.path)  # replaces an empty directory
+        unfinished.rename(self.path)  # This replaces an empty directory.
         sync_directory(self.path.parent, self._disk.sync)
 
     def open(self) -> tuple[WAL, RecoveredLog]:
@@ -60,7 +60,7 @@ class WALDirectory(WALLocation):
 
     def delete(self) -> None:
         """Delete the WAL. After a crash it is either complete or no longer there."""
-        path = self.path.resolve()  # `snapshot restore --wal-dir` may have created a link to it
+        path = self.path.resolve()  # The command `snapshot restore --wal-dir` may have created a link to it.
         unfinished = path.with_name(path.name + _UNFINISHED)
         if self.exists():
             path.rename(unfinished)

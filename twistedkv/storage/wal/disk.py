@@ -69,7 +69,7 @@ def read_written(path: Path) -> bytes:
             while end < size:
                 end = file.seek(file.seek(end, os.SEEK_DATA), os.SEEK_HOLE)
         except OSError as error:
-            if error.errno != errno.ENXIO:  # which says that no data follows
+            if error.errno != errno.ENXIO:  # ENXIO means that no data follows.
                 end = size
     with path.open("rb") as file:
         return file.read(end + _MARGIN_BYTES)

@@ -65,10 +65,10 @@ __all__ = [
     "WALFailedError",
 ]
 
-Recovered = RecoveredLog  # its former name
+Recovered = RecoveredLog  # This is the class's former name.
 
 SEGMENT_BYTES = 64 * 1024 * 1024  # etcd server/storage/wal/wal.go, SegmentSizeBytes
-ZEROS_BYTES = 256 * 1024  # written at a time, for the next records
+ZEROS_BYTES = 256 * 1024  # This many zeros are written at a time, for the next records.
 
 _FULL = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
 _ZEROS = bytes(ZEROS_BYTES)
@@ -117,12 +117,12 @@ class WAL(DurableWAL):
         self._segments: list[_Segment] = []
         self._seed = 0
         self._chain = 0
-        self._offset = 0  # where the next record goes
-        self._zeroed = 0  # end of the part of the last segment that has been written, with records or zeros
-        self._limit = 0  # end of the allocated part
-        self._is_tidy = True  # False from opening until the first write
-        self._torn_bytes = 0  # at _offset, until the first write
-        self._blank: Path | None = None  # a last segment without data, until the first write
+        self._offset = 0  # Where the next record goes.
+        self._zeroed = 0  # The end of the part of the last segment that has been written, with records or zeros.
+        self._limit = 0  # The end of the allocated part.
+        self._is_tidy = True  # This is False from opening until the first write.
+        self._torn_bytes = 0  # The size of a torn write at _offset, which the first write removes.
+        self._blank: Path | None = None  # A last segment without data, which the first write removes.
 
     @staticmethod
     def exists(directory: Path) -> bool:
@@ -217,7 +217,7 @@ class WAL(DurableWAL):
         while self._offset < self._limit and len(self._segments) > 1 and self._segments[0].highest_index <= index:
             try:
                 os.unlink(self._directory / str(self._segments[0].name))
-                self._disk.sync(self._directory_fd)  # after each one, so that a crash leaves no gap
+                self._disk.sync(self._directory_fd)  # A sync after each deletion ensures that a crash leaves no gap.
             except OSError as error:
                 raise self._fail("releasing a segment", error) from error
             del self._segments[0]
@@ -274,8 +274,10 @@ class WAL(DurableWAL):
         if error.errno not in _FULL:
             return self._fail("writing", error)
         try:
-            self._disk.write_all(self._fd, bytes(size), self._offset)  # already allocated, so this needs no space
-            self._disk.sync_data(self._fd)  # or the remains could make the next record look corrupt when it is torn
+            # The blocks are already allocated, so this needs no space.
+            self._disk.write_all(self._fd, bytes(size), self._offset)
+            # Otherwise the remains could make the next record look corrupt when it is torn.
+            self._disk.sync_data(self._fd)
         except OSError as second:
             return self._fail("undoing a write on a full disk", second)
         return DiskFullError(f"{self._directory}: {error.strerror}")
@@ -304,7 +306,7 @@ class WAL(DurableWAL):
         except OSError as error:
             if fd >= 0:
                 os.close(fd)
-                with suppress(OSError):  # otherwise the next open deletes it
+                with suppress(OSError):  # If this fails, the next open deletes the file.
                     temporary.unlink()
             if error.errno in _FULL:
                 raise DiskFullError(f"{self._directory}: {error.strerror}") from error
@@ -328,7 +330,7 @@ class WAL(DurableWAL):
         names = sorted(name for name in map(SegmentName.parse, os.listdir(self._directory)) if name)
         drop_cache(self._directory / str(names[-1]))
         if len(names) > 1 and _is_blank(self._directory / str(names[-1])):
-            self._blank = self._directory / str(names.pop())  # the file system renamed it before writing its data
+            self._blank = self._directory / str(names.pop())  # The file system renamed it before writing its data.
             _log.warn("{path}: dropping this empty segment of the write-ahead log", path=str(self._blank))
         recovery = WALRecovery(self._keyring)
         for name in names:

@@ -66,15 +66,16 @@ ENTRY = struct.Struct("<QQII")
 PROLOGUE = struct.Struct("<QQQI")
 SNAPSHOT = struct.Struct("<QQIIIII")
 ALIGNMENT = 8
-SECTOR_BYTES = 512  # the smallest that disks have
+SECTOR_BYTES = 512  # No disk has smaller sectors.
 
-_POLYNOMIAL = 0x1DB710641  # of CRC-32, with the highest power in the lowest bit
+_POLYNOMIAL = 0x1DB710641  # The polynomial of CRC-32, with the highest power in the lowest bit.
 # The longest payload that is searched for a single wrong bit. The chance of a false match in a torn payload grows with
 # the size; at this size it is less than 1 in 30,000.
 _SEARCHED_BYTES = 16 << 10
 _PLACE = b"log "
 _ZEROS = bytes(64 << 10)
-_ENTRY_TYPES = tuple(EntryType)  # by value; calling the enum would cost more than decoding the rest of an entry
+# The types by value. Calling the enum would cost more than decoding the rest of an entry.
+_ENTRY_TYPES = tuple(EntryType)
 _NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 
 
@@ -124,9 +125,11 @@ class RecoveredLog:
     metadata: bytes = b""
     snapshot: SnapshotMeta = field(default_factory=SnapshotMeta)
     hard_state: HardState = field(default_factory=HardState)
-    entries: list[Entry] = field(default_factory=list)  # consecutive; the first has index snapshot.index + 1
-    truncated_bytes: int = 0  # size of the torn write at the end
-    written_s: float = field(default=0.0, compare=False)  # when it was last written, in Unix time; 0 if unknown
+    # The entries are consecutive, and the first has the index snapshot.index + 1.
+    entries: list[Entry] = field(default_factory=list)
+    truncated_bytes: int = 0  # The size of the torn write at the end.
+    # When the WAL was last written, in Unix time, or 0 if that is unknown.
+    written_s: float = field(default=0.0, compare=False)
 
     @property
     def last_index(self) -> int:
@@ -139,11 +142,11 @@ class SegmentEnd(NamedTuple):
 
     name: SegmentName
     seed: int
-    offset: int  # end of the last valid record, including its padding
-    chain: int  # after the last valid record
-    highest_index: int  # of the segment's entries; 0 if it has none
-    torn_bytes: int  # bytes after offset, without the zeros at the end
-    is_damaged: bool = False  # a crash cannot have left these bytes
+    offset: int  # The end of the last valid record, including its padding.
+    chain: int  # The chain value after the last valid record.
+    highest_index: int  # The highest index of the segment's entries, or 0 if it has none.
+    torn_bytes: int  # The number of bytes after offset, without the zeros at the end.
+    is_damaged: bool = False  # Whether these bytes are corrupt, because a crash cannot have left them.
 
 
 def encode_segment_header(name: SegmentName, nonce: bytes, previous: int) -> bytes:
@@ -219,10 +222,10 @@ class WALContents:
 
     def __init__(self, keyring: Keyring | None) -> None:
         self.recovered = RecoveredLog()
-        self.key_ids: set[str] = set()  # of the appends; empty text for those without encryption
+        self.key_ids: set[str] = set()  # The key IDs of the appends, with an empty string for those without encryption.
         self._keyring = keyring
-        self._is_sealed = False  # encryption is never switched off, so a later plain append is forged
-        self._base: int | None = None  # one less than the index of entries[0]; None before the first segment
+        self._is_sealed = False  # Encryption is never switched off, so a later plain append is forged.
+        self._base: int | None = None  # One less than the index of entries[0], or None before the first segment.
 
     @property
     def last_index(self) -> int:
@@ -247,7 +250,8 @@ class WALContents:
         if self._base is None:
             self._base = max(first_index - 1, 0)
         elif first_index == self.recovered.snapshot.index + 1 <= self.last_index:
-            self._drop_entries()  # the snapshot replaced them; the entry that shows it was in a deleted segment
+            # The snapshot replaced the entries. The entry that shows this was in a deleted segment.
+            self._drop_entries()
         elif first_index != self.last_index + 1:
             raise ValueError(f"the first index is {first_index}, but the last one was {self.last_index}")
 
@@ -302,7 +306,7 @@ class WALContents:
                 if index > last or index <= self.recovered.snapshot.index:
                     raise ValueError(f"entry {index} follows {last}, snapshot at {self.recovered.snapshot.index}")
                 del entries[max(index - base - 1, 0) :]  # Raft §5.3: a conflicting suffix is replaced
-                self._base = base = min(base, index - 1)  # the WAL's beginning may have been in a deleted segment
+                self._base = base = min(base, index - 1)  # The WAL's beginning may have been in a deleted segment.
             entries.append(Entry(entry_term, index, data, _ENTRY_TYPES[kind]))
             highest = max(highest, index)
         if position != len(payload):
@@ -419,7 +423,7 @@ class WALRecovery:
 
 def _check_end(name: SegmentName, data: bytes, end: int, seed: int) -> int:
     """Size of a torn write after the last valid record, which ends at ``end``."""
-    torn_bytes = max(length_without_zeros(data) - end, 0)  # a truncated file may end within that record's padding
+    torn_bytes = max(length_without_zeros(data) - end, 0)  # A truncated file may end within that record's padding.
     for offset in range(end + ALIGNMENT, end + torn_bytes, ALIGNMENT):
         if _is_record_header(data, offset, seed):
             raise WALDamagedError(str(name), end, f"a damaged record, followed by a valid one at offset {offset}")
@@ -433,10 +437,11 @@ def _is_corrupt(data: bytes, offset: int, seed: int) -> bool:
     """
     start = offset + RECORD_HEADER_BYTES
     if not _is_record_header(data, offset, seed):
-        is_stray_byte = data.count(0, offset) == len(data) - offset - 1  # in the unused space; no record is that empty
+        # A single byte in the unused space is no record, because no record is that empty.
+        is_stray_byte = data.count(0, offset) == len(data) - offset - 1
         return not (is_stray_byte or _blank_sectors(data, offset, start))
     _, length, before, after = RECORD_BODY.unpack_from(data, offset + RECORD_CHECK.size)
-    if start + length > len(data):  # a segment has its full size before its first record is written
+    if start + length > len(data):  # A segment has its full size before its first record is written.
         return True
     blank = _blank_sectors(data, offset, start + length)
     if not blank or length > _SEARCHED_BYTES:
@@ -457,7 +462,7 @@ def _blank_sectors(data: bytes, start: int, end: int) -> set[int]:
 
 def _wrong_byte(difference: int, length: int) -> int | None:
     """The position of the byte whose single wrong bit changes the CRC-32 by ``difference``; ``None`` if none does."""
-    for bit in reversed(range(8 * length)):  # run the CRC backwards, until only that bit is left
+    for bit in reversed(range(8 * length)):  # Run the CRC backwards, until only that bit is left.
         difference = difference << 1 ^ (_POLYNOMIAL if difference >> 31 else 0)
         if difference == 1:
             return bit // 8
@@ -477,7 +482,8 @@ def _is_record_header(data: bytes, offset: int, seed: int) -> bool:
     """Whether there is a record header of this segment at ``offset``."""
     start = offset + RECORD_CHECK.size
     body = data[start : offset + RECORD_HEADER_BYTES]
-    if len(body) != RECORD_BODY.size or not 0 < body[0] <= len(RecordType):  # the lowest byte of the type
+    # The first byte of the body is the lowest byte of the type.
+    if len(body) != RECORD_BODY.size or not 0 < body[0] <= len(RecordType):
         return False
     check: int = RECORD_CHECK.unpack_from(data, offset)[0]
     return crc32(body, seed) == check

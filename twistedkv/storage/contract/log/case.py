@@ -22,10 +22,10 @@ from twistedkv.storage.wal.format import RecoveredLog
 if TYPE_CHECKING:
     _Base = SynchronousTestCase
 else:
-    _Base = object  # no TestCase, so that trial does not run the mixin itself
+    _Base = object  # The mixin is not a TestCase, so that trial does not run it on its own.
 
-SMALL: Final = 4096  # bytes of a segment
-WAIT_S: Final = 60  # for what should take a moment
+SMALL: Final = 4096  # The size of a small segment, in bytes.
+WAIT_S: Final = 60  # The timeout for operations that should take only a moment.
 _POLL_S: Final = 0.01
 
 
@@ -57,7 +57,8 @@ def persist(wal: DurableWAL, hard_state: HardState | None, new: list[Entry]) -> 
 class LogCase(_Base):
     """Closes what a test has opened. Each test starts with an empty database."""
 
-    clock_error_s = 60.0  # of the server's times, compared with this machine's; less than any time zone's offset
+    # The server's times may differ from the local clock by this much, which is less than any time zone's offset.
+    clock_error_s = 60.0
 
     def make_dialect(self) -> LogDialect:
         """Return a new dialect. All dialects of a test must have the same database."""
@@ -71,7 +72,7 @@ class LogCase(_Base):
         """Locate the log, which does not exist yet."""
         super().setUp()
         self.location = WALDatabase(self.make_dialect(), keyring=None)
-        self.patch(session, "SILENCE_S", 10 * WAIT_S)  # a test does not confirm its sessions as often as a member
+        self.patch(session, "SILENCE_S", 10 * WAIT_S)  # A test does not confirm its sessions as often as a member does.
 
     def create(self, *, segment_bytes: int = SMALL) -> WALTable:
         """Create an empty log, and open it."""

@@ -13,14 +13,14 @@ from twistedkv.storage.contract.log.case import WAIT_S, LogCase, entries
 from twistedkv.storage.sql.log import session
 from twistedkv.storage.sql.schema import authority
 
-_HELD_S: Final = 0.3  # long enough for another session to go wrong if it does not wait
+_HELD_S: Final = 0.3  # A lock is held long enough for another session to go wrong if it does not wait.
 
 
 class LockContract(LogCase):
     """Tests that only one session has a lock, and that the next one waits for it."""
 
     def test_second_process_is_refused(self) -> None:
-        """``lock_wal`` returns False while another session has the lock, also after that one's commits."""
+        """``lock_wal`` returns False while another session has the lock, also after that session has committed."""
         wal = self.create()
         self.patch(session, "LOCK_WAIT_S", 0.01)
         for index in (1, 2):

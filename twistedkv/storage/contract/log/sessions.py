@@ -27,7 +27,7 @@ class SessionContract(LogCase):
         self.assertEqual(self.committed().entries, entries(1, 3))
 
     def test_confirmation_needs_the_session(self) -> None:
-        """A process without writes notices the loss, too, and locks the log again."""
+        """A process that writes nothing also notices a lost session, and locks the log again."""
         wal = self.create()
         wal.confirm_owner()
         self.lose_session()
@@ -52,7 +52,7 @@ class SessionContract(LogCase):
         self.patch(session, "SILENCE_S", 1)
         try:
             wal.confirm_owner()
-        except WALUnavailableError:  # this machine has paused for so long
+        except WALUnavailableError:  # The machine was paused for longer than SILENCE_S.
             persist(wal, None, [])
         self._take_over_from_silent(wal)
 
@@ -99,7 +99,7 @@ class SessionContract(LogCase):
 
 
 class OwnerContract(LogCase):
-    """Tests until when a process may act as the owner of the log, on a clock that the test sets."""
+    """Tests how long a process may act as the owner of the log, on a clock that the test sets."""
 
     now_s = 100.0
 

@@ -1,4 +1,4 @@
-"""The part of the log's contract about standbys: how one observes the active process, and takes over from it."""
+"""The part of the log's contract about standbys: how a standby observes the active process, and takes over from it."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class StandbyContract(LogCase):
         self.assertEqual(store and store.revision, 4, "a watching connection has to see later commits")
 
     def test_takeover_ends_the_state_session(self) -> None:
-        """The next process gets the lock of the state from one that is suspended; see ``end_state_session``."""
+        """The next process gets the lock of the state from a suspended process; see ``end_state_session``."""
         self.create()
         former = self.open_state()
         former.write(_batch(2))

@@ -1,1 +1,1 @@
-"""Finds corruption in the tables: records that were changed or lost, missing rows, and what nobody reads."""
+"""Finds corruption in the tables: changed or lost records, missing rows, and faults in data that is rarely read."""

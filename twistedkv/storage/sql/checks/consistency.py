@@ -17,7 +17,7 @@ from twistedkv.storage.mvcc.store import META_COMPACTED, META_REVISION
 from twistedkv.storage.sql.dialect import highest, lowest
 from twistedkv.storage.sql.schema import buckets, key_revisions, revision_times, revisions
 
-COUNTED_REVISIONS: Final = 100_000  # per query, so that none runs into a time limit
+COUNTED_REVISIONS: Final = 100_000  # One query counts this many revisions, so that no query runs into a time limit.
 
 _meta = buckets[Bucket.META].c
 _revision = revisions.c.revision
@@ -48,7 +48,7 @@ _COUNTS: Final = select(
 def check_ends(connection: Connection) -> None:
     """Raise :class:`MixedStateError` unless rows and times end where the records say. Takes a few index lookups."""
     ends = connection.execute(_ENDS).one()
-    if ends.recorded is None or not ends.recorded.isdigit():  # reading the records reports a corrupt one
+    if ends.recorded is None or not ends.recorded.isdigit():  # A corrupt record is reported when the records are read.
         return
     recorded = int(ends.recorded)
     compacted = int(ends.compacted) if ends.compacted and ends.compacted.isdigit() else 0
@@ -58,14 +58,14 @@ def check_ends(connection: Connection) -> None:
 
 
 def check_counts(connection: Connection, meta: Mapping[bytes, bytes], indexed: int) -> None:
-    """Raise :class:`MixedStateError` if ``revisions`` or ``key_revisions`` has holes, or what the other has lost.
+    """Raise :class:`MixedStateError` if revisions are missing, or if the numbers of rows and index entries differ.
 
     Args:
         indexed: the packed revision up to which each row must have an entry.
     """
     if META_REVISION not in meta:
         return
-    compacted = max(int(meta.get(META_COMPACTED, b"1")), 1)  # the empty store has revision 1
+    compacted = max(int(meta.get(META_COMPACTED, b"1")), 1)  # The empty store has revision 1.
     bounds = {"indexed": indexed, "border": last_of(compacted), "last": 0}
     indexed_rows = later_revisions = 0
     while True:

@@ -21,23 +21,24 @@ from twistedkv.storage.backend import DamagedError, UnreadableError
 from twistedkv.storage.wal.disk import CHECK_THE_DISK, drop_cache
 
 _BLOCK_BYTES: Final = 64 << 10
-_KEPT: Final = ".damaged-"  # and the time, which ends with Z
-_MOVING: Final = "-wal-moving"  # after the name of the kept file
+_KEPT: Final = ".damaged-"  # In the name of a kept file, this is followed by the time, which ends with Z.
+_MOVING: Final = "-wal-moving"  # This is appended to the name of the kept file.
 
 
 class SQLiteFiles:
     """The :class:`~twistedkv.storage.backend.DatabaseFiles` of an SQLite database.
 
     Args:
-        path: of the main file.
+        path: the path of the main file.
         lock: locks the database against other members, and returns a descriptor that has the lock until it is closed.
     """
 
     def __init__(self, path: str, lock: Callable[[], int]) -> None:
         self._path = path
         self._lock = lock
-        self._seen: os.stat_result | None = None  # the main file of the open database
-        self._content_bytes = 0  # of all its pages, including those that are only in the -wal file
+        self._seen: os.stat_result | None = None  # The main file of the open database.
+        # The size of all pages of the database, including those that are only in the -wal file.
+        self._content_bytes = 0
 
     # --- while the database is open --------------------------------------------------------------------
 
@@ -53,7 +54,7 @@ class SQLiteFiles:
         self._content_bytes = size_bytes
 
     def forget(self) -> None:
-        """The database is closed, so another file may take its place."""
+        """Forget the main file, because the database is closed, and another file may take its place."""
         self._seen = None
 
     def check_unchanged(self) -> None:
@@ -68,7 +69,7 @@ class SQLiteFiles:
             found = os.stat(self._path)
         except FileNotFoundError:
             raise DamagedError(f"{self._path} was deleted while the member was using it") from None
-        except OSError:  # says nothing about the file
+        except OSError:  # This error says nothing about the file.
             return
         if not os.path.samestat(found, self._seen):
             raise DamagedError(f"{self._path} was replaced while the member was using it")
@@ -88,7 +89,7 @@ class SQLiteFiles:
 
     def set_aside(self, stamp: str) -> str:
         kept = f"{self._path}{_KEPT}{stamp}"
-        while os.path.exists(kept):  # the clock may have been set back
+        while os.path.exists(kept):  # The clock may have been set back.
             kept = f"{kept.removesuffix('Z')}0Z"
         with self._locked():
             self._move(self._path, kept, kept)
@@ -115,7 +116,8 @@ class SQLiteFiles:
             self._rename(moving, f"{owner}-wal")
 
     def _move(self, source: str, target: str, kept: str) -> None:
-        for ending in ("-shm", "-journal"):  # the first is only an index; the second is only used to create the file
+        # The -shm file is only an index, and the -journal file is only used to create the database.
+        for ending in ("-shm", "-journal"):
             Path(source + ending).unlink(missing_ok=True)
         Path(f"{target}-shm").unlink(missing_ok=True)
         with suppress(FileNotFoundError):

@@ -19,9 +19,12 @@ from twistedkv.storage.sql.dialect import Dialect, Query
 from twistedkv.storage.sql.longkeys import restore
 from twistedkv.storage.sql.schema import buckets
 
-SUMS: Final = b"checksums"  # the key in Bucket.META; the value is like "leases=12 meta=34", without this record
-# Also hidden in Bucket.META: the last packed revision that a compaction has examined, in decimal. Up to it, there is no
-# tombstone and at most one row of each key. Releases before 1.1 ignore it, and only delete more, so it stays true.
+# The key of the hidden record in Bucket.META. Its value is like "leases=12 meta=34", and does not count the record
+# itself.
+SUMS: Final = b"checksums"
+# This hidden record in Bucket.META has the last packed revision that a compaction has examined, in decimal. Up to it,
+# there is no tombstone and at most one row of each key. Releases before 1.1 ignore the record, and only delete more, so
+# it stays true.
 POSITION: Final = b"compaction_position"
 
 _KEYS_PER_SELECT: Final = 500

@@ -1,4 +1,4 @@
-"""Finds rows and entries that are lost, and gives those of earlier releases their checksums."""
+"""Finds lost rows and index entries, and adds checksums to those that earlier releases have written."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class HistoryGapCheck:
 def check_entries(dialect: Dialect, connection: Connection, first: int, last: int) -> None:
     """Raise :class:`DamagedError` unless each row in this range can be found by its key, and equals its entry.
 
-    Reads no values, and so not the checksums that are stored after them.
+    This reads no values, and therefore also skips the checksums, which are stored after the values.
     """
     same = [
         column == of_row for column, of_row in zip(_entry[1:-1], entries_of_rows.selected_columns[1:-1], strict=True)
@@ -89,7 +89,7 @@ def check_previous(
             is_plausible = version == 1 or main_of(later) <= compacted()
         else:
             is_plausible = heads[old][0] == key and version in (0, 1, heads[old][1] + 1)
-        if not is_plausible:  # a transaction may have changed the key twice, so search without the index
+        if not is_plausible:  # A transaction may have changed the key twice, so search without the index.
             before = select(_row.revision, _row.tombstone).where(_row.key == key, _row.revision < pack(main_of(later)))
             row = connection.execute(before.order_by(_row.revision.desc()).limit(1)).first()
             if old != (row.revision if row and not row.tombstone else None):

@@ -43,7 +43,9 @@ def remaining_meta(dialect: Dialect) -> dict[bytes, bytes]:
 
 
 def recreate_tables(dialect: Dialect) -> None:
-    """Make a closed database such that it can be opened and replaced. Its data may be lost, but not its WAL. Blocks.
+    """Make a closed database usable, so that it can be opened and replaced. Blocks.
+
+    Its data may be lost, but not its WAL.
 
     Raises:
         BackendError: the server has refused.

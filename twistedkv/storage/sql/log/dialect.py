@@ -34,7 +34,7 @@ from twistedkv.storage.sql.log.rows import WALRow, replay
 from twistedkv.storage.sql.schema import create_tables, has_own_table, raft_log, revisions
 from twistedkv.storage.wal.format import RecoveredLog, WALContents
 
-ROWS_PER_PAGE: Final = 64  # each may have more than 1 MB
+ROWS_PER_PAGE: Final = 64  # Each row may have more than 1 MB.
 
 
 class MemberLock(Enum):
@@ -48,7 +48,8 @@ class LogDialect(Dialect):
     """A type of database server that supports ``--log-in-storage`` and ``--standby``."""
 
     is_remote = True
-    max_append_bytes: int | None = None  # of entries in one row, unless there is only one
+    # The maximum size of the entries in one row, unless the row has only one entry.
+    max_append_bytes: int | None = None
 
     @abstractmethod
     def lock_wal(self, connection: Any, wait_s: float) -> bool:
@@ -63,7 +64,7 @@ class LogDialect(Dialect):
 
     @abstractmethod
     def end_if_silent(self, silence_s: int) -> str:
-        """The statement that makes the server end this session if it receives nothing for so long.
+        """The statement that makes the server end this session if it receives nothing for ``silence_s``.
 
         That must also hold in the middle of a transaction.
         """
@@ -107,7 +108,7 @@ class LogDialect(Dialect):
         return False
 
     def confirm(self, connection: Connection) -> None:
-        """Get an answer in the session of the WAL.
+        """Run a statement in the session of the WAL, to confirm that the session still exists.
 
         Raises:
             BackendError: this server must not have the WAL any more.
@@ -121,7 +122,7 @@ class LogDialect(Dialect):
         """Let later commits of this session return without waiting for other servers, if that is possible."""
 
     def create_tables(self, connection: Connection, tables: Sequence[Table]) -> None:
-        """Create those of the tables that do not exist. A transaction is open before and after this call."""
+        """Create the tables that do not exist yet. A transaction is open before and after this call."""
         create_tables(connection, tables)
         # That may have ended the transaction. A driver begins the next one itself, except in autocommit mode.
         if not self.has_transactional_ddl and isinstance(self, DirectDialect):
@@ -166,7 +167,7 @@ class LogDialect(Dialect):
         return contents.recovered
 
     def existing(self, connection: Connection, wanted: Sequence[int]) -> Sequence[int]:
-        """The packed revisions, of some thousand given ones, that have a row."""
+        """The packed revisions in ``wanted`` that have a row. ``wanted`` may have several thousand."""
         return connection.execute(select(revisions.c.revision).where(revisions.c.revision.in_(wanted))).scalars().all()
 
     def unix_time(self, moment: ColumnElement[Any]) -> ColumnElement[Any]:

@@ -49,13 +49,13 @@ class ReplicaError(Exception):
 class _Content(NamedTuple):
     """A summary of the tables, to detect that their contents were replaced."""
 
-    version: int  # of the schema
-    file: int  # of the table with the rows; see LogDialect.file_of
-    installed: bytes | None  # see KeyReplica
-    keys: bytes | None  # for encryption
+    version: int  # The version of the schema.
+    file: int  # The file of the table with the rows; see LogDialect.file_of.
+    installed: bytes | None  # See KeyReplica.
+    keys: bytes | None  # The IDs of the encryption keys.
     revision: int
     compacted: int
-    swept: int  # the last compaction that has deleted all of its rows
+    swept: int  # The last compaction that has deleted all of its rows.
 
     def continues(self, former: _Content) -> bool:
         """Whether all changes since ``former`` were those of a running member."""
@@ -88,8 +88,8 @@ class KeyReplica:
 
     def _forget(self) -> None:
         self._index = KeyIndex(self._limit_bytes)
-        self._last = 0  # packed revision of the last row that was read
-        self._content: _Content | None = None  # at the end of the last update
+        self._last = 0  # The packed revision of the last row that was read.
+        self._content: _Content | None = None  # The summary at the end of the last update.
         self._steps: Iterator[bool] = iter(())
 
     def update(self) -> bool:
@@ -107,7 +107,7 @@ class KeyReplica:
                 self._steps = self._update(self._connection)
                 step = next(self._steps)
             self._database.end_call(self._connection)
-        except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
+        except (ImportError, SQLAlchemyError) as error:  # An ImportError means that the driver is not installed.
             self.close()
             raise ReplicaError(self._database.explain(error)) from error
         except BackendError as error:
@@ -125,7 +125,7 @@ class KeyReplica:
             The keys, or None if it is not certain that they are those in the locked database.
         """
         try:
-            for _ in range(2):  # the first update may have begun before the last change
+            for _ in range(2):  # The first update may have begun before the last change.
                 while not self.update():
                     pass
             connection, content = self._connection, self._content

@@ -35,8 +35,8 @@ class LockMonitor:
                 self._connection = self._engine.connect()
             self._database.check_role(self._connection)
             held = self._database.held_locks(self._connection)
-            self._database.end_call(self._connection)  # or the next call could get the same answer
-        except (ImportError, SQLAlchemyError) as error:  # ImportError: the driver is not installed
+            self._database.end_call(self._connection)  # Otherwise the next call could get the same answer.
+        except (ImportError, SQLAlchemyError) as error:  # An ImportError means that the driver is not installed.
             self.close()
             raise BackendError(self._database.explain(error)) from error
         except BackendError:

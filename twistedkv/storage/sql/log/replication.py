@@ -14,7 +14,7 @@ class ReplicationMode(Enum):
 
     NOT_SET_UP = auto()
     SYNCHRONOUS = auto()
-    SUSPENDED = auto()  # it is set up, but the server's settings let commits return without a replica
+    SUSPENDED = auto()  # Replication is set up, but the server's settings let commits return without a replica.
 
 
 class ReplicationReport:
@@ -25,7 +25,10 @@ class ReplicationReport:
         self._last = ReplicationMode.NOT_SET_UP
 
     def note(self, replication: ReplicationMode, reason: str) -> None:
-        """Take the current state. ``reason`` says why commits do not wait, and what to do; unused if they wait."""
+        """Note the current mode, and log it if it has changed.
+
+        If commits do not wait, ``reason`` says why, and what to do. Otherwise it is unused.
+        """
         last, self._last = self._last, replication
         if replication is last:
             return

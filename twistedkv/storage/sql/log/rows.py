@@ -15,7 +15,7 @@ class WALRow(NamedTuple):
 
     number: int
     kind: int
-    last_index: int  # of the WAL before this record
+    last_index: int  # The last index of the WAL before this record.
     payload: bytes
 
 
@@ -26,7 +26,7 @@ def replay(rows: Generator[WALRow, None, None], name: str, contents: WALContents
         WALDamagedError: rows are missing or corrupt. The message begins with ``name``.
     """
     last = 0
-    with closing(rows):  # after an error, an unfinished read would keep the connection busy
+    with closing(rows):  # After an error, an unfinished read would keep the connection busy.
         for row in rows:
             try:
                 highest = _take(row, last, contents)

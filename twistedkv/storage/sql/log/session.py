@@ -33,15 +33,18 @@ from twistedkv.storage.sql.schema import raft_log_owner
 from twistedkv.storage.wal.base import WALUnavailableError
 
 OWNED_S: Final = 1.5
-TAKEOVER_S: Final = 2.0  # longer, because clocks differ
+TAKEOVER_S: Final = 2.0  # This is longer than OWNED_S, because clocks differ.
 SILENCE_S: Final = 5
-LOCK_WAIT_S: Final = 20.0  # at a start; longer than the server needs to detect a lost client
-STATEMENT_TIMEOUT_S: Final = 5  # for reading who has taken over
+# How long a start waits for the lock. This is longer than the server needs to detect a lost client.
+LOCK_WAIT_S: Final = 20.0
+STATEMENT_TIMEOUT_S: Final = 5  # The timeout for reading which process has taken over.
 
-_STOPPED: Final = "stopped "  # before the name of a process that has closed the WAL, and so can never use it again
+# This precedes the name of a process that has closed the WAL, and so can never use it again.
+_STOPPED: Final = "stopped "
 _OWNER: Final = select(raft_log_owner.c.process)
 
-_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # Linux stops CLOCK_MONOTONIC in a suspend
+# Linux stops CLOCK_MONOTONIC while the machine is suspended.
+_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def now_s() -> float:
@@ -71,10 +74,10 @@ class WALSession:
         self._engine = database.engine_with(self._lock)
         self._connection: Connection | None = None
         self._insert: Callable[[WALRow], object] | None = None
-        self._ends_if_silent = False  # the server ends the session if it receives nothing
+        self._ends_if_silent = False  # Whether the server ends the session if it receives nothing.
         self._process = uuid4().hex
-        self._former = ""  # the owner before this process, as registered; empty if there was none
-        self._former_remains = False  # its session that writes the state could not be ended
+        self._former = ""  # The registered owner before this process. It is empty if there was none.
+        self._former_remains = False  # Whether the former owner's session that writes the state could not be ended.
         self._locked_s = 0.0
         self._owned_from_s = inf
         self._owned_until_s = 0.0
@@ -114,7 +117,7 @@ class WALSession:
         self._connection = connection
         self._insert = self.database.wal_writer(connection)
         self._ends_if_silent = False
-        if self._has_taken_over:  # the process may be suspended before the next confirmation
+        if self._has_taken_over:  # The process may be suspended before the next confirmation.
             self._limit_silence(connection)
         return connection
 
@@ -132,7 +135,7 @@ class WALSession:
         if not _has_stopped(former):
             self._owned_from_s += TAKEOVER_S
             self._former_remains = not self.database.end_state_session(connection)
-            connection.rollback()  # a refusal of the server may have aborted the transaction
+            connection.rollback()  # A refusal of the server may have aborted the transaction.
 
     def check_owner(self, connection: Connection) -> None:
         """Check that no other process has owned the WAL between the last session and this one. Runs in a transaction.
@@ -180,8 +183,9 @@ class WALSession:
         if connection is None:
             return
         if not self.database.keeps_session(error):
-            connection.invalidate()  # the server has ended the session, the driver has lost it, or a commit is in doubt
-        with suppress(SQLAlchemyError):  # if the connection was lost, so was the transaction
+            # The server has ended the session, the driver has lost it, or a commit is in doubt.
+            connection.invalidate()
+        with suppress(SQLAlchemyError):  # If the connection was lost, so was the transaction.
             connection.rollback()
         if connection.invalidated:
             self.disconnect()
@@ -203,16 +207,16 @@ class WALSession:
 
     def _hand_over(self, connection: Connection) -> None:
         """Register that this process has stopped, and release the lock."""
-        connection.rollback()  # what an error has interrupted must not be committed below
-        if not (self.wait_s or self._former_remains):  # else the next owner has to deal with the former one
+        connection.rollback()  # Work that an error has interrupted must not be committed below.
+        if not (self.wait_s or self._former_remains):  # Otherwise the next owner has to deal with the former one.
             with self.database.transaction(connection):
-                self.database.skip_replicas(connection)  # a failover may lose this
+                self.database.skip_replicas(connection)  # It is acceptable that a failover loses this write.
                 connection.execute(update(raft_log_owner).values(process=_STOPPED + self._process))
         self.database.unlock_wal(connection)
 
     def _limit_silence(self, connection: Connection) -> None:
         """Have the server end this session if it receives nothing for :data:`SILENCE_S`."""
-        with self.database.transaction(connection):  # a rollback may undo a setting
+        with self.database.transaction(connection):  # A rollback may undo a setting.
             connection.exec_driver_sql(self.database.end_if_silent(SILENCE_S))
         self._ends_if_silent = True
 

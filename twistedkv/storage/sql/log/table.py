@@ -46,12 +46,12 @@ from twistedkv.storage.wal.format import (
 )
 
 SEGMENT_BYTES: Final = 16 << 20
-SEGMENT_ROWS: Final = 10_000  # deleting them takes about 20 ms, during which nothing is appended
-RECORD_BYTES: Final = 1 << 16  # of entries in a row, when a WAL is created
-KEPT_BYTES: Final = 16 << 20  # of the last rows, in case the server loses them
+SEGMENT_ROWS: Final = 10_000  # Deleting this many rows takes about 20 ms, during which nothing is appended.
+RECORD_BYTES: Final = 1 << 16  # When a WAL is created, each row gets entries up to this size.
+KEPT_BYTES: Final = 16 << 20  # The last rows are kept up to this size, in case the server loses them.
 
-_ROW_BYTES: Final = 200  # what a row costs in memory beside its payload
-_ENTRY_BYTES: Final = 32  # at most, in a payload beside its data
+_ROW_BYTES: Final = 200  # The memory that a row takes in addition to its payload.
+_ENTRY_BYTES: Final = 32  # In a payload, an entry takes at most this much in addition to its data.
 
 
 class WALLostError(MustStopError):
@@ -65,7 +65,7 @@ class WALLostError(MustStopError):
 class _Segment(WALSegment):
     """Consecutive rows, the first of which is a prologue."""
 
-    first: int  # number of its first row
+    first: int  # The number of the segment's first row.
     size_bytes: int = 0
 
 
@@ -93,7 +93,7 @@ class WALDatabase(WALLocation):
             if self.database.has_wal(connection) or not has_schema(connection):
                 return False
             members = buckets[Bucket.MEMBERS].name
-            if members not in tables:  # its name before version 3 of the schema
+            if members not in tables:  # The table had this name before version 3 of the schema.
                 members = Bucket.MEMBERS.value
             return (
                 connection.execute(select(literal_column("1")).select_from(table(members)).limit(1)).first() is not None
@@ -104,7 +104,7 @@ class WALDatabase(WALLocation):
         try:
             with self.database.engine_with(lambda _: None).connect() as connection:
                 yield connection
-        except (SQLAlchemyError, ImportError) as error:  # ImportError: the driver is not installed
+        except (SQLAlchemyError, ImportError) as error:  # An ImportError means that the driver is not installed.
             raise self.database.failure(error) from error
 
     def create(self, contents: RecoveredLog) -> None:
@@ -143,12 +143,12 @@ class WALTable(DurableWAL):
         self._session = session
         self._name = name
         self._segments: list[_Segment] = []
-        self._released: deque[int] = deque()  # row numbers, ascending; the rows before them can be deleted
-        self._last = 0  # number of the last acknowledged row
-        self._kept: deque[WALRow] = deque()  # the last acknowledged rows
+        self._released: deque[int] = deque()  # Row numbers, ascending. The rows before each of them can be deleted.
+        self._last = 0  # The number of the last acknowledged row.
+        self._kept: deque[WALRow] = deque()  # The last acknowledged rows.
         self._kept_bytes = 0
         self._failure = "the write-ahead log has not been read"
-        self._stop_reason: MustStopError | None = None  # why this process cannot write the WAL any more
+        self._stop_reason: MustStopError | None = None  # Why this process cannot write the WAL any more.
 
     @property
     def is_owned(self) -> bool:
@@ -165,12 +165,12 @@ class WALTable(DurableWAL):
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
         """See :meth:`DurableWAL.append`. Entries that are too large for one row are appended in several steps.
 
-        After a failure, the first ones may remain. That is as if the leader had sent only those.
+        After a failure, the first entries may remain. That is as if the leader had sent only those.
         """
         limit_bytes = self._session.database.max_append_bytes
         if limit_bytes is not None and len(entries) > 1:
             *earlier, entries = _batches(entries, limit_bytes)
-            for batch in earlier:  # the new commit index may be in a later batch
+            for batch in earlier:  # The new commit index may be in a later batch.
                 state = hard_state and HardState(hard_state.term, hard_state.vote, self._hard_state.commit)
                 super().append(state, batch)
         super().append(hard_state, entries)
@@ -207,7 +207,7 @@ class WALTable(DurableWAL):
         self._check_usable()
         index = min(index, self._snapshot.index)
         released = 0
-        if self._segments[-1].size_bytes < SEGMENT_BYTES:  # else a snapshot may have replaced entries
+        if self._segments[-1].size_bytes < SEGMENT_BYTES:  # Otherwise a snapshot may have replaced entries.
             while len(self._segments) > released + 1 and self._segments[released].highest_index <= index:
                 released += 1
         self._released += [segment.first for segment in self._segments[1 : released + 1]]
@@ -216,7 +216,7 @@ class WALTable(DurableWAL):
         return released
 
     def _retire(self) -> None:
-        self.append(None, ())  # a segment does not end right after its prologue
+        self.append(None, ())  # A segment does not end right after its prologue.
         self._retired, self._segments[-1].size_bytes = len(self._segments), SEGMENT_BYTES
 
     @property
@@ -264,7 +264,7 @@ class WALTable(DurableWAL):
         self._last = rows[-1].number
         self._kept += rows
         self._kept_bytes += sum(len(row.payload) + _ROW_BYTES for row in rows)
-        while self._kept_bytes > KEPT_BYTES and len(self._kept) > 2:  # _reconnect() always needs two
+        while self._kept_bytes > KEPT_BYTES and len(self._kept) > 2:  # The method _reconnect() always needs two rows.
             self._kept_bytes -= len(self._kept.popleft().payload) + _ROW_BYTES
 
     @contextmanager
@@ -284,7 +284,7 @@ class WALTable(DurableWAL):
             self._failure, self._stop_reason = str(error), error
             raise
         except BackendError as error:
-            session.disconnect()  # the next session may find a better server
+            session.disconnect()  # The next session may find a better server.
             raise WALUnavailableError(f"the log's database is unavailable: {error}") from error
         except SQLAlchemyError as error:
             session.failed(error)

@@ -27,8 +27,9 @@ from twistedkv.storage.backend import DamagedError
 from twistedkv.storage.sql.dialect import SeekingDialect, constant
 from twistedkv.storage.sql.schema import DELETED, key_revisions, revisions
 
-STEP_BYTES = 64 << 20  # of the rows that one step examines; the database visits each page of those that it deletes
-STEP_KEYS = 5_000  # each takes about 10 µs, and may change a page of the index
+# One step examines rows up to this size, because the database visits each page of the rows that it deletes.
+STEP_BYTES = 64 << 20
+STEP_KEYS = 5_000  # One step examines about this many keys. Each takes about 10 µs, and may change a page of the index.
 _NO_REASON, _CONFIRMED, _REFUTED = range(3)
 MISMATCH = "the database is damaged: key_revisions does not match the rows of a compaction"
 
@@ -41,14 +42,17 @@ _revision, _entry = revisions.c.revision, key_revisions.c
 class CompactionStep(NamedTuple):
     """The result of one step of a compaction."""
 
-    deleted: int  # the number of rows
-    stop: int  # the last revision examined; 0 if the compaction is complete
-    earlier: list[int]  # the revisions of the same keys that earlier steps had left, and this one has examined again
+    deleted: int  # The number of deleted rows.
+    stop: int  # The last revision examined, or 0 if the compaction is complete.
+    # The revisions of the same keys that earlier steps had left, and that this step has examined again.
+    earlier: list[int]
 
 
 class CompactionQueries:
-    """The queries, built once. Of the rows that a step examines, only the last of each key can survive. So a step looks
-    up each key once, however many rows it has, and may examine more rows if the previous step found few keys.
+    """The queries of a compaction, built once.
+
+    Of the rows that a step examines, only the last of each key can survive. So a step looks up each key once, however
+    many rows it has, and may examine more rows if the previous step found few keys.
     """
 
     def __init__(self, dialect: SeekingDialect) -> None:
@@ -68,7 +72,7 @@ class CompactionQueries:
         is_listed = and_(_entry.revision <= _after, _entry.revision.in_(dialect.numbers(earlier)).is_(true()))
         self._earlier_rows = _Deletion(dialect, dialect.among(_revision, earlier), is_listed)
         self._new_rows = _Deletion(dialect, _in_step(_revision), _in_step(_entry.revision))
-        self._rows_per_key = 1.0  # in the previous step
+        self._rows_per_key = 1.0  # The ratio that the previous step has found.
 
     def step(self, connection: Connection, compacted: int, after: int, limit: int) -> CompactionStep:
         """Examine the next rows after the revision ``after``, and the earlier rows of their keys.
@@ -88,9 +92,9 @@ class CompactionQueries:
                 break
             limit = max(1, rows * STEP_BYTES // size_bytes)
         deleted = 0
-        if earlier:  # first, because the newer rows that confirm their deletion may be deleted next
+        if earlier:  # These go first, because the newer rows that confirm their deletion may be deleted next.
             deleted, _ = self._earlier_rows.run(connection, {**bounds, "earlier": earlier}, earlier_rows)
-            if deleted < earlier_rows:  # a row that has replaced one of them has no entry
+            if deleted < earlier_rows:  # A row that has replaced one of the earlier rows has no entry.
                 raise DamagedError(MISMATCH)
         more, keys = self._new_rows.run(connection, bounds, rows)
         self._rows_per_key = rows / keys
@@ -127,7 +131,8 @@ class _Deletion:
         # Unlike NOT EXISTS, this cannot become a join that reads all entries.
         reason = reason_to_drop.limit(constant(1)).offset(constant(0)).scalar_subquery()
         outcomes = (constant(_NO_REASON), latest.c.revision), (constant(_REFUTED), constant(-1))
-        outcome = case(*outcomes, value=func.coalesce(reason, constant(_NO_REASON)))  # runs the subquery only once
+        # This runs the subquery only once.
+        outcome = case(*outcomes, value=func.coalesce(reason, constant(_NO_REASON)))
         self._kept = select(func.count(), dialect.joined(outcome, ","), dialect.joined(latest.c.oldest, ","))
 
         kept = dialect.numbers(bindparam("kept", type_=Text))

@@ -1,4 +1,4 @@
-"""Reads the keys of any revision from ``key_revisions`` alone, at a cost that follows the keys and not their history.
+"""Reads the keys of any revision from ``key_revisions`` alone, at a cost that depends on the keys, not their history.
 
 No single query is fast for all data, so a range is read in parts. Each part begins with a sample of entries, which
 shows how many entries a key has there, and so how to go on:
@@ -43,13 +43,14 @@ from twistedkv.storage.sql.dialect import NO_LIMIT, Query, SeekingDialect, const
 from twistedkv.storage.sql.schema import DELETED, key_revisions
 
 SAMPLE_ENTRIES = 128
-PART_ENTRIES = 32_768  # parsing one of their columns holds the interpreter lock for about 2 ms
-SEEKS = 256  # keys per query
-GROUP_FROM: Final = 1.5  # entries per key
+PART_ENTRIES = 32_768  # Parsing one column of this many entries holds the interpreter lock for about 2 ms.
+SEEKS = 256  # One query seeks this many keys.
+# The database groups the entries from this many entries per key on, and seeks from SEEK_FROM on.
+GROUP_FROM: Final = 1.5
 SEEK_FROM: Final = 16
-JOINED_KEY_BYTES: Final = 1024  # a part with a longer key is read in rows, because the joined keys could be huge
+JOINED_KEY_BYTES: Final = 1024  # A part with a longer key is read in rows, because the joined keys could be huge.
 
-_NAMES: Final = ("revision", "key", "create_revision", "version", "lease", "value_bytes", "checksum")  # see KeyColumns
+_NAMES: Final = ("revision", "key", "create_revision", "version", "lease", "value_bytes", "checksum")  # See KeyColumns.
 
 _key, _revision = key_revisions.c.key, key_revisions.c.revision
 _entries = select(*key_revisions.c[_NAMES])
@@ -88,22 +89,23 @@ class KeyPages:
 
 @dataclass(eq=False)
 class _Walk:
-    """One pass over a range. Each way to read a part moves ``start`` to the first key that it has not dealt with."""
+    """One pass over a range. Each method that reads a part moves ``start`` to the first key that it has not read."""
 
     dialect: SeekingDialect
-    queries: Callable[[bool], _Queries]  # by whether the range has no end
+    queries: Callable[[bool], _Queries]  # The argument is whether the range has no end.
     connection: Connection
     start: bytes
     end: bytes
     last: int
-    wanted: int  # how many more keys; 0 at the end of the range
+    wanted: int  # How many more keys are wanted. It is 0 at the end of the range.
     only_counts: bool = False
-    counted: int = 0  # keys that are in none of the parts, with only_counts
-    span: int = 0  # entries that were grouped last; it grows, so that a small range does not pay for a large part
+    counted: int = 0  # With only_counts, the number of keys that are in none of the parts.
+    # The number of entries that were grouped last. It grows, so that a small range does not pay for a large part.
+    span: int = 0
 
     def parts(self) -> Iterator[KeyColumns]:
         """The live keys, in order."""
-        size = min(SAMPLE_ENTRIES, max(SEEK_FROM, 4 * self.wanted))  # a directory asks for two keys of each folder
+        size = min(SAMPLE_ENTRIES, max(SEEK_FROM, 4 * self.wanted))  # A directory asks for two keys of each folder.
         while self.wanted:
             part, keys = self._read_entries(size)
             yield part
@@ -120,7 +122,7 @@ class _Walk:
         entries = self._fetch(self.queries(self.end == FROM_KEY).entries, self.end, size)
         revisions, keys, *_, value_bytes = entries
         is_end, complete = len(keys) < size, len(keys)
-        if not is_end:  # the last head may have more entries
+        if not is_end:  # The last head may have more entries.
             head = keys[-1][: self.dialect.head_bytes]
             while complete and keys[complete - 1] >= head:
                 complete -= 1
@@ -139,7 +141,7 @@ class _Walk:
         self.span = min(4 * max(self.span, 2 * SAMPLE_ENTRIES), PART_ENTRIES)
         bounds = {"start": self.start, "limit": self.span}
         stop = self.connection.execute(self.queries(True).later_head, bounds).scalar()
-        if stop is not None and stop <= self.start:  # they all have the same head
+        if stop is not None and stop <= self.start:  # All of these entries have the same head.
             stop = after_prefix(stop) if self._is_long(stop) else self.start
         is_end = stop is None or (self.end != FROM_KEY and stop >= self.end)
         stop = self.end if stop is None or is_end else stop
@@ -196,7 +198,7 @@ class _Joined:
     """A query for entries, and the same with one row: the keys, their lengths, and each of the other columns."""
 
     def __init__(self, dialect: SeekingDialect, rows: Query) -> None:
-        self.rows = rows.limit(_limit)  # a limit also keeps the database from changing the order
+        self.rows = rows.limit(_limit)  # A limit also keeps the database from changing the order.
         revision, key, *others, checksum = self.rows.subquery().c
         self.joined = select(
             dialect.joined_bytes(case((func.length(key) <= constant(JOINED_KEY_BYTES), key))),

@@ -52,20 +52,21 @@ from twistedkv.storage.sql.schema import (
 )
 
 ROWS_PER_SELECT = 500
-FIRST_ROWS = 64  # of a page, which a few large ones may fill
-SMALL_BYTES = 32 << 10  # a larger row gets a query of its own, because drivers receive all rows of a query at once
-SPARE_ENTRIES = 6  # in the first part of a page of keys, beyond its limit
-GROUP_FROM = 4  # entries per key, from which the database selects the newest one
-TERMS = (1, 8, 64)  # per statement; see _Repeated
+FIRST_ROWS = 64  # The first query of a page reads only this many rows, because a few large rows may fill the page.
+SMALL_BYTES = 32 << 10  # A larger row gets a query of its own, because drivers receive all rows of a query at once.
+SPARE_ENTRIES = 6  # The first part of a page of keys has this many entries beyond the page's limit.
+GROUP_FROM = 4  # From this many entries per key on, the database selects the newest one.
+TERMS = (1, 8, 64)  # The possible numbers of terms in a statement; see _Repeated.
 
 _row, _entry, _time = revisions.c, key_revisions.c, revision_times.c
 _first, _last, _limit = (bindparam(name, type_=BigInteger) for name in ("first", "last", "limit"))
-_no_limit = literal(NO_LIMIT, BigInteger)  # some drivers would cast a plain number to 32 bits
+_no_limit = literal(NO_LIMIT, BigInteger)  # Some drivers would cast a plain number to 32 bits.
 _wanted: ColumnElement[Any] = bindparam("wanted", expanding=True)
 _size = ByteLength(_row.key) + ByteLength(_row.value)
-_is_tombstone = and_(_row.tombstone, _row.version == constant(0))  # so that one corrupt field does not drop a row
-_revision_of, _key_of = itemgetter(0), itemgetter(1)  # all rows of the driver begin with these columns
-_value_bytes_of = itemgetter(5)  # of an entry
+# Both fields are checked, so that one corrupt field does not drop a row.
+_is_tombstone = and_(_row.tombstone, _row.version == constant(0))
+_revision_of, _key_of = itemgetter(0), itemgetter(1)  # All rows of the driver begin with these columns.
+_value_bytes_of = itemgetter(5)  # This gets the length of the value from an entry.
 
 
 class _IntegerList(UserDefinedType[Sequence[int]]):
@@ -87,7 +88,10 @@ class _Repeated:
         )
 
     def run(self, connection: Connection, asked: Sequence[tuple[object, ...]]) -> list[Any]:
-        """Run it for all tuples. Returns the value of each term of a query, or else the row count of each statement."""
+        """Run the statement for all tuples.
+
+        Returns each term's value for a query, or else each statement's row count.
+        """
         answers: list[Any] = []
         for some in in_slices(asked, TERMS[-1]):
             count = next(count for count in TERMS if count >= len(some))
@@ -134,19 +138,19 @@ def _in_order(query: Query) -> Query:
 class _RangeQueries(NamedTuple):
     """The queries for the entries from the parameter ``start`` on."""
 
-    later_key: Query  # the key of the entry that follows ``limit`` others
-    entries: Query  # all entries up to the revision ``last``
-    live: Query  # the newest of them for each key, except tombstones
-    live_count: Query  # how many those are
+    later_key: Query  # The key of the entry that follows ``limit`` others.
+    entries: Query  # All entries up to the revision ``last``.
+    live: Query  # The newest of those entries for each key, except tombstones.
+    live_count: Query  # The number of live entries.
 
 
 class _Part(NamedTuple):
     """How to read one part of a range."""
 
-    queries: _RangeQueries | None  # None if the part is a single key
+    queries: _RangeQueries | None  # This is None if the part is a single key.
     bounds: dict[str, object]
-    following: bytes | None  # where the next part starts; None after the last one
-    is_unlimited: bool = False  # it may have many more entries than were asked for
+    following: bytes | None  # Where the next part starts, or None after the last part.
+    is_unlimited: bool = False  # Whether the part may have many more entries than were asked for.
 
 
 class PlainKeyPages:
@@ -161,7 +165,7 @@ class PlainKeyPages:
         newest = select(func.max(_entry.revision)).where(of_key, _entry.revision <= _last).correlate(None)
         self._of_key = puts.where(of_key, _entry.revision == newest.scalar_subquery())
         self._whole_keys = select(_row.revision, _row.key).where(_row.revision.in_(_wanted))
-        self._queries: dict[bool, _RangeQueries] = {}  # by whether the range has no end
+        self._queries: dict[bool, _RangeQueries] = {}  # The queries, by whether the range has no end.
         for is_endless in (False, True):
             within = [_entry.key >= bindparam("start"), *([] if is_endless else [_entry.key < bindparam("end")])]
             later = select(_entry.key).where(*within).order_by(_entry.key).limit(1).offset(_limit)
@@ -176,8 +180,8 @@ class PlainKeyPages:
     def columns(self, connection: Connection, key: bytes, range_end: bytes | None, last: int, limit: int) -> KeyColumns:
         found = KeyColumns.of(())
         wanted = limit or NO_LIMIT
-        span = min(limit + SPARE_ENTRIES, PART_ENTRIES) if limit else SAMPLE_ENTRIES  # a directory asks for two keys
-        entries_per_key = 1.0  # in the previous part
+        span = min(limit + SPARE_ENTRIES, PART_ENTRIES) if limit else SAMPLE_ENTRIES  # A directory asks for two keys.
+        entries_per_key = 1.0  # The ratio in the previous part.
         start: bytes | None = key
         while wanted and start is not None:
             part = self._part(connection, start, key, range_end, last, span)
@@ -221,9 +225,9 @@ class PlainKeyPages:
         later_key = connection.execute(query, {"start": start, "end": end, "limit": span}).scalar()
         stop = end if later_key is None else later_key[:head_bytes]
         is_one_head = later_key is not None and stop == start
-        if is_one_head and len(start) < head_bytes:  # the history of one key fills the part
+        if is_one_head and len(start) < head_bytes:  # The history of one key fills the part.
             return _Part(None, {"start": start, "last": last}, start + b"\0")
-        if is_one_head:  # long keys with the same head fill the part
+        if is_one_head:  # Long keys with the same head fill the part.
             stop = after_prefix(start)
         bounds: dict[str, object] = {"start": start, "end": stop, "last": last}
         return _Part(self._queries[stop is None], bounds, None if stop == end else stop, is_one_head)
@@ -236,7 +240,7 @@ class PlainKeyPages:
             entries = self._dialect.rows(connection, self._of_key, part.bounds)
         elif has_history or part.is_unlimited:
             entries = self._dialect.many_rows(connection, part.queries.live, part.bounds)
-        else:  # it takes the database longer to leave out a few replaced entries than to send them
+        else:  # It takes the database longer to leave out a few replaced entries than to send them.
             entries = self._dialect.many_rows(connection, part.queries.entries, part.bounds)
             newest = {_key_of(entry): entry for entry in sorted(entries, key=_revision_of)}
             entries = [entry for entry in newest.values() if _value_bytes_of(entry) != DELETED]
@@ -254,7 +258,10 @@ class PlainKeyPages:
 
 
 def _next_span(part: _Part, span: int) -> int:
-    """Parts grow, so that a small range does not pay for a large one. After a long history, they are small again."""
+    """The number of entries in the next part.
+
+    Parts grow, so that a small range does not pay for a large part. After a long history, they are small again.
+    """
     return SAMPLE_ENTRIES if part.queries is None else min(2 * span, PART_ENTRIES)
 
 
@@ -374,8 +381,8 @@ class PlainCompaction:
 
     def step(self, connection: Connection, compacted: int, after: int, limit: int) -> CompactionStep:
         heads: list[tuple[Any, ...]] = []
-        earlier: dict[int, bytes] = {}  # the keys, by revision
-        stop = after  # the last revision examined
+        earlier: dict[int, bytes] = {}  # The keys, by revision.
+        stop = after  # The last revision examined.
         size_bytes = 0
         limit = min(limit, compaction.STEP_KEYS)
         while len(heads) < limit and size_bytes < compaction.STEP_BYTES:

@@ -12,7 +12,7 @@ from twistedkv.storage.previous import PreviousRow
 from twistedkv.storage.sql.dialect import SeekingDialect, constant
 from twistedkv.storage.sql.schema import key_revisions, revisions
 
-_REVISIONS_PER_SELECT = 500  # SQLite before 3.32 allowed 999 parameters
+_REVISIONS_PER_SELECT = 500  # SQLite before 3.32 allowed 999 parameters.
 
 
 class PreviousRows:
@@ -29,11 +29,12 @@ class PreviousRows:
             .correlate(later)
         )
         length = func.length(old.value)
-        is_put = or_(length > 0, not_(old.tombstone))  # SQLite would visit all pages of the value to read tombstone
+        # SQLite would visit all pages of the value to read the column tombstone.
+        is_put = or_(length > 0, not_(old.tombstone))
         pairs = (
             select(later.c.revision, newest_before.scalar_subquery().label("previous"))
             .where(later.c.revision.in_(bindparam("wanted", expanding=True)))
-            .offset(constant(0))  # keeps the database from copying newest_before to each place that uses it
+            .offset(constant(0))  # This keeps the database from copying newest_before to each place that uses it.
             .subquery()
         )
         self._query = select(pairs, select(length).where(old.revision == pairs.c.previous, is_put).scalar_subquery())

@@ -80,7 +80,7 @@ def visited_columns(
     dialect: Dialect, connection: Connection, first: int, last: int, limit: int, limit_bytes: int
 ) -> ColumnPage | None:
     """See :func:`~twistedkv.storage.paging.scan_columns`; None if the dialect cannot :meth:`~Dialect.visit_rows`."""
-    fields: list[Any] = []  # of all rows, one row after the other
+    fields: list[Any] = []  # The fields of all rows, one row after the other.
     room_rows, room_bytes = limit, limit_bytes
 
     def visit(*row: Any) -> bool:
@@ -89,7 +89,7 @@ def visited_columns(
         room_rows -= 1
         try:
             room_bytes -= len(row[_KEY]) + len(row[_VALUE])
-        except TypeError:  # the driver would hide the reason; verify_columns() reports the corruption
+        except TypeError:  # The driver would hide the reason; verify_columns() reports the corruption.
             return True
         return room_bytes <= 0 or room_rows <= 0
 

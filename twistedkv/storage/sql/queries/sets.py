@@ -29,7 +29,7 @@ class PlainQueries:
     """The queries that any SQL database answers from its indexes.
 
     Args:
-        version: of the schema; it decides which columns a row has.
+        version: the version of the schema, which decides which columns a row has.
     """
 
     def __init__(self, dialect: Dialect, version: int) -> None:
@@ -107,5 +107,5 @@ def _newest_indexed(dialect: Dialect) -> Select[int]:
     """Finds the last revision in ``key_revisions``. Asking for the maximum would read the whole table."""
     entry, row = key_revisions.c, revisions.c
     of_row = select(entry.revision).where(dialect.equal(entry.key, row.key), entry.revision == row.revision).limit(1)
-    # Not EXISTS, which the database may turn into a join that reads all entries.
+    # This avoids EXISTS, which the database may turn into a join that reads all entries.
     return highest(row.revision).where(of_row.scalar_subquery().is_not(None))

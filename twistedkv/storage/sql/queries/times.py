@@ -23,11 +23,12 @@ from twistedkv.storage.backend import RevisionTime, pack
 from twistedkv.storage.sql.dialect import highest, lowest
 from twistedkv.storage.sql.schema import revision_times, revisions
 
-NUMBERS_PER_SELECT = 50  # revisions or seconds; each query has a fixed cost, above all on a database server
+# One query takes this many revisions or seconds, because each query has a fixed cost, above all on a database server.
+NUMBERS_PER_SELECT = 50
 
 _first, _second = revision_times.c.revision, revision_times.c.second
-_row = revisions.c.revision  # packed
-_ONE = literal_column(str(pack(1)), BigInteger)  # the distance between two packed main revisions
+_row = revisions.c.revision  # This revision is packed.
+_ONE = literal_column(str(pack(1)), BigInteger)  # The distance between two packed main revisions.
 
 
 class RevisionTimes:

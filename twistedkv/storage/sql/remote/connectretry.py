@@ -12,8 +12,8 @@ from sqlalchemy.engine import ExceptionContext
 
 from twistedkv.storage.sql.passwords import PasswordCommand
 
-FREE_ATTEMPTS: Final = 5  # that may fail in a row without a pause
-PAUSE_S: Final = 0.25  # short, because a member has to get its lock back before its standby takes it
+FREE_ATTEMPTS: Final = 5  # This many attempts in a row may fail without a pause.
+PAUSE_S: Final = 0.25  # The pause is short, because a member has to get its lock back before its standby takes it.
 
 # Drivers have no common code for a refused login. In another language, the password is replaced when it is too old.
 _REJECTION: Final = re.compile("password|authenticat|access denied", re.IGNORECASE)
@@ -31,8 +31,8 @@ class ConnectRetry:
     def __init__(self, passwords: PasswordCommand | None, now_s: Callable[[], float] = monotonic) -> None:
         self._passwords = passwords
         self._now_s = now_s
-        self._failures = 0  # in a row
-        self._error: BaseException | None = None  # of the last one
+        self._failures = 0  # The number of failures in a row.
+        self._error: BaseException | None = None  # The error of the last failed attempt.
         self._failed_s = 0.0
 
     def watch(self, engine: Engine) -> None:
@@ -52,7 +52,7 @@ class ConnectRetry:
 
     def _failed(self, context: ExceptionContext) -> None:
         error = context.original_exception
-        if context.connection is not None or error is self._error:  # a statement has failed, or there was no attempt
+        if context.connection is not None or error is self._error:  # A statement has failed, or there was no attempt.
             return
         self._failures += 1
         self._error = error

@@ -1,4 +1,4 @@
-"""Ends calls to a database server that will not be answered, and lets those go on that the server is working on.
+"""Ends calls that a database server will never answer, and lets a call continue while the server is working on it.
 
 The kernel of a frozen server or proxy keeps the TCP connection alive, so keepalives do not notice it. A fixed time
 limit would also end a statement that needs minutes. So when a call has been without traffic for a while, the server is
@@ -24,16 +24,18 @@ from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError
 
-TICK_S = 1.0  # how often a session is looked at
-ASK_EVERY_S = 5.0  # while a call waits without traffic
-ANSWER_S = 5  # for each step on the second connection
-LOST_S: Final = 15.0  # this and the next three: see TIMEOUT_S
+TICK_S = 1.0  # How often a session is checked.
+ASK_EVERY_S = 5.0  # How often the server is asked while a call waits without traffic.
+ANSWER_S = 5  # The timeout for each step on the second connection.
+LOST_S: Final = 15.0  # See TIMEOUT_S for this constant and the next three.
 HIDDEN_S: Final = 45.0
 REFUSED_S: Final = 600.0
-WORKING_S: Final = 3600.0  # a process that froze within a statement, or whose disk hangs, seems to work for ever
+WORKING_S: Final = 3600.0  # A process that froze within a statement, or whose disk hangs, seems to work forever.
 
-_MAX_STEP_S: Final = 15.0  # if a step of the watch takes longer, this process was suspended, and that does not count
-_TRAFFIC: Final = slice(120, 136)  # tcpi_bytes_acked and tcpi_bytes_received in Linux's struct tcp_info
+# If a step of the monitor takes longer, this process was suspended, and the extra time does not count.
+_MAX_STEP_S: Final = 15.0
+# The position of tcpi_bytes_acked and tcpi_bytes_received in Linux's struct tcp_info.
+_TRAFFIC: Final = slice(120, 136)
 
 _log = Logger()
 
@@ -83,8 +85,8 @@ class StalledCall:
     """A call during which nothing has been sent or received."""
 
     total_s: float = 0.0
-    unasked_s: float = 0.0  # since the server was last asked
-    unconfirmed_s: float = 0.0  # since the server was last seen working
+    unasked_s: float = 0.0  # The time since the server was last asked.
+    unconfirmed_s: float = 0.0  # The time since the server was last seen working.
     last: SessionStatus | None = None
 
     def add(self, elapsed_s: float) -> None:
@@ -106,7 +108,7 @@ class StalledCall:
 
 
 class LivenessMonitor:
-    """Watches one session from a thread. Each call that waits for the server runs in ``with watch:``, not nested.
+    """Watches one session from a thread. Each call that waits for the server runs in ``with monitor:``, not nested.
 
     Args:
         error: creates the driver's error for a lost connection, which a call raises if it was given up.
@@ -120,14 +122,14 @@ class LivenessMonitor:
         self._error = error
         self._calls = 0
         self._is_waiting = False
-        self._password: str | None = None  # a newer one than the session's
+        self._password: str | None = None  # A password that is newer than the session's.
         self._stopped = Event()
 
     def start(self, session: MonitoredConnection, server: str, fresh_password: Callable[[], str | None]) -> None:
-        """Watch until :meth:`stop` is called, or the session is garbage.
+        """Watch until :meth:`stop` is called, or the session is garbage-collected.
 
         Args:
-            server: its address, for messages.
+            server: the server's address, for messages.
             fresh_password: runs the password command, if there is one.
         """
         reference = weakref.ref(session, lambda _: self.stop())
@@ -153,7 +155,7 @@ class LivenessMonitor:
             session = reference() if self._is_waiting else None
             if session is not None:
                 self._follow_call(session, server, fresh)
-            del session  # a connection that nobody has closed must not keep its locks
+            del session  # A connection that was never closed must not keep its locks.
 
     def _follow_call(self, session: MonitoredConnection, server: str, fresh_password: Callable[[], str | None]) -> None:
         """Return when the current call has ended, has made progress, or was given up."""
@@ -177,7 +179,8 @@ class LivenessMonitor:
                 return
             if is_new and status is SessionStatus.WORKING:
                 _log.info("{server} is still working on a statement of this process", server=server)
-            if status is SessionStatus.REFUSED:  # the password may have expired; the command's next output may differ
+            # The password may have expired, and the command's next output may differ.
+            if status is SessionStatus.REFUSED:
                 with suppress(BackendError):
                     self._password = fresh_password()
             status = None
@@ -188,9 +191,9 @@ class LivenessMonitor:
     def _ask(self, session: MonitoredConnection) -> SessionStatus:
         try:
             return session.ask_server(self._password)
-        except OSError:  # this process has no descriptor left, which says nothing about the server
+        except OSError:  # This process has no descriptor left, which says nothing about the server.
             return SessionStatus.REFUSED
-        except Exception:  # without this thread, the call could wait for ever
+        except Exception:  # Without this thread, the call could wait forever.
             _log.failure("unexpected error while asking the database server about a session")
             return SessionStatus.REFUSED
 
@@ -206,7 +209,7 @@ def traffic_of(connection: socket.socket | None) -> bytes:
 
     While a large statement or result crosses a slow network, the server shows the session as idle.
     """
-    if connection is None or not hasattr(socket, "TCP_INFO"):  # macOS lacks it
+    if connection is None or not hasattr(socket, "TCP_INFO"):  # There is no TCP_INFO on macOS.
         return b""
     try:
         return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TRAFFIC.stop)[_TRAFFIC]

@@ -9,16 +9,16 @@ from threading import Event
 from time import monotonic
 from typing import Final
 
-TIMEOUT_S: Final = 5.0  # for a table that is in use; then the rebuilding fails
-PAUSE_S: Final = 1.0  # between two attempts
-STEP_S: Final = 0.02  # a step without an attempt takes this long, because its caller may call again at once
+TIMEOUT_S: Final = 5.0  # The rebuild fails if a table is in use for this long.
+PAUSE_S: Final = 1.0  # The pause between two attempts.
+STEP_S: Final = 0.02  # A step without an attempt takes this long, because its caller may call again at once.
 
 
 class LockRetry:
     """Decides when to try a locked table again, and when to give up. The member does other work between the steps."""
 
     def __init__(self) -> None:
-        self._first_s: float | None = None  # when the first and the last attempt have found the table in use
+        self._first_s: float | None = None  # When the first and the last attempt found the table in use.
         self._last_s = 0.0
 
     def is_pausing(self) -> bool:
@@ -29,9 +29,10 @@ class LockRetry:
         return True
 
     def note_in_use(self) -> bool:
-        """An attempt has found the table in use. Returns whether to try again."""
+        """Note that an attempt has found the table in use. Returns whether to try again."""
         now_s = monotonic()
-        if self._first_s is None or now_s - self._last_s > PAUSE_S + TIMEOUT_S:  # or the last caller has given up
+        # After such a long gap, the last caller has given up, so the count starts again.
+        if self._first_s is None or now_s - self._last_s > PAUSE_S + TIMEOUT_S:
             self._first_s = now_s
         self._last_s = now_s
         if now_s - self._first_s < TIMEOUT_S:

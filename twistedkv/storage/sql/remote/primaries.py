@@ -7,7 +7,7 @@ asked for their role and for what they have of the member's database. :class:`Pr
 - A process that serves the member stays on its server and warns, unless another process has used the other primary.
 - A command that only reads may use any server, but not beside two primaries, of which it could get the outdated one.
 
-A server that does not answer is passed over, or there could be no failover. What it has remains unknown.
+A server that does not answer is skipped, or there could be no failover. Its state remains unknown.
 
 With two primaries, a new process does not pick the longer WAL, because both copies may have acknowledged writes.
 """
@@ -29,15 +29,16 @@ from twisted.logger import Logger
 
 from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
 
-WATCH_S: Final = 5.0  # between two surveys while a process is connected
-ANSWER_S: Final = 3.0  # how long a primary that has answered waits for the other servers
-SILENT_ANSWER_S: Final = 0.2  # the same for servers that did not answer in time when they were last asked
-HOSTS_S: Final = 60.0  # the regular surveys resolve names and run the password command only this often
-_INTERRUPT_S: Final = 0.1  # between two checks whether the member is stopping
+WATCH_S: Final = 5.0  # The time between two rounds of probes while a process is connected.
+ANSWER_S: Final = 3.0  # Once a writable server has answered, the other servers have this long to answer.
+SILENT_ANSWER_S: Final = 0.2  # The same limit for servers that did not answer in time when they were last probed.
+HOSTS_S: Final = 60.0  # The regular probes resolve names and run the password command only this often.
+_INTERRUPT_S: Final = 0.1  # The time between two checks of whether the member is stopping.
 
 _ONE_PRIMARY: Final = "stop the server that is outdated, make it read-only, or remove it from --storage"
 
-# Shared by the whole process, because a start needs several connections, and each would wait for a lost machine again.
+# The addresses that did not answer their last probe. The whole process shares them, because a start needs several
+# connections, and each would wait for a lost machine again.
 _silent: Final[set[str]] = set()
 
 _log = Logger()
@@ -47,7 +48,7 @@ class ServerRole(Enum):
     """Whether a database server accepts writes, and whether it replicates another."""
 
     PRIMARY = auto()
-    WRITABLE_REPLICA = auto()  # it accepts writes, and also applies those of another server
+    WRITABLE_REPLICA = auto()  # The server accepts writes, and also applies those of another server.
     READ_ONLY = auto()
 
 
@@ -56,13 +57,15 @@ class ServerStatus:
     """The state of the member's database on the server at one address of the URL."""
 
     address: str
-    # Equal for all names of one server until it restarts. Within one survey, also equal for all nodes of one cluster.
+    # The server's identity, which is equal for all names of one server until it restarts. Within one round of probes,
+    # it is also equal for all nodes of one cluster.
     server: str
     role: ServerRole
-    is_in_use: bool  # a process has locked it
-    writer: bytes | None  # the process that has last written the state; None if that could not be read
-    wal_rows: int | None  # the number of the WAL's last row; 0 without a WAL, and None if that could not be read
-    is_cluster: bool = False  # sessions on different nodes have the same data
+    is_in_use: bool  # Whether a process has locked the database.
+    writer: bytes | None  # The process that has last written the state, or None if that could not be read.
+    wal_rows: int | None  # The number of the WAL's last row. It is 0 without a WAL, and None if it could not be read.
+    # Whether the server is a node of a cluster, where sessions on different nodes have the same data.
+    is_cluster: bool = False
 
     def __str__(self) -> str:
         facts = [f"log up to row {self.wal_rows}"] if self.wal_rows else []
@@ -106,17 +109,17 @@ class _SessionLocation(NamedTuple):
     """The address and the server of a session."""
 
     address: str
-    server: str | None  # see ServerStatus; None if no survey has chosen the address
+    server: str | None  # See ServerStatus. It is None if the selector has not chosen this address.
 
     def is_at(self, status: ServerStatus | None) -> bool:
         return status is not None and (self.address == status.address or self.server == status.server)
 
 
 class PrimarySelection(NamedTuple):
-    """The result of a survey in which at least one server accepts writes."""
+    """The result of a round of probes in which at least one server accepts writes."""
 
-    chosen: ServerStatus | None  # None if no server may be used
-    problem: str = ""  # with its remedy; a warning if a server was chosen nevertheless
+    chosen: ServerStatus | None  # This is None if no server may be used.
+    problem: str = ""  # The problem and its remedy. It is only a warning if a server was chosen nevertheless.
 
 
 class PrimarySelector:
@@ -131,7 +134,8 @@ class PrimarySelector:
     def __init__(self) -> None:
         self.last: ServerStatus | None = None
         self.is_serving = False
-        self._furthest: ServerStatus | None = None  # had the longest WAL when there were last several primaries
+        # The server that had the longest WAL when there were last several primaries.
+        self._furthest: ServerStatus | None = None
 
     def judge(self, statuses: Sequence[ServerStatus]) -> PrimarySelection:
         """Choose among the servers that have answered, of which at least one accepts writes."""
@@ -192,7 +196,8 @@ class PrimarySelector:
                 rival = f"another process has used {other.address}, so this one does not write"
                 return PrimarySelection(None, f"{several}; {rival}; {_ONE_PRIMARY}")
         primaries = [status for status in writable if status.role is ServerRole.PRIMARY]
-        chosen = primaries[0] if len(primaries) == 1 else own  # after a switchover that has left out read_only
+        # One primary among writable replicas is left after a switchover that has not set read_only.
+        chosen = primaries[0] if len(primaries) == 1 else own
         return PrimarySelection(
             chosen,
             f"{several}; this process uses {chosen.address}, but none can start or take over until you stop the "
@@ -205,7 +210,8 @@ class PrimarySelector:
             return None
         if self._is_last(writable[0]):
             return writable[0]
-        # Its node is gone. Other nodes of that cluster have its writes, and a separate cluster has those of another.
+        # The node that this process used is gone. Other nodes of that cluster have its writes, and a separate cluster
+        # has the writes of another process.
         nodes = [status for status in writable if status.is_cluster and status.writer == self.last.writer]
         return nodes[0] if len(nodes) == 1 else None
 
@@ -213,7 +219,7 @@ class PrimarySelector:
         """Whether another process serves the member from ``other``, or has written there what ``own`` cannot have."""
         assert self.last is not None
         if other.writer is None or other.writer == (own.writer or self.last.writer):
-            return False  # a lock there belongs to a lost session of this process
+            return False  # A lock there belongs to a lost session of this process.
         if other.is_in_use:
             return True
         return bool(other.wal_rows) and own.wal_rows is not None and not other.is_behind(own)
@@ -223,7 +229,8 @@ class PrimarySelector:
         if self.is_serving and self.last is not None and (self._is_last(only) or only.writer == self.last.writer):
             return ""
         further = [] if self._furthest is None else [self._furthest]
-        if not self.is_serving and not only.is_in_use:  # while it is in use, a replica that answers later seems ahead
+        # While the writable server is in use, a replica that answers later seems to be ahead.
+        if not self.is_serving and not only.is_in_use:
             for other in read_only:
                 if other.is_in_use:
                     return f"a process still uses {other.address}, which has become read-only; wait, or stop it"
@@ -245,7 +252,7 @@ class PrimaryMonitor:
         interrupted: ends all waiting.
 
     Attributes:
-        are_several: whether the last survey has found several servers that accept writes.
+        are_several: whether the last round of probes has found several servers that accept writes.
     """
 
     def __init__(self, database: str, interrupted: Event) -> None:
@@ -258,7 +265,7 @@ class PrimaryMonitor:
         self._sessions: WeakKeyDictionary[AbortableSession, _SessionLocation] = WeakKeyDictionary()
         self._watcher: Thread | None = None
         self._watch_at_s = -inf
-        self._hosts: ServerList | None = None  # of the watcher
+        self._hosts: ServerList | None = None  # The servers that the background thread probes.
         self._hosts_until_s = -inf
 
     def choose(self, hosts: ServerList) -> str:
@@ -266,7 +273,7 @@ class PrimaryMonitor:
 
         Raises:
             DatabaseUnavailableError: a write could be lost, or a second process could be active.
-            Exception: that of ``hosts``, if no server accepts writes.
+            Exception: the error from ``servers.failure``, if no server accepts writes.
         """
         answers = self._survey_twice(hosts)
         selection = self._act_on(_copies(answers))
@@ -298,7 +305,7 @@ class PrimaryMonitor:
     def begin_serving(self) -> None:
         """Note that this process has locked the database on the server that it has chosen last."""
         self._selector.is_serving = True
-        self._watch_at_s = -inf  # the last survey may be as old as the wait for the lock
+        self._watch_at_s = -inf  # The last round of probes may be as old as the wait for the lock.
 
     def leave(self, reason: str, except_at: ServerStatus | None = None) -> None:
         """End the sessions that may write, so that the state and the WAL both choose a server again."""
@@ -313,7 +320,7 @@ class PrimaryMonitor:
             session.abort()
 
     def watch(self, find_hosts: Callable[[], ServerList]) -> None:
-        """Begin a survey in the background if one is due. It ends the sessions if their server must not be used."""
+        """Probe the servers in the background if that is due, and end the sessions if their server must not be used."""
         if monotonic() < self._watch_at_s or (self._watcher is not None and self._watcher.is_alive()):
             return
         self._watch_at_s = monotonic() + WATCH_S
@@ -328,12 +335,12 @@ class PrimaryMonitor:
                 self._hosts_until_s = monotonic() + HOSTS_S
             answers = self._survey_twice(self._hosts)
         except BackendError:
-            return  # the member is stopping, or the password command has failed, which the next connection reports
+            return  # The member is stopping, or the password command has failed, which the next connection reports.
         if last is None or last is not self._selector.last:
-            return  # a new connection has made a later survey
+            return  # A new connection has probed the servers since.
         statuses = _copies(answers)
         if not isinstance(answers.get(last.address), ServerStatus):
-            # It may only refuse new sessions. If it is gone, the sessions notice that themselves.
+            # The server may only refuse new sessions. If it is gone, the sessions notice that themselves.
             if self._selector.is_serving and any(self._selector.is_used_by_another(status) for status in statuses):
                 self.leave(f"{last.address} does not answer, and another process uses another server")
             return
@@ -365,7 +372,10 @@ class PrimaryMonitor:
         return selection
 
     def _survey_twice(self, hosts: ServerList) -> dict[str, ServerStatus | Exception]:
-        """Ask again if there is a problem, because answers from before and after a switchover may only suggest one."""
+        """Probe all servers, and do so again if there is a problem.
+
+        Answers from before and after a switchover may suggest a problem that does not exist.
+        """
         answers = self._survey(hosts)
         statuses = _copies(answers)
         with self._lock:
@@ -392,7 +402,7 @@ class PrimaryMonitor:
         for address in pending:
             Thread(target=ask, args=(address,), name="survey", daemon=True).start()
         answers: dict[str, ServerStatus | Exception] = {}
-        found_s = inf  # when the first writable server has answered
+        found_s = inf  # When the first writable server answered.
         while pending and monotonic() < found_s + (SILENT_ANSWER_S if pending <= hurried else ANSWER_S):
             if self._interrupted.is_set():
                 raise DatabaseUnavailableError(f"{self._database}: connection refused, because this member is stopping")

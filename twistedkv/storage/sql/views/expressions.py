@@ -11,11 +11,12 @@ from twistedkv.storage.backend import SUB_BITS
 
 Value: TypeAlias = ColumnElement[Any]
 
-_times = table("revision_times", column("revision"), column("second"))  # the module schema imports this one
+# This is not imported from the module schema, which imports this module.
+_times = table("revision_times", column("revision"), column("second"))
 
 
 class Expressions:
-    """The parts of the views that a database may replace. These defaults work in most, but show less.
+    """The parts of the views that a database may replace. The defaults work in most databases, but show less.
 
     They may use only built-in functions, so that any program can read the views. Literals become part of the text.
     """
@@ -28,7 +29,7 @@ class Expressions:
         """The statements for each view that reads with the rights of a login that may be dropped, or has been.
 
         Args:
-            queries: of the member's views, by their names.
+            queries: the queries of the member's views, by their names.
         """
         return {}
 
@@ -36,7 +37,7 @@ class Expressions:
         """The names of the views that an interrupted restore of a dump has left in place of the member's.
 
         Args:
-            queries: of the member's views, by their names.
+            queries: the queries of the member's views, by their names.
         """
         return ()
 

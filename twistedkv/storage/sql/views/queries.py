@@ -39,7 +39,8 @@ _NOT_OWNED = (
 _change = revisions.alias("change")
 _main = _change.c.revision.bitwise_rshift(SUB_BITS)
 _size = func.length(_change.c.key) + func.length(_change.c.value)
-_compiled: dict[tuple[type, Expressions], Mapping[str, str]] = {}  # it takes longer than the rest of opening a database
+# The queries are cached, because compiling them takes longer than the rest of opening a database.
+_compiled: dict[tuple[type, Expressions], Mapping[str, str]] = {}
 
 _log = Logger()
 
@@ -55,11 +56,12 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
         return
     queries = _queries(connection, dialect, sql)
     for name in sql.placeholders(connection, queries):
-        _record(connection, name, "")  # it is the member's, but does not have its query
+        _record(connection, name, "")  # The view is the member's, but does not have its query.
     existing = {row.name: row.query for row in connection.execute(select(view_queries))}
     for name, query in queries.items():
         quoted = connection.dialect.identifier_preparer.quote_identifier(name)
-        if name not in existing:  # then a view with this name is another program's, and must not be replaced
+        # An existing view with this name would be another program's, and must not be replaced.
+        if name not in existing:
             _create_view(connection, dialect, name, query, f"CREATE VIEW {quoted} AS {query}")
         elif existing[name] != query and _try(connection, name, sql.replace_view(quoted, query)):
             _record(connection, name, query)
@@ -72,7 +74,7 @@ def _change_owners(connection: Connection, sql: Expressions, queries: Mapping[st
     own = {name: query for name, query in queries.items() if name in recorded}
     for name, statements in sql.changes_of_owner(connection, own).items():
         if not _try(connection, name, statements, _NOT_OWNED):
-            return  # the others would probably fail, too, and each may wait for a reader's lock
+            return  # The other views would probably fail, too, and each may wait for a reader's lock.
 
 
 def _create_view(connection: Connection, dialect: Dialect, name: str, query: str, statement: str) -> None:
@@ -97,7 +99,7 @@ def _try(connection: Connection, name: str, statements: Iterable[str], warning: 
     except DBAPIError as error:
         if error.connection_invalidated:
             raise
-        with suppress(DBAPIError):  # where DDL commits, the savepoint is gone
+        with suppress(DBAPIError):  # Where DDL commits, the savepoint is gone.
             connection.exec_driver_sql("ROLLBACK TO SAVEPOINT before_view")
         message = str(error.orig.args[-1] if error.orig else error)
         _log.warn(warning, view=name, reason=" ".join(message.split()))
@@ -191,7 +193,7 @@ def _directory(sql: Expressions) -> Select[Any]:
         created_index=node.created_index,
         modified_index=node.modified_index,
         expiration=sql.time(func.nullif(node.expires_ns, 0, type_=BigInteger) // 10**9),
-    ).where(path >= sql.constant(b"/1/"), path < sql.constant(b"/10"))  # the tree of the clients' keys
+    ).where(path >= sql.constant(b"/1/"), path < sql.constant(b"/10"))  # These paths are the tree of the clients' keys.
 
 
 def _members(sql: Expressions) -> Select[Any]:
