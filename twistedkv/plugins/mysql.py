@@ -22,7 +22,8 @@ class MySQLPlugin:
 
     def make(self, url: str) -> Backend:
         """Return a backend for this database."""
-        from twistedkv.storage.mysql.log import MySQLWithLog  # slow to import, so only when needed
+        # This is slow to import, so it is imported only when needed.
+        from twistedkv.storage.mysql.log import MySQLWithLog
         from twistedkv.storage.sql.backend import SQLBackend
 
         return SQLBackend(MySQLWithLog(parse(url)))

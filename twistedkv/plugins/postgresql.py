@@ -26,7 +26,9 @@ class PostgreSQLPlugin:
         """Return a backend for this database. The URL means the same as for psql."""
         from twistedkv.storage.postgresql.dialect import url_with
         from twistedkv.storage.postgresql.log import PostgreSQLWithLog
-        from twistedkv.storage.sql.backend import SQLBackend  # slow to import, so only when needed
+
+        # This is slow to import, so it is imported only when needed.
+        from twistedkv.storage.sql.backend import SQLBackend
 
         return SQLBackend(PostgreSQLWithLog(url_with(parse(url).parameters)))
 
