@@ -18,7 +18,7 @@ from twistedkv.storage.backend import BackendError, Batch
 from twistedkv.storage.contract import EVERYTHING, put
 from twistedkv.storage.postgresql import libpq
 from twistedkv.storage.postgresql.dialect import PostgreSQL
-from twistedkv.storage.postgresql.roles import PostgreSQLHosts
+from twistedkv.storage.postgresql.roles import PostgreSQLServerList
 from twistedkv.storage.sql.backend import SQLBackend
 
 SETTINGS = """
@@ -70,12 +70,12 @@ class PoolerTests(SynchronousTestCase):
         direct.open()  # the refused connection has left no lock behind
         direct.close()
 
-    def test_survey_in_transaction_mode(self) -> None:
+    def test_probe_in_transaction_mode(self) -> None:
         """Asking the servers for their roles leaves no setting in a session that other programs get."""
         url = self.pooled("transaction\ndefault_pool_size = 1")
         parameters = {"host": "127.0.0.1", "port": str(url.port), "user": "twistedkv", "dbname": "postgres"}
-        hosts = PostgreSQLHosts(parameters, "it's 100%", pauses_s=())
-        hosts.probe(hosts.addresses[0])
+        servers = PostgreSQLServerList(parameters, "it's 100%", pauses_s=())
+        servers.probe(servers.addresses[0])
         with connect(url) as other:
             changed = "SELECT name FROM pg_settings WHERE name ~ '^(lock_timeout|search_path)' AND setting <> reset_val"
             self.assertEqual(other.execute(changed).fetchall(), [])

@@ -39,7 +39,7 @@ from twistedkv.storage.sql.schema import HEAD_BYTES, STATE, key_revisions, log_m
 if TYPE_CHECKING:
     from twistedkv.storage.mysql.driver import MySQLSession
     from twistedkv.storage.mysql.owner import OwnerLock
-    from twistedkv.storage.mysql.roles import MySQLHosts, OwnerHeartbeat
+    from twistedkv.storage.mysql.roles import MySQLServerList, OwnerHeartbeat
 
 STATE_LOCK = "state"  # See lock_name().
 LOCK_WAIT_S = 20.0  # This is longer than a lost member keeps its lock or its owner row.
@@ -184,10 +184,10 @@ class MySQL(DirectDialect):
         errors: list[Exception] = []
         servers = self._servers
         if writes and len(location.servers) > 1:
-            hosts = self._hosts(location.password)
-            servers = [hosts.servers[self._primaries.choose(hosts)]]
+            server_list = self._server_list(location.password)
+            servers = [server_list.servers[self._primaries.choose(server_list)]]
         elif len(location.servers) > 1:
-            self._primaries.allow_reading(self._hosts(location.password))
+            self._primaries.allow_reading(self._server_list(location.password))
         for server in servers:
             if errors and self._interrupted.is_set():
                 break
@@ -207,10 +207,10 @@ class MySQL(DirectDialect):
                 return session
         raise min(errors, key=lambda error: advice.number_of(error) in (2003, 2013))
 
-    def _hosts(self, password: str) -> MySQLHosts:
-        from twistedkv.storage.mysql.roles import MySQLHosts  # This needs the driver.
+    def _server_list(self, password: str) -> MySQLServerList:
+        from twistedkv.storage.mysql.roles import MySQLServerList  # This needs the driver.
 
-        return MySQLHosts(replace(self.location, password=password), self.lock_name(STATE_LOCK), self._heartbeats)
+        return MySQLServerList(replace(self.location, password=password), self.lock_name(STATE_LOCK), self._heartbeats)
 
     def check_role(self, connection: Connection) -> None:
         from twistedkv.storage.mysql.roles import change_of_role  # This needs the driver.
@@ -227,7 +227,7 @@ class MySQL(DirectDialect):
             connection.invalidate()
             raise DatabaseUnavailableError(f"{self.display_url}: {reason}")
         if len(self.location.servers) > 1:
-            self._primaries.watch(lambda: self._hosts(self.fresh_password() or self.location.password))
+            self._primaries.watch(lambda: self._server_list(self.fresh_password() or self.location.password))
 
     def _warn_of_replica(self, session: MySQLSession) -> None:
         from twistedkv.storage.mysql.roles import is_replica  # This needs the driver.

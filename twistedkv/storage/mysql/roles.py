@@ -43,24 +43,24 @@ class OwnerHeartbeat(NamedTuple):
     changed_s: float
 
 
-class MySQLHosts:
+class MySQLServerList:
     """The :class:`~twistedkv.storage.sql.remote.primaries.ServerList` of a URL.
 
     Args:
-        location: the database, with the password.
+        url: the database, with the password.
         lock: the name of the lock that a process holds while it uses the database.
         heartbeats: the last heartbeat at each address. The dictionary is updated, and must outlast this object.
     """
 
-    def __init__(self, location: MySQLURL, lock: str, heartbeats: dict[str, OwnerHeartbeat]) -> None:
-        self.servers = {str(server): server for server in location.servers}
+    def __init__(self, url: MySQLURL, lock: str, heartbeats: dict[str, OwnerHeartbeat]) -> None:
+        self.servers = {str(server): server for server in url.servers}
         self.addresses: Sequence[str] = list(self.servers)
-        self._location = location
+        self._url = url
         self._lock = lock
         self._heartbeats = heartbeats
 
     def probe(self, address: str) -> ServerStatus:
-        with closing(MySQLSession(self._location, *self.servers[address])) as session:
+        with closing(MySQLSession(self._url, *self.servers[address])) as session:
             session.start()
             session.limit_answers(CONNECT_S)
             session.execute("SET SESSION lock_wait_timeout = 1, sql_select_limit = 100")
@@ -68,7 +68,7 @@ class MySQLHosts:
             is_cluster = advice.is_galera(settings)
             if settings.get("wsrep_provider_options"):  # The other nodes may be healthy.
                 for reason in advice.refusals(settings):
-                    raise DatabaseUnavailableError(f"{self._location.shown()}: {reason}")
+                    raise DatabaseUnavailableError(f"{self._url.shown()}: {reason}")
             server = _cluster_of(session) if is_cluster else session.execute(_SERVER)[0][0]
             mark = _value(session, b"", "SELECT value FROM bucket_meta WHERE `key` = %s", MARK)
             return ServerStatus(

@@ -37,7 +37,7 @@ _SETTINGS: Final = (
 )
 
 
-class PostgreSQLHosts:
+class PostgreSQLServerList:
     """The :class:`ServerList` of a PostgreSQL URL: each address of each of its names. Blocks.
 
     Args:

@@ -43,14 +43,14 @@ class ServerConnector:
         """
         from twistedkv.storage.postgresql import libpq, roles  # These need the driver.
 
-        hosts = roles.PostgreSQLHosts(parameters, self._schema.name, roles.SLOT_PAUSES_S)
+        servers = roles.PostgreSQLServerList(parameters, self._schema.name, roles.SLOT_PAUSES_S)
         if "target_session_attrs" not in parameters:
-            if hosts.are_several:
-                self.primaries.allow_reading(hosts)
-            return hosts.when_free(lambda: libpq.connect(parameters, context, self._fresh_password))
-        self._several = parameters if hosts.are_several else None
-        address = self.primaries.choose(hosts) if hosts.are_several else hosts.addresses[0]
-        session = hosts.when_free(lambda: libpq.connect(hosts.parameters[address], context, self._fresh_password))
+            if servers.are_several:
+                self.primaries.allow_reading(servers)
+            return servers.when_free(lambda: libpq.connect(parameters, context, self._fresh_password))
+        self._several = parameters if servers.are_several else None
+        address = self.primaries.choose(servers) if servers.are_several else servers.addresses[0]
+        session = servers.when_free(lambda: libpq.connect(servers.parameters[address], context, self._fresh_password))
         self.primaries.add(session, address)
         return session
 
@@ -64,18 +64,18 @@ class ServerConnector:
             raise DatabaseUnavailableError(f"{self._database}: {reason}; check its default_transaction_read_only")
         parameters = self._several
         if parameters is not None:
-            self.primaries.watch(lambda: self._hosts(parameters))
+            self.primaries.watch(lambda: self._server_list(parameters))
 
-    def _hosts(self, parameters: Mapping[str, str]) -> ServerList:
+    def _server_list(self, parameters: Mapping[str, str]) -> ServerList:
         from psycopg import OperationalError
 
-        from twistedkv.storage.postgresql.roles import PostgreSQLHosts  # This needs the driver.
+        from twistedkv.storage.postgresql.roles import PostgreSQLServerList  # This needs the driver.
 
         password = self._fresh_password()
         if password:
             parameters = {**parameters, "password": password}
         try:
             # The servers are probed again soon, so there is no retry.
-            return PostgreSQLHosts(parameters, self._schema.name, pauses_s=())
+            return PostgreSQLServerList(parameters, self._schema.name, pauses_s=())
         except OperationalError as error:
             raise DatabaseUnavailableError(f"{self._database}: {error}") from error

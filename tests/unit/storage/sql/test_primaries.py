@@ -17,17 +17,17 @@ ONE = ServerStatus(address="one", server="1", role=ServerRole.PRIMARY, is_in_use
 TWO = replace(ONE, address="two", server="2")
 
 
-def chosen(choice: PrimarySelector, *copies: ServerStatus) -> str | None:
-    verdict = choice.judge(copies)
-    choice.remember(copies, verdict)
-    return verdict.chosen and verdict.chosen.address
+def chosen(selector: PrimarySelector, *statuses: ServerStatus) -> str | None:
+    selection = selector.judge(statuses)
+    selector.remember(statuses, selection)
+    return selection.chosen and selection.chosen.address
 
 
-def serving(copy: ServerStatus) -> PrimarySelector:
-    choice = PrimarySelector()
-    chosen(choice, copy)
-    choice.is_serving = True
-    return choice
+def serving(status: ServerStatus) -> PrimarySelector:
+    selector = PrimarySelector()
+    chosen(selector, status)
+    selector.is_serving = True
+    return selector
 
 
 class NewProcessTests(SynchronousTestCase):
@@ -51,16 +51,16 @@ class NewProcessTests(SynchronousTestCase):
 
     def test_right_primary_disappears(self) -> None:
         """A standby that has seen two primaries does not take over on the outdated one, until that has caught up."""
-        choice = PrimarySelector()
-        chosen(choice, ONE, replace(TWO, wal_rows=11))
-        self.assertIsNone(chosen(choice, ONE))
-        self.assertEqual(chosen(choice, replace(ONE, wal_rows=11)), "one")
+        selector = PrimarySelector()
+        chosen(selector, ONE, replace(TWO, wal_rows=11))
+        self.assertIsNone(chosen(selector, ONE))
+        self.assertEqual(chosen(selector, replace(ONE, wal_rows=11)), "one")
 
     def test_failover_to_a_lagging_replica(self) -> None:
         """A standby follows an ordinary failover."""
-        choice = PrimarySelector()
-        chosen(choice, ONE, replace(TWO, role=ServerRole.READ_ONLY))
-        self.assertEqual(chosen(choice, replace(TWO, wal_rows=5)), "two")
+        selector = PrimarySelector()
+        chosen(selector, ONE, replace(TWO, role=ServerRole.READ_ONLY))
+        self.assertEqual(chosen(selector, replace(TWO, wal_rows=5)), "two")
 
 
 class ServingProcessTests(SynchronousTestCase):
@@ -74,9 +74,9 @@ class ServingProcessTests(SynchronousTestCase):
             (replace(ONE, writer=b"rival", wal_rows=9, is_in_use=True), None),
             (replace(ONE, writer=b"rival"), None),
         ):
-            choice = serving(TWO)
-            self.assertTrue(choice.judge([other, TWO]).problem)
-            self.assertEqual(chosen(choice, other, TWO), expected, other)
+            selector = serving(TWO)
+            self.assertTrue(selector.judge([other, TWO]).problem)
+            self.assertEqual(chosen(selector, other, TWO), expected, other)
 
     def test_own_server_becomes_a_replica(self) -> None:
         """The process moves to the primary, but not to a replica."""
@@ -86,9 +86,9 @@ class ServingProcessTests(SynchronousTestCase):
     def test_own_server_is_lost(self) -> None:
         """After two primaries, it moves to the one that is behind only if it can write the rest again."""
         for writer, expected in ((b"us", "one"), (b"former", None)):
-            choice, behind = serving(TWO), replace(ONE, writer=writer, wal_rows=5)
-            chosen(choice, behind, TWO)
-            self.assertEqual(chosen(choice, behind), expected)
+            selector, behind = serving(TWO), replace(ONE, writer=writer, wal_rows=5)
+            chosen(selector, behind, TWO)
+            self.assertEqual(chosen(selector, behind), expected)
         self.assertIsNone(chosen(serving(replace(ONE, address="three", server="3")), ONE, TWO))
 
     def test_own_node_is_lost(self) -> None:
@@ -118,12 +118,12 @@ class FrozenHosts:
 class AnsweringHosts:
     """A URL whose addresses all answer."""
 
-    def __init__(self, *copies: ServerStatus) -> None:
-        self._copies = {copy.address: copy for copy in copies}
-        self.addresses = list(self._copies)
+    def __init__(self, *statuses: ServerStatus) -> None:
+        self._statuses = {status.address: status for status in statuses}
+        self.addresses = list(self._statuses)
 
     def probe(self, address: str) -> ServerStatus:
-        return self._copies[address]
+        return self._statuses[address]
 
 
 class FakeSession:
@@ -136,29 +136,29 @@ class FakeSession:
 class SessionTests(SynchronousTestCase):
     def test_sessions_end_only_on_another_server(self) -> None:
         """If another address of the same server is chosen, the sessions go on."""
-        servers, session = PrimaryMonitor("db", Event()), FakeSession()
-        servers.add(session, servers.choose(AnsweringHosts(ONE)))
-        servers.begin_serving()
-        self.assertEqual(servers.choose(AnsweringHosts(replace(ONE, address="alias"))), "alias")
+        monitor, session = PrimaryMonitor("db", Event()), FakeSession()
+        monitor.add(session, monitor.choose(AnsweringHosts(ONE)))
+        monitor.begin_serving()
+        self.assertEqual(monitor.choose(AnsweringHosts(replace(ONE, address="alias"))), "alias")
         self.assertFalse(session.closed)
-        self.assertEqual(servers.choose(AnsweringHosts(TWO)), "two")
+        self.assertEqual(monitor.choose(AnsweringHosts(TWO)), "two")
         self.assertTrue(session.closed)
 
 
 class SurveyTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.hosts = FrozenHosts()
-        self.addCleanup(self.hosts.thawed.set)
+        self.servers = FrozenHosts()
+        self.addCleanup(self.servers.thawed.set)
 
     def test_frozen_server(self) -> None:
         """A frozen server is passed over, and only the first connection of the process waits long for it."""
         self.patch(primaries, "ANSWER_S", 0)
-        self.assertEqual(PrimaryMonitor("db", Event()).choose(self.hosts), "two")
+        self.assertEqual(PrimaryMonitor("db", Event()).choose(self.servers), "two")
         self.patch(primaries, "ANSWER_S", 3_600)
-        self.assertEqual(PrimaryMonitor("db", Event()).choose(self.hosts), "two")
+        self.assertEqual(PrimaryMonitor("db", Event()).choose(self.servers), "two")
 
     def test_interrupt(self) -> None:
         """A member that stops does not wait for the answers."""
         interrupted = Event()
         interrupted.set()
-        self.assertRaises(DatabaseUnavailableError, PrimaryMonitor("db", interrupted).choose, self.hosts)
+        self.assertRaises(DatabaseUnavailableError, PrimaryMonitor("db", interrupted).choose, self.servers)

@@ -32,7 +32,7 @@ from twistedkv.storage.backend import BackendError, DatabaseUnavailableError
 WATCH_S: Final = 5.0  # The time between two rounds of probes while a process is connected.
 ANSWER_S: Final = 3.0  # Once a writable server has answered, the other servers have this long to answer.
 SILENT_ANSWER_S: Final = 0.2  # The same limit for servers that did not answer in time when they were last probed.
-HOSTS_S: Final = 60.0  # The regular probes resolve names and run the password command only this often.
+SERVER_LIST_S: Final = 60.0  # The regular probes resolve names and run the password command only this often.
 _INTERRUPT_S: Final = 0.1  # The time between two checks of whether the member is stopping.
 
 _ONE_PRIMARY: Final = "stop the server that is outdated, make it read-only, or remove it from --storage"
@@ -265,31 +265,31 @@ class PrimaryMonitor:
         self._sessions: WeakKeyDictionary[AbortableSession, _SessionLocation] = WeakKeyDictionary()
         self._watcher: Thread | None = None
         self._watch_at_s = -inf
-        self._hosts: ServerList | None = None  # The servers that the background thread probes.
-        self._hosts_until_s = -inf
+        self._servers: ServerList | None = None  # The servers that the background thread probes.
+        self._servers_until_s = -inf
 
-    def choose(self, hosts: ServerList) -> str:
+    def choose(self, servers: ServerList) -> str:
         """The address to connect to. Ends the sessions of this process on other servers. Blocks.
 
         Raises:
             DatabaseUnavailableError: a write could be lost, or a second process could be active.
             Exception: the error from ``servers.failure``, if no server accepts writes.
         """
-        answers = self._survey_twice(hosts)
-        selection = self._act_on(_copies(answers))
+        answers = self._probe_and_confirm(servers)
+        selection = self._act_on(_statuses(answers))
         if selection is None:
-            raise hosts.failure(answers)
+            raise servers.failure(answers)
         if selection.chosen is None:
             raise DatabaseUnavailableError(f"{self._database}: {selection.problem}")
         return selection.chosen.address
 
-    def allow_reading(self, hosts: ServerList) -> None:
+    def allow_reading(self, servers: ServerList) -> None:
         """Check the servers before a connection that only reads. Blocks.
 
         Raises:
             DatabaseUnavailableError: it could get an outdated primary.
         """
-        statuses = _copies(self._survey_twice(hosts))
+        statuses = _statuses(self._probe_and_confirm(servers))
         with self._lock:
             problem = self._selector.why_not_read(statuses)
         if problem:
@@ -319,26 +319,26 @@ class PrimaryMonitor:
         for session in sessions:
             session.abort()
 
-    def watch(self, find_hosts: Callable[[], ServerList]) -> None:
+    def watch(self, find_servers: Callable[[], ServerList]) -> None:
         """Probe the servers in the background if that is due, and end the sessions if their server must not be used."""
         if monotonic() < self._watch_at_s or (self._watcher is not None and self._watcher.is_alive()):
             return
         self._watch_at_s = monotonic() + WATCH_S
-        self._watcher = Thread(target=self._watch, args=(find_hosts,), name="primaries", daemon=True)
+        self._watcher = Thread(target=self._watch, args=(find_servers,), name="primaries", daemon=True)
         self._watcher.start()
 
-    def _watch(self, find_hosts: Callable[[], ServerList]) -> None:
+    def _watch(self, find_servers: Callable[[], ServerList]) -> None:
         last = self._selector.last
         try:
-            if self._hosts is None or monotonic() >= self._hosts_until_s:
-                self._hosts = find_hosts()
-                self._hosts_until_s = monotonic() + HOSTS_S
-            answers = self._survey_twice(self._hosts)
+            if self._servers is None or monotonic() >= self._servers_until_s:
+                self._servers = find_servers()
+                self._servers_until_s = monotonic() + SERVER_LIST_S
+            answers = self._probe_and_confirm(self._servers)
         except BackendError:
             return  # The member is stopping, or the password command has failed, which the next connection reports.
         if last is None or last is not self._selector.last:
             return  # A new connection has probed the servers since.
-        statuses = _copies(answers)
+        statuses = _statuses(answers)
         if not isinstance(answers.get(last.address), ServerStatus):
             # The server may only refuse new sessions. If it is gone, the sessions notice that themselves.
             if self._selector.is_serving and any(self._selector.is_used_by_another(status) for status in statuses):
@@ -371,36 +371,36 @@ class PrimaryMonitor:
             self.leave(f"{selection.chosen.address} is the primary now", except_at=selection.chosen)
         return selection
 
-    def _survey_twice(self, hosts: ServerList) -> dict[str, ServerStatus | Exception]:
+    def _probe_and_confirm(self, servers: ServerList) -> dict[str, ServerStatus | Exception]:
         """Probe all servers, and do so again if there is a problem.
 
         Answers from before and after a switchover may suggest a problem that does not exist.
         """
-        answers = self._survey(hosts)
-        statuses = _copies(answers)
+        answers = self._probe_all(servers)
+        statuses = _statuses(answers)
         with self._lock:
             has_problem = _has_writable(statuses) and bool(self._selector.judge(statuses).problem)
-        return self._survey(hosts) if has_problem else answers
+        return self._probe_all(servers) if has_problem else answers
 
-    def _survey(self, hosts: ServerList) -> dict[str, ServerStatus | Exception]:
+    def _probe_all(self, servers: ServerList) -> dict[str, ServerStatus | Exception]:
         """Ask all servers at once. The answers are in the order of the URL; late ones are missing."""
         arrivals: SimpleQueue[tuple[str, ServerStatus | Exception]] = SimpleQueue()
 
         def ask(address: str) -> None:
             try:
-                status = hosts.probe(address)
+                status = servers.probe(address)
             except Exception as error:
                 arrivals.put((address, error))
             else:
                 _silent.discard(address)
                 arrivals.put((address, status))
 
-        pending = set(hosts.addresses)
+        pending = set(servers.addresses)
         last = self._selector.last
         # The server in use always gets the full time, or one slow answer would move the member away from it.
         hurried = (pending & _silent) - {last.address if last else ""}
         for address in pending:
-            Thread(target=ask, args=(address,), name="survey", daemon=True).start()
+            Thread(target=ask, args=(address,), name="probe", daemon=True).start()
         answers: dict[str, ServerStatus | Exception] = {}
         found_s = inf  # When the first writable server answered.
         while pending and monotonic() < found_s + (SILENT_ANSWER_S if pending <= hurried else ANSWER_S):
@@ -412,15 +412,15 @@ class PrimaryMonitor:
                 answers[address] = answer
                 if isinstance(answer, ServerStatus) and answer.role is not ServerRole.READ_ONLY:
                     found_s = min(found_s, monotonic())
-        _silent.update(address for address in hosts.addresses if not isinstance(answers.get(address), ServerStatus))
-        return {address: answers[address] for address in hosts.addresses if address in answers}
+        _silent.update(address for address in servers.addresses if not isinstance(answers.get(address), ServerStatus))
+        return {address: answers[address] for address in servers.addresses if address in answers}
 
 
 def _several(writable: Sequence[ServerStatus]) -> str:
     return f"several servers are writable: {' and '.join(map(str, writable))}"
 
 
-def _copies(answers: Mapping[str, ServerStatus | Exception]) -> list[ServerStatus]:
+def _statuses(answers: Mapping[str, ServerStatus | Exception]) -> list[ServerStatus]:
     return [answer for answer in answers.values() if isinstance(answer, ServerStatus)]
 
 
