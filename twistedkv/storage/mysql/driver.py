@@ -55,7 +55,7 @@ class MySQLSession(PreparingConnection):
 
     def __init__(self, url: MySQLURL, host: str, port: int, client_flag: int = 0) -> None:
         self.settings: dict[str, str] = {}  # Some of the server's variables, which the dialect reads.
-        self.watch = LivenessMonitor(partial(OperationalError, _SERVER_LOST))
+        self.monitor = LivenessMonitor(partial(OperationalError, _SERVER_LOST))
         self.semi_sync: SemiSync | None = None  # This checks the commits in the sessions of the WAL and the CA.
         self._closing = Lock()
         self._url = url
@@ -99,7 +99,7 @@ class MySQLSession(PreparingConnection):
             self._peer = self._sock.getpeername()
         except OSError as error:
             raise OperationalError(_SERVER_LOST, f"the server has closed the connection: {error.strerror}") from error
-        self.watch.start(self, str(self._server) if self._server.port else self._server.host, fresh_password)
+        self.monitor.start(self, str(self._server) if self._server.port else self._server.host, fresh_password)
         if not self.unix_socket:
             for option, value in _KEEPALIVE.items():
                 if hasattr(socket, option):
@@ -136,19 +136,19 @@ class MySQLSession(PreparingConnection):
         return super().query(sql, unbuffered)
 
     def _write_bytes(self, data: bytes) -> None:
-        with self.watch:
+        with self.monitor:
             super()._write_bytes(data)  # type: ignore[misc]
 
     def _read_query_result(self, unbuffered: bool = False) -> Any:
-        with self.watch:  # Monitoring each packet instead would slow down large results.
+        with self.monitor:  # Monitoring each packet instead would slow down large results.
             return super()._read_query_result(unbuffered)
 
     def _read_ok_packet(self) -> Any:
-        with self.watch:  # This reads the answer to commit() and rollback().
+        with self.monitor:  # This reads the answer to commit() and rollback().
             return super()._read_ok_packet()  # type: ignore[misc]
 
     def _read_statement(self) -> PreparedStatement:
-        with self.watch:
+        with self.monitor:
             return super()._read_statement()
 
     def traffic(self) -> bytes:
@@ -210,7 +210,7 @@ class MySQLSession(PreparingConnection):
     def _force_close(self) -> None:
         # PyMySQL closes the socket here, also after an error. Without the lock, abort() could shut down another socket
         # that has just got the same descriptor.
-        self.watch.stop()
+        self.monitor.stop()
         with self._closing:
             super()._force_close()  # type: ignore[misc]
 

@@ -50,7 +50,7 @@ _ACTIVITY: Final = (
     " FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND "
 )
 _OF_THIS_LOGIN: Final = "usename = session_user AND datname = current_database()"
-_FINDINGS: Final = {b"t": SessionStatus.WORKING, b"f": SessionStatus.IDLE, None: SessionStatus.GONE}
+_STATUSES: Final = {b"t": SessionStatus.WORKING, b"f": SessionStatus.IDLE, None: SessionStatus.GONE}
 
 # The addresses at which the last attempt of this process has failed. They are tried last, because a start needs several
 # connections, and each would wait for a lost machine again.
@@ -63,14 +63,14 @@ class DriverConnection(psycopg.Connection[Any]):
     Attributes:
         warning: the last warning that the server has sent.
         is_unreplicated: a commit has returned although a synchronous standby has not confirmed it.
-        watch: the liveness monitor, which must surround each call that uses ``pgconn`` directly.
+        monitor: the liveness monitor, which must surround each call that uses ``pgconn`` directly.
     """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self.warning = ""
         self.is_unreplicated = False
-        self.watch = LivenessMonitor(psycopg.OperationalError)
+        self.monitor = LivenessMonitor(psycopg.OperationalError)
         self._attempt: ConnMapping = {}  # The parameters of this connection.
         self._server: bytes | None = None  # See _SERVER.
         # The process ID on the server. A pooler reports a made-up one, which _identify() corrects.
@@ -82,14 +82,14 @@ class DriverConnection(psycopg.Connection[Any]):
         self._duplicate = socket.socket(fileno=os.dup(self.fileno()))
         self.add_notice_handler(self._note)
 
-    def start_watch(self, attempt: ConnMapping, fresh_password: Callable[[], str | None]) -> None:
+    def start_monitor(self, attempt: ConnMapping, fresh_password: Callable[[], str | None]) -> None:
         """Start the liveness monitor. From now on, calls may only take as long as the server is working on them."""
         self._attempt = attempt
-        self.watch.start(self, f"{self.info.host}:{self.info.port}", fresh_password)
+        self.monitor.start(self, f"{self.info.host}:{self.info.port}", fresh_password)
 
     def wait(self, *arguments: Any, **options: Any) -> Any:
         """Wait for the server under the liveness monitor. psycopg waits only in this method."""
-        with self.watch:
+        with self.monitor:
             return super().wait(*arguments, **options)
 
     def check_replicated(self) -> None:
@@ -124,7 +124,7 @@ class DriverConnection(psycopg.Connection[Any]):
 
     def _value_of(self, expression: str) -> bytes | None:
         """The value of an SQL expression; None if the server cannot evaluate it."""
-        with self.watch:
+        with self.monitor:
             result = self.pgconn.exec_(f"SELECT {expression}".encode())
             if self.broken:
                 raise psycopg.OperationalError(self.pgconn.error_message.decode(errors="replace"))
@@ -148,7 +148,7 @@ class DriverConnection(psycopg.Connection[Any]):
 
     def end_abandoned(self, former: DriverConnection | None) -> None:
         """End a marked session that was given up. Behind a proxy that hangs, it would keep its locks forever."""
-        if former is None or not former.watch.reason:
+        if former is None or not former.monitor.reason:
             return
         upper, lower = former._mark
         with suppress(psycopg.errors.InsufficientPrivilege):
@@ -182,11 +182,11 @@ class DriverConnection(psycopg.Connection[Any]):
             return SessionStatus.REFUSED
         if self._server not in (None, result.get_value(0, 0)):
             return SessionStatus.HIDDEN
-        return _FINDINGS[result.get_value(0, 1)]
+        return _STATUSES[result.get_value(0, 1)]
 
     def abort(self) -> None:
         """Make the current call and all later ones fail. Blocks. May be called on any thread."""
-        if self.watch.reason:
+        if self.monitor.reason:
             _failed.add(_address(self._attempt))
         with self._closing:  # This keeps the PGconn from being freed.
             # Before libpq 17, a cancellation has no time limit, and blocks all threads.
@@ -199,7 +199,7 @@ class DriverConnection(psycopg.Connection[Any]):
 
     def close(self) -> None:
         """Disconnect, but not while :meth:`abort` uses the connection."""
-        self.watch.stop()
+        self.monitor.stop()
         with self._closing, self._duplicate:
             super().close()
 
@@ -255,7 +255,7 @@ def connect(
             reasons.append(str(error).partition("\n")[0])
         else:
             _failed.discard(_address(attempt))
-            session.start_watch(attempt, fresh_password)
+            session.start_monitor(attempt, fresh_password)
             return session
         _failed.add(_address(attempt))
     raise psycopg.OperationalError("; ".join(dict.fromkeys(reasons)))

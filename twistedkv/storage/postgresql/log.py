@@ -209,7 +209,7 @@ class _PreparedInsert:
         # This is a list, because psycopg 3.2 takes no tuples.
         values = [b"%d" % number, b"%d" % kind, b"%d" % last_index, payload]
         try:
-            with self._driver.watch:
+            with self._driver.monitor:
                 if not self._is_prepared:
                     self._check(server.prepare(_INSERT, b"INSERT INTO raft_log VALUES ($1, $2, $3, $4)"))
                     self._is_prepared = True

@@ -24,37 +24,37 @@ from twistedkv.storage.sql.remote.liveness import (
 WAIT_S = 60
 
 
-def _given_up_after_s(findings: Iterable[SessionStatus]) -> float | None:
-    wait = StalledCall()
-    for finding in islice(findings, 10_000):
-        wait.add(ASK_EVERY_S)
-        if wait.is_ended_by(finding):
-            return wait.total_s
+def _given_up_after_s(statuses: Iterable[SessionStatus]) -> float | None:
+    call = StalledCall()
+    for status in islice(statuses, 10_000):
+        call.add(ASK_EVERY_S)
+        if call.is_ended_by(status):
+            return call.total_s
     return None
 
 
 class WaitTests(SynchronousTestCase):
     def test_limits(self) -> None:
-        """Each finding ends the call when it has lasted for its time."""
-        for finding in SessionStatus:
-            self.assertEqual(_given_up_after_s(repeat(finding)), TIMEOUT_S[finding])
+        """Each status ends the call when it has lasted for its time."""
+        for status in SessionStatus:
+            self.assertEqual(_given_up_after_s(repeat(status)), TIMEOUT_S[status])
 
-    def test_changing_findings(self) -> None:
-        """Findings that alternate do not prolong the wait, and the more hopeful one counts."""
+    def test_changing_statuses(self) -> None:
+        """Statuses that alternate do not prolong the wait, and the more hopeful one counts."""
         for hopeful in (SessionStatus.REFUSED, SessionStatus.WORKING):
             self.assertEqual(_given_up_after_s(cycle([SessionStatus.SILENT, hopeful])), TIMEOUT_S[hopeful])
 
     def test_freeze_during_a_long_statement(self) -> None:
         """The time counts from the last moment at which the server was seen working."""
-        findings = chain(repeat(SessionStatus.WORKING, 100), repeat(SessionStatus.SILENT))
-        self.assertEqual(_given_up_after_s(findings), 100 * ASK_EVERY_S + TIMEOUT_S[SessionStatus.SILENT])
+        statuses = chain(repeat(SessionStatus.WORKING, 100), repeat(SessionStatus.SILENT))
+        self.assertEqual(_given_up_after_s(statuses), 100 * ASK_EVERY_S + TIMEOUT_S[SessionStatus.SILENT])
 
     def test_suspended(self) -> None:
         """If this process is suspended for a day as it asks, neither the missing answer nor the day ends the call."""
-        wait = StalledCall()
-        wait.add(86_400)
-        self.assertFalse(wait.is_ended_by(SessionStatus.SILENT))
-        self.assertFalse(wait.is_ended_by(SessionStatus.WORKING))
+        call = StalledCall()
+        call.add(86_400)
+        self.assertFalse(call.is_ended_by(SessionStatus.SILENT))
+        self.assertFalse(call.is_ended_by(SessionStatus.WORKING))
 
 
 class IdleSession:
@@ -84,14 +84,14 @@ class WatchTests(SynchronousTestCase):
         self.patch(liveness, "TICK_S", 0.001)
         self.patch(liveness, "ASK_EVERY_S", 0)
         self.patch(liveness, "TIMEOUT_S", dict.fromkeys(SessionStatus, 0))
-        self.watch = LivenessMonitor(ConnectionError)
-        self.addCleanup(self.watch.stop)
+        self.monitor = LivenessMonitor(ConnectionError)
+        self.addCleanup(self.monitor.stop)
 
     def test_traffic(self) -> None:
         """A call goes on while bytes flow. When they stop, it is given up, and its error has the reason."""
         session = IdleSession(busy_looks=50)
-        self.watch.start(session, "db:1", lambda: None)
-        with self.assertRaises(ConnectionError) as raised, self.watch:
+        self.monitor.start(session, "db:1", lambda: None)
+        with self.assertRaises(ConnectionError) as raised, self.monitor:
             self.assertTrue(session.aborted.wait(WAIT_S))
             raise EOFError
         self.assertGreater(min(session.asked_at), 50)
@@ -100,7 +100,7 @@ class WatchTests(SynchronousTestCase):
     def test_forgotten_session(self) -> None:
         """The thread does not keep a session open that nobody has closed."""
         session = IdleSession()
-        self.watch.start(session, "db:1", lambda: None)
+        self.monitor.start(session, "db:1", lambda: None)
         reference = weakref.ref(session)
         del session
         gc.collect()

@@ -149,33 +149,33 @@ class LivenessMonitor:
         self._stopped.set()
 
     def _run(
-        self, reference: Callable[[], MonitoredConnection | None], server: str, fresh: Callable[[], str | None]
+        self, reference: Callable[[], MonitoredConnection | None], server: str, fresh_password: Callable[[], str | None]
     ) -> None:
         while not self._stopped.wait(TICK_S):
             session = reference() if self._is_waiting else None
             if session is not None:
-                self._follow_call(session, server, fresh)
+                self._follow_call(session, server, fresh_password)
             del session  # A connection that was never closed must not keep its locks.
 
     def _follow_call(self, session: MonitoredConnection, server: str, fresh_password: Callable[[], str | None]) -> None:
         """Return when the current call has ended, has made progress, or was given up."""
         before = (self._calls, session.traffic())
-        wait = StalledCall()
+        call = StalledCall()
         status = None
         counted_s = monotonic()
         while not self._stopped.wait(TICK_S):
-            if wait.unasked_s >= ASK_EVERY_S and self._is_unchanged(session, before):
+            if call.unasked_s >= ASK_EVERY_S and self._is_unchanged(session, before):
                 status = self._ask(session)
             now_s = monotonic()
-            wait.add(now_s - counted_s)
+            call.add(now_s - counted_s)
             counted_s = now_s
             if not self._is_unchanged(session, before):
                 return
             if status is None:
                 continue
-            is_new = status is not wait.last
-            if wait.is_ended_by(status):
-                self._give_up(session, f"no answer from {server} for {wait.total_s:.0f} s: {status.value}")
+            is_new = status is not call.last
+            if call.is_ended_by(status):
+                self._give_up(session, f"no answer from {server} for {call.total_s:.0f} s: {status.value}")
                 return
             if is_new and status is SessionStatus.WORKING:
                 _log.info("{server} is still working on a statement of this process", server=server)
