@@ -142,7 +142,7 @@ class KeyIndex:
                 chunk.epoch = -1
         return self._between(first, last)
 
-    def extent(self, key: bytes, range_end: bytes, limit: int = 0) -> RangeSize:
+    def estimate_size(self, key: bytes, range_end: bytes, limit: int = 0) -> RangeSize:
         """The size of what :meth:`span` would return. The bytes are estimated from a sample."""
         if not range_end:
             _, at, chunk = self.find(key)

@@ -100,8 +100,8 @@ class RecentDeletions:
             if run.overlaps(key, range_end):
                 yield run
 
-    def extent(self, revision: int, key: bytes, range_end: bytes, limit: int) -> RangeSize:
-        """Like :meth:`KeyIndex.extent`, for the deleted keys that a read of this revision may return."""
+    def estimate_size(self, revision: int, key: bytes, range_end: bytes, limit: int) -> RangeSize:
+        """Like :meth:`KeyIndex.estimate_size`, for the deleted keys that a read of this revision may return."""
         if revision < self.complete_after:
             return RangeSize(0, 0, 0)
         runs = list(islice(self.since(revision, key, range_end), limit if limit > 0 else None))

@@ -29,31 +29,35 @@ def bytes_to_read(store: Store, requests: Iterable[RangeRequest]) -> Steps[int]:
         if items >= store.slice.items:
             items = 0
             yield
-        extent = store.index.extent(request.key, request.range_end, keys_needed(request))
-        size_bytes += _bytes_to_keep(store.index, extent) + _bytes_to_respond(request, extent)
+        size = store.index.estimate_size(request.key, request.range_end, keys_needed(request))
+        size_bytes += _bytes_to_keep(store.index, size) + _bytes_to_respond(request, size)
         if request.range_end and 0 < request.revision < store.revision:
-            deleted = store.deletions.extent(request.revision, request.key, request.range_end, keys_needed(request))
+            deleted = store.deletions.estimate_size(
+                request.revision, request.key, request.range_end, keys_needed(request)
+            )
             size_bytes += _bytes_to_keep(store.index, deleted) + _bytes_to_respond(request, deleted)
             items += store.slice.items  # Each search of the deletions may take a millisecond.
-        items += 1 + extent.keys // _KEYS_PER_ITEM
+        items += 1 + size.keys // _KEYS_PER_ITEM
     return size_bytes
 
 
 def bytes_to_freeze(index: KeyIndex, request: RangeRequest) -> int:
     """The memory that a frozen store for the whole range of ``request`` may keep."""
-    return len(index.chunks) * _FROZEN_CHUNK_BYTES + _bytes_to_keep(index, index.extent(request.key, request.range_end))
+    return len(index.chunks) * _FROZEN_CHUNK_BYTES + _bytes_to_keep(
+        index, index.estimate_size(request.key, request.range_end)
+    )
 
 
-def _bytes_to_keep(index: KeyIndex, extent: RangeSize) -> int:
+def _bytes_to_keep(index: KeyIndex, size: RangeSize) -> int:
     """The memory for the chunks with these keys, and for their pairs as far as those can be in memory."""
-    pair_bytes = extent.key_bytes + extent.value_bytes
-    return extent.keys * (KEY_BYTES + PAIR_BYTES) + extent.key_bytes + min(pair_bytes, index.resident_bytes)
+    pair_bytes = size.key_bytes + size.value_bytes
+    return size.keys * (KEY_BYTES + PAIR_BYTES) + size.key_bytes + min(pair_bytes, index.resident_bytes)
 
 
-def _bytes_to_respond(request: RangeRequest, extent: RangeSize) -> int:
-    size_bytes = extent.keys * PAIR_BYTES + extent.key_bytes
+def _bytes_to_respond(request: RangeRequest, size: RangeSize) -> int:
+    size_bytes = size.keys * PAIR_BYTES + size.key_bytes
     if not request.keys_only:
-        size_bytes += extent.value_bytes
-    if 0 < request.limit < extent.keys:
-        return size_bytes * request.limit // extent.keys
+        size_bytes += size.value_bytes
+    if 0 < request.limit < size.keys:
+        return size_bytes * request.limit // size.keys
     return size_bytes
