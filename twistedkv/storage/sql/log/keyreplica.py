@@ -73,13 +73,13 @@ class KeyReplica:
 
     def __init__(
         self,
-        database: LogDialect,
+        dialect: LogDialect,
         limit_bytes: int,
         installed: bytes,
         decryption: Callable[[Mapping[bytes, bytes]], Decrypt] = lambda meta: lambda rows: rows,
     ) -> None:
         self._decryption = decryption
-        self._database = database
+        self._dialect = dialect
         self._limit_bytes = limit_bytes
         self._installed = installed
         self._engine: Engine | None = None
@@ -100,16 +100,16 @@ class KeyReplica:
         """
         try:
             if self._connection is None:
-                self._engine = self._engine or self._database.watching_engine(STATEMENT_TIMEOUT_S)
+                self._engine = self._engine or self._dialect.watching_engine(STATEMENT_TIMEOUT_S)
                 self._connection = self._engine.connect()
             step = next(self._steps, None)
             if step is None:
                 self._steps = self._update(self._connection)
                 step = next(self._steps)
-            self._database.end_call(self._connection)
+            self._dialect.end_call(self._connection)
         except (ImportError, SQLAlchemyError) as error:  # An ImportError means that the driver is not installed.
             self.close()
-            raise ReplicaError(self._database.explain(error)) from error
+            raise ReplicaError(self._dialect.explain(error)) from error
         except BackendError as error:
             self.close()
             raise ReplicaError(str(error)) from error
@@ -131,11 +131,11 @@ class KeyReplica:
             connection, content = self._connection, self._content
             assert connection is not None
             assert content is not None
-            if MemberLock.STATE not in self._database.held_locks(connection):
-                raise ReplicaError(f"{self._database.display_url}: another server has the database now")
+            if MemberLock.STATE not in self._dialect.held_locks(connection):
+                raise ReplicaError(f"{self._dialect.display_url}: another server has the database now")
             revision = max(content.compacted, main_of(self._last), 1)
             if revision != content.revision:
-                raise ReplicaError(f"{self._database.display_url} ends at revision {revision}, not {content.revision}")
+                raise ReplicaError(f"{self._dialect.display_url} ends at revision {revision}, not {content.revision}")
             return Store(self._index, revision, content.compacted)
         except (BackendError, ReplicaError, SQLAlchemyError) as error:
             _log.info("loading all keys again: {error}", error=error)
@@ -158,7 +158,7 @@ class KeyReplica:
         # Up to this revision, no compaction can delete a row that was not read.
         complete = max(main_of(self._last), self._content.revision) if self._content else before.swept
         while True:
-            stored = self._database.rows(connection, _ROWS.limit(ROWS_PER_STEP), {"after": self._last})
+            stored = self._dialect.rows(connection, _ROWS.limit(ROWS_PER_STEP), {"after": self._last})
             if not stored:
                 break
             rows = self._decrypt(list(verified_rows(stored)))
@@ -168,17 +168,17 @@ class KeyReplica:
         after = self._describe(connection)
         for former, later in ((self._content or before, before), (before, after)):
             if not later.continues(former):
-                raise ReplicaError(f"{self._database.display_url}: the contents were replaced")
+                raise ReplicaError(f"{self._dialect.display_url}: the contents were replaced")
         if after.compacted > complete:
             yield from self._remove_deleted(connection)
         self._content = before._replace(compacted=after.compacted)
         yield True
 
     def _describe(self, connection: Connection) -> _Content:
-        version, file = connection.execute(select(schema_version.c.version, self._database.file_of(revisions))).one()
+        version, file = connection.execute(select(schema_version.c.version, self._dialect.file_of(revisions))).one()
         if version != VERSION:
-            raise ReplicaError(f"{self._database.display_url}: another release uses the database")
-        records = read_records(self._database, connection, Bucket.META)
+            raise ReplicaError(f"{self._dialect.display_url}: another release uses the database")
+        records = read_records(self._dialect, connection, Bucket.META)
         revision = int(records.get(META_REVISION, b"1"))
         compacted, swept = (int(records.get(name, b"-1")) for name in (META_COMPACTED, META_COMPACTION_DONE))
         return _Content(
@@ -196,7 +196,7 @@ class KeyReplica:
             keys = {revision: key for key, revision in islice(newest, KEYS_PER_STEP)}
             if not keys:
                 break
-            existing = self._database.existing(connection, [*keys])
+            existing = self._dialect.existing(connection, [*keys])
             gone += [keys[revision] for revision in keys.keys() - existing]
             yield False
         for key in gone:

@@ -17,8 +17,8 @@ STATEMENT_TIMEOUT_S: Final = 5
 class LockMonitor:
     """Reads the member's locks, in a session that takes no lock. All calls block."""
 
-    def __init__(self, database: LogDialect) -> None:
-        self._database = database
+    def __init__(self, dialect: LogDialect) -> None:
+        self._dialect = dialect
         self._engine: Engine | None = None
         self._connection: Connection | None = None
 
@@ -30,15 +30,15 @@ class LockMonitor:
         """
         try:
             if self._engine is None:
-                self._engine = self._database.watching_engine(STATEMENT_TIMEOUT_S)
+                self._engine = self._dialect.watching_engine(STATEMENT_TIMEOUT_S)
             if self._connection is None:
                 self._connection = self._engine.connect()
-            self._database.check_role(self._connection)
-            held = self._database.held_locks(self._connection)
-            self._database.end_call(self._connection)  # Otherwise the next call could get the same answer.
+            self._dialect.check_role(self._connection)
+            held = self._dialect.held_locks(self._connection)
+            self._dialect.end_call(self._connection)  # Otherwise the next call could get the same answer.
         except (ImportError, SQLAlchemyError) as error:  # An ImportError means that the driver is not installed.
             self.close()
-            raise BackendError(self._database.explain(error)) from error
+            raise BackendError(self._dialect.explain(error)) from error
         except BackendError:
             self.close()
             raise

@@ -69,9 +69,9 @@ class WALSession:
     All calls block, except :attr:`is_owned`. Only one thread may use it at a time. No call leaves a transaction open.
     """
 
-    def __init__(self, database: LogDialect) -> None:
-        self.database = database
-        self._engine = database.engine_with(self._lock)
+    def __init__(self, dialect: LogDialect) -> None:
+        self.dialect = dialect
+        self._engine = dialect.engine_with(self._lock)
         self._connection: Connection | None = None
         self._insert: Callable[[WALRow], object] | None = None
         self._ends_if_silent = False  # Whether the server ends the session if it receives nothing.
@@ -115,7 +115,7 @@ class WALSession:
         except _LockedError:
             raise self._refusal() from None
         self._connection = connection
-        self._insert = self.database.wal_writer(connection)
+        self._insert = self.dialect.wal_writer(connection)
         self._ends_if_silent = False
         if self._has_taken_over:  # The process may be suspended before the next confirmation.
             self._limit_silence(connection)
@@ -128,13 +128,13 @@ class WALSession:
         """
         connection = self._connection
         assert connection is not None
-        with self.database.transaction(connection):
+        with self.dialect.transaction(connection):
             former = self._register(connection)
         self._former = former
         self._owned_from_s = self._locked_s
         if not _has_stopped(former):
             self._owned_from_s += TAKEOVER_S
-            self._former_remains = not self.database.end_state_session(connection)
+            self._former_remains = not self.dialect.end_state_session(connection)
             connection.rollback()  # A refusal of the server may have aborted the transaction.
 
     def check_owner(self, connection: Connection) -> None:
@@ -145,7 +145,7 @@ class WALSession:
         """
         registered = connection.execute(_OWNER).scalar() or ""
         if not self._was_last(registered):
-            raise WALTakenError(self.database.display_url)
+            raise WALTakenError(self.dialect.display_url)
         if registered != self._process:
             self._register(connection)
 
@@ -153,9 +153,9 @@ class WALSession:
         """Commit a statement in a session that is connected. An answer shows that this process still owns the WAL."""
         assert self._connection is not None
         sent_s = now_s()
-        with self.database.transaction(self._connection):
+        with self.dialect.transaction(self._connection):
             result = self._connection.execute(statement)
-        self.database.check_commit(self._connection)
+        self.dialect.check_commit(self._connection)
         self._owned_until_s = sent_s + OWNED_S
         return result
 
@@ -172,9 +172,9 @@ class WALSession:
         if not self._ends_if_silent:
             self._limit_silence(self._connection)
         sent_s = now_s()
-        self.database.confirm(self._connection)
-        self.database.check_commit(self._connection)
-        self.database.end_call(self._connection)
+        self.dialect.confirm(self._connection)
+        self.dialect.check_commit(self._connection)
+        self.dialect.end_call(self._connection)
         self._owned_until_s = sent_s + OWNED_S
 
     def failed(self, error: SQLAlchemyError) -> None:
@@ -182,7 +182,7 @@ class WALSession:
         connection = self._connection
         if connection is None:
             return
-        if not self.database.keeps_session(error):
+        if not self.dialect.keeps_session(error):
             # The server has ended the session, the driver has lost it, or a commit is in doubt.
             connection.invalidate()
         with suppress(SQLAlchemyError):  # If the connection was lost, so was the transaction.
@@ -209,15 +209,15 @@ class WALSession:
         """Register that this process has stopped, and release the lock."""
         connection.rollback()  # Work that an error has interrupted must not be committed below.
         if not (self.wait_s or self._former_remains):  # Otherwise the next owner has to deal with the former one.
-            with self.database.transaction(connection):
-                self.database.skip_replicas(connection)  # It is acceptable that a failover loses this write.
+            with self.dialect.transaction(connection):
+                self.dialect.skip_replicas(connection)  # It is acceptable that a failover loses this write.
                 connection.execute(update(raft_log_owner).values(process=_STOPPED + self._process))
-        self.database.unlock_wal(connection)
+        self.dialect.unlock_wal(connection)
 
     def _limit_silence(self, connection: Connection) -> None:
         """Have the server end this session if it receives nothing for :data:`SILENCE_S`."""
-        with self.database.transaction(connection):  # A rollback may undo a setting.
-            connection.exec_driver_sql(self.database.end_if_silent(SILENCE_S))
+        with self.dialect.transaction(connection):  # A rollback may undo a setting.
+            connection.exec_driver_sql(self.dialect.end_if_silent(SILENCE_S))
         self._ends_if_silent = True
 
     def _register(self, connection: Connection) -> str:
@@ -237,17 +237,17 @@ class WALSession:
 
     def _lock(self, connection: Any) -> None:
         """Set up a new driver connection. No connection of the engine exists without the lock."""
-        if not self.database.lock_wal(connection, 0.0 if self._has_taken_over else LOCK_WAIT_S):
+        if not self.dialect.lock_wal(connection, 0.0 if self._has_taken_over else LOCK_WAIT_S):
             raise _LockedError
         self._locked_s = now_s()
 
     def _refusal(self) -> Exception:
         """Find out why another session has the lock, and return the error for :meth:`connect`."""
-        name = self.database.display_url
+        name = self.dialect.display_url
         if not self._has_taken_over:
             reason = "another process uses the Raft log of this member; stop it, or add --standby to wait until it ends"
             return DatabaseInUseError(f"{name}: {reason}")
-        with self.database.watching_engine(STATEMENT_TIMEOUT_S).connect() as connection:
+        with self.dialect.watching_engine(STATEMENT_TIMEOUT_S).connect() as connection:
             registered = connection.execute(_OWNER).scalar() or ""
         if not self._was_last(registered):
             return WALTakenError(name)

@@ -167,7 +167,7 @@ class WALTable(DurableWAL):
 
         After a failure, the first entries may remain. That is as if the leader had sent only those.
         """
-        limit_bytes = self._session.database.max_append_bytes
+        limit_bytes = self._session.dialect.max_append_bytes
         if limit_bytes is not None and len(entries) > 1:
             *earlier, entries = _batches(entries, limit_bytes)
             for batch in earlier:  # The new commit index may be in a later batch.
@@ -177,12 +177,12 @@ class WALTable(DurableWAL):
 
     def recover(self) -> RecoveredLog:
         """Take over the WAL and read it; see :meth:`WALDatabase.open`."""
-        connection, database = self._session.connect(), self._session.database
-        if not database.has_wal(connection):
+        connection, dialect = self._session.connect(), self._session.dialect
+        if not dialect.has_wal(connection):
             raise FileNotFoundError(f"{self._name} does not contain a Raft log")
         self._session.take_over()
         contents = WALContents(self._keyring)
-        for row, highest in replay(database.wal_rows(connection), self._name, contents):
+        for row, highest in replay(dialect.wal_rows(connection), self._name, contents):
             if row.kind == RecordType.PROLOGUE:
                 add_segment(self._segments, _Segment(row.number), row.last_index)
             else:
@@ -190,9 +190,9 @@ class WALTable(DurableWAL):
                 segment.highest_index = max(segment.highest_index, highest)
                 segment.size_bytes += len(row.payload)
             self._keep([row])
-        written = select(database.unix_time(raft_log.c.written)).where(raft_log.c.number == self._last)
+        written = select(dialect.unix_time(raft_log.c.written)).where(raft_log.c.number == self._last)
         contents.recovered.written_s = float(connection.execute(written).scalar_one())
-        database.end_call(connection)
+        dialect.end_call(connection)
         self._key_ids = contents.key_ids
         self._resume(contents.recovered, contents.last_index)
         self._end_segment_if_replaced()
@@ -288,8 +288,8 @@ class WALTable(DurableWAL):
             raise WALUnavailableError(f"the log's database is unavailable: {error}") from error
         except SQLAlchemyError as error:
             session.failed(error)
-            reason = session.database.explain(error)
-            if session.database.is_disk_full(error):
+            reason = session.dialect.explain(error)
+            if session.dialect.is_disk_full(error):
                 raise DiskFullError(reason) from error
             raise WALUnavailableError(f"the log's database is unavailable: {reason}") from error
 
@@ -298,14 +298,14 @@ class WALTable(DurableWAL):
         session = self._session
         try:
             connection = session.connect()
-            with session.database.transaction(connection):
+            with session.dialect.transaction(connection):
                 session.check_owner(connection)
                 # A record whose answer was lost is not acknowledged, and was or will be replaced by another one. After
                 # a failover it may be there again, as the last row, or with a prologue, as the last two.
                 last = connection.execute(select(func.max(raft_log.c.number))).scalar() or 0
                 first = max(min(last, self._last) - 1, 1)
                 if first < self._kept[0].number:
-                    raise WALLostError(session.database.display_url)
+                    raise WALLostError(session.dialect.display_url)
                 connection.execute(delete(raft_log).where(raft_log.c.number >= first))
                 _insert(connection, (row for row in self._kept if row.number >= first))
         except BaseException:
