@@ -51,11 +51,11 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
     A failure is only logged, because the member does not need them: a table or view of another program may have the
     same name, or the database may lack a function.
     """
-    sql = dialect.views
-    if sql is None:
+    expressions = dialect.views
+    if expressions is None:
         return
-    queries = _queries(connection, dialect, sql)
-    for name in sql.placeholders(connection, queries):
+    queries = _queries(connection, dialect, expressions)
+    for name in expressions.placeholders(connection, queries):
         _record(connection, name, "")  # The view is the member's, but does not have its query.
     existing = {row.name: row.query for row in connection.execute(select(view_queries))}
     for name, query in queries.items():
@@ -63,16 +63,16 @@ def update_views(connection: Connection, dialect: Dialect) -> None:
         # An existing view with this name would be another program's, and must not be replaced.
         if name not in existing:
             _create_view(connection, dialect, name, query, f"CREATE VIEW {quoted} AS {query}")
-        elif existing[name] != query and _try(connection, name, sql.replace_view(quoted, query)):
+        elif existing[name] != query and _try(connection, name, expressions.replace_view(quoted, query)):
             _record(connection, name, query)
-    _change_owners(connection, sql, queries)
+    _change_owners(connection, expressions, queries)
 
 
-def _change_owners(connection: Connection, sql: Expressions, queries: Mapping[str, str]) -> None:
+def _change_owners(connection: Connection, expressions: Expressions, queries: Mapping[str, str]) -> None:
     """Make the member's views independent of its former logins."""
     recorded = set(connection.scalars(select(view_queries.c.name)))
     own = {name: query for name, query in queries.items() if name in recorded}
-    for name, statements in sql.changes_of_owner(connection, own).items():
+    for name, statements in expressions.changes_of_owner(connection, own).items():
         if not _try(connection, name, statements, _NOT_OWNED):
             return  # The other views would probably fail, too, and each may wait for a reader's lock.
 
@@ -114,17 +114,17 @@ def _record(connection: Connection, name: str, query: str) -> None:
         connection.execute(insert(view_queries).values(name=name, query=query))
 
 
-def _queries(connection: Connection, dialect: Dialect, sql: Expressions) -> Mapping[str, str]:
+def _queries(connection: Connection, dialect: Dialect, expressions: Expressions) -> Mapping[str, str]:
     """The text of each view's query, by the view's name."""
-    key = type(dialect), sql
+    key = type(dialect), expressions
     if key not in _compiled:
         views = {
-            "keys": _keys(dialect, sql),
-            "history": _history(dialect, sql),
-            "leases": _leases(sql),
-            "directory": _directory(sql),
-            "members": _members(sql),
-            "store": _store(sql),
+            "keys": _keys(dialect, expressions),
+            "history": _history(dialect, expressions),
+            "leases": _leases(expressions),
+            "directory": _directory(expressions),
+            "members": _members(expressions),
+            "store": _store(expressions),
         }
         _compiled[key] = {
             name: str(view.compile(connection, compile_kwargs={"literal_binds": True})) for name, view in views.items()
@@ -136,86 +136,93 @@ def _select(source: FromClause, **columns: Value) -> Select[Any]:
     return select(*(value.label(name) for name, value in columns.items())).select_from(source)
 
 
-def _keys(dialect: Dialect, sql: Expressions) -> Select[Any]:
+def _keys(dialect: Dialect, expressions: Expressions) -> Select[Any]:
     row, change = revisions.c, _change.c
-    not_indexed = select(dialect.indexed(row.key), row.revision).where(row.revision > sql.bound(_last_indexed(dialect)))
+    not_indexed = select(dialect.indexed(row.key), row.revision).where(
+        row.revision > expressions.bound(_last_indexed(dialect))
+    )
     entry = union_all(select(*key_revisions.c["key", "revision"]), not_indexed).subquery("entry").c
     last = func.max(entry.revision)
     # In order of revision, so that the rows of a large table are read from the disk one after the other.
     newest = (
-        select(entry.key, last.label("revision")).group_by(*sql.groups(entry.key)).order_by(last).subquery("newest")
+        select(entry.key, last.label("revision"))
+        .group_by(*expressions.groups(entry.key))
+        .order_by(last)
+        .subquery("newest")
     )
     return _select(
         newest.join(_change, change.revision == newest.c.revision),
-        key=sql.text(change.key),
-        value=_readable(sql, change.value),
+        key=expressions.text(change.key),
+        value=_readable(expressions, change.value),
         create_revision=change.create_revision,
         mod_revision=_main,
         version=change.version,
-        lease=_lease(sql),
-        mod_time=sql.time_of_row(change.revision),
+        lease=_lease(expressions),
+        mod_time=expressions.time_of_row(change.revision),
         size=_size,
-        raw_key=sql.raw_key(newest.c.key),
+        raw_key=expressions.raw_key(newest.c.key),
     ).where(~change.tombstone, func.length(newest.c.key) > 0)
 
 
-def _history(dialect: Dialect, sql: Expressions) -> Select[Any]:
+def _history(dialect: Dialect, expressions: Expressions) -> Select[Any]:
     change = _change.c
     return _select(
         _change,
-        key=sql.text(change.key),
-        value=case((~change.tombstone, _readable(sql, change.value))),
+        key=expressions.text(change.key),
+        value=case((~change.tombstone, _readable(expressions, change.value))),
         revision=_main,
         create_revision=func.nullif(change.create_revision, 0),
         version=func.nullif(change.version, 0),
-        lease=_lease(sql),
+        lease=_lease(expressions),
         deleted=change.tombstone,
-        time=sql.time_of_row(change.revision),
+        time=expressions.time_of_row(change.revision),
         size=_size,
-        raw_key=sql.raw_key(dialect.indexed(change.key)),
+        raw_key=expressions.raw_key(dialect.indexed(change.key)),
     ).where(func.length(change.key) > 0)
 
 
-def _leases(sql: Expressions) -> Select[Any]:
+def _leases(expressions: Expressions) -> Select[Any]:
     table = buckets[Bucket.LEASES]
-    return _select(table, id=sql.lease_id(table.c.id), ttl=table.c.ttl)
+    return _select(table, id=expressions.lease_id(table.c.id), ttl=table.c.ttl)
 
 
-def _directory(sql: Expressions) -> Select[Any]:
+def _directory(expressions: Expressions) -> Select[Any]:
     table = buckets[Bucket.DIRECTORY]
     node = table.c
     path = func.coalesce(node.long_path, node.key)
     return _select(
         table,
-        key=sql.text(sql.rest(path, literal_column("2"))),
-        value=_readable(sql, sql.rest(node.value, func.length(node.value) - node.value_bytes)),
+        key=expressions.text(expressions.rest(path, literal_column("2"))),
+        value=_readable(expressions, expressions.rest(node.value, func.length(node.value) - node.value_bytes)),
         dir=node.value_bytes.is_(None),
         created_index=node.created_index,
         modified_index=node.modified_index,
-        expiration=sql.time(func.nullif(node.expires_ns, 0, type_=BigInteger) // 10**9),
-    ).where(path >= sql.constant(b"/1/"), path < sql.constant(b"/10"))  # These paths are the tree of the clients' keys.
+        expiration=expressions.time(func.nullif(node.expires_ns, 0, type_=BigInteger) // 10**9),
+    ).where(
+        path >= expressions.constant(b"/1/"), path < expressions.constant(b"/10")
+    )  # These paths are the tree of the clients' keys.
 
 
-def _members(sql: Expressions) -> Select[Any]:
+def _members(expressions: Expressions) -> Select[Any]:
     table = buckets[Bucket.MEMBERS]
-    texts = {name: sql.member_text(table.c[name]) for name in ("name", "peer_urls", "client_urls")}
-    return _select(table, id=sql.ascii(table.c.key), **texts, is_learner=table.c.is_learner)
+    texts = {name: expressions.member_text(table.c[name]) for name in ("name", "peer_urls", "client_urls")}
+    return _select(table, id=expressions.ascii(table.c.key), **texts, is_learner=table.c.is_learner)
 
 
-def _store(sql: Expressions) -> Select[Any]:
+def _store(expressions: Expressions) -> Select[Any]:
     meta = buckets[Bucket.META].c
-    number = select(cast(sql.ascii(meta.value), BigInteger).label("number"))
+    number = select(cast(expressions.ascii(meta.value), BigInteger).label("number"))
     names = "revision", "compact_revision"
-    mark = select(*(number.where(meta.key == sql.constant(name.encode())).label(name) for name in names)).subquery(
-        "mark"
-    )
+    mark = select(
+        *(number.where(meta.key == expressions.constant(name.encode())).label(name) for name in names)
+    ).subquery("mark")
     revision, compacted = mark.c
     return _select(
         mark,
         revision=revision,
-        time=sql.time_of(revision),
+        time=expressions.time_of(revision),
         compact_revision=compacted,
-        compact_time=sql.time_of(compacted),
+        compact_time=expressions.time_of(compacted),
     )
 
 
@@ -227,10 +234,10 @@ def _last_indexed(dialect: Dialect) -> Value:
     return func.coalesce(found.order_by(latest.revision.desc()).limit(1).scalar_subquery(), 0)
 
 
-def _readable(sql: Expressions, value: Value) -> Value:
-    is_sealed = func.substr(value, 1, len(MARK)) == sql.constant(MARK)
-    return case((is_sealed, literal_column("'encrypted'")), else_=sql.text(value))
+def _readable(expressions: Expressions, value: Value) -> Value:
+    is_sealed = func.substr(value, 1, len(MARK)) == expressions.constant(MARK)
+    return case((is_sealed, literal_column("'encrypted'")), else_=expressions.text(value))
 
 
-def _lease(sql: Expressions) -> Value:
-    return case((_change.c.lease != 0, sql.lease_id(_change.c.lease)))
+def _lease(expressions: Expressions) -> Value:
+    return case((_change.c.lease != 0, expressions.lease_id(_change.c.lease)))
