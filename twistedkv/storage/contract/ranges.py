@@ -81,9 +81,11 @@ class RangeContract(BackendCase):
         keys.sort()
         self.assert_result([row.key for row in self.backend.range_at(b"", FROM_KEY, EVERYTHING)], keys, _IN_ORDER)
         if isinstance(self.backend, PagedBackend):
-            for place, key in enumerate(keys, 1):
+            for position, key in enumerate(keys, 1):
                 page = [row.key for row in self.backend.keys_at(key + b"\0", FROM_KEY, EVERYTHING, 3)]
-                self.assert_result(page, keys[place : place + 3], "keys_at() has to return the next keys in order")
+                self.assert_result(
+                    page, keys[position : position + 3], "keys_at() has to return the next keys in order"
+                )
 
     def test_range_in_the_past(self) -> None:
         """A range at an old revision returns each key's newest row up to it, without keys that were deleted by then."""

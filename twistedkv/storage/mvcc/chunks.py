@@ -65,10 +65,10 @@ class IndexChunk:
         return cls(keys, [None] * len(keys), numbers)
 
     @classmethod
-    def gathered(cls, places: Iterable[tuple[IndexChunk, int]]) -> IndexChunk:
+    def gathered(cls, positions: Iterable[tuple[IndexChunk, int]]) -> IndexChunk:
         """A chunk with the keys at these positions of other chunks."""
         new = cls([], [], array("q"))
-        for chunk, at in places:
+        for chunk, at in positions:
             new.keys.append(chunk.keys[at])
             new.pairs.append(chunk.pairs[at])
             new.numbers += chunk.numbers[at * WIDTH : (at + 1) * WIDTH]

@@ -46,14 +46,14 @@ class DirectoryPage:
     next_start: bytes | None = None
 
     def __post_init__(self) -> None:
-        self._places: list[tuple[IndexChunk, int]] = []
+        self._positions: list[tuple[IndexChunk, int]] = []
         self._size_bytes = 0
         self._last = b""  # The name of the last entry.
 
     @property
     def keys(self) -> IndexChunk:
         """The entries that are keys, in order."""
-        return IndexChunk.gathered(self._places)
+        return IndexChunk.gathered(self._positions)
 
     def read(self, store: Store, revision: int, start: bytes) -> Steps[None]:
         """Fill the page with the entries from ``start`` on. At the store's revision, this takes a single step.
@@ -77,7 +77,7 @@ class DirectoryPage:
 
     @property
     def _entries(self) -> int:
-        return len(self._places) + len(self.folders)
+        return len(self._positions) + len(self.folders)
 
     def _add(self, entry: _Entry, max_folders: int) -> None:
         """Add an entry, or end the page before it."""
@@ -90,7 +90,7 @@ class DirectoryPage:
         if entry.folder:
             self.folders.append(entry.folder)
         else:
-            self._places.append((entry.chunk, entry.at))
+            self._positions.append((entry.chunk, entry.at))
             self._size_bytes += entry.chunk.numbers[entry.at * WIDTH + VALUE_BYTES]
 
 

@@ -75,9 +75,9 @@ def encode_columns(columns: RowColumns) -> list[bytes]:
     )
     pairs = list(map(b"".join, parts))
     if any(columns.tombstones) or not all(keys):
-        for place, (key, is_deleted) in enumerate(zip(keys, columns.tombstones, strict=True)):
+        for position, (key, is_deleted) in enumerate(zip(keys, columns.tombstones, strict=True)):
             if is_deleted or not key:
-                pairs[place] = key and prefixed(_KEY_TAG, key)
+                pairs[position] = key and prefixed(_KEY_TAG, key)
     return pairs
 
 

@@ -179,14 +179,14 @@ def rewind(chunk: IndexChunk, revision: int) -> Steps[None]:
         RowsGoneError: the revision has been compacted, or the database lacks one of the keys.
     """
     last = last_of(revision)
-    places = [at for at, packed in enumerate(chunk.column(REVISION)) if packed > last]
-    if not places:
+    positions = [at for at, packed in enumerate(chunk.column(REVISION)) if packed > last]
+    if not positions:
         return
-    keys = [chunk.keys[at] for at in places]
+    keys = [chunk.keys[at] for at in positions]
     old: dict[bytes, array[int]] = yield StorageQuery(
-        partial(_numbers_at, keys, places[-1] + 1 - places[0], revision), revision
+        partial(_numbers_at, keys, positions[-1] + 1 - positions[0], revision), revision
     )
-    for at, key in zip(places, keys, strict=True):
+    for at, key in zip(positions, keys, strict=True):
         if key not in old:
             raise RowsGoneError
         chunk.pairs[at] = None

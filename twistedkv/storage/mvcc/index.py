@@ -32,7 +32,7 @@ _SEARCHED_CHUNKS: Final = 1_000  # One call searches at most this many chunks fo
 _MEASURED_CHUNKS: Final = 16
 _TESTS_PER_FIND: Final = 8  # Testing whether this many keys are in a set takes as long as finding one key in the index.
 
-Place = tuple[int, int]
+Position = tuple[int, int]
 """The number of a chunk, and a position in it."""
 
 
@@ -188,7 +188,7 @@ class KeyIndex:
             leases = chunk.column(LEASE)
             yield from compress(zip(chunk.keys, leases, strict=True), leases)
 
-    def _bounds(self, key: bytes, range_end: bytes) -> tuple[Place, Place]:
+    def _bounds(self, key: bytes, range_end: bytes) -> tuple[Position, Position]:
         """Where a range begins, and where it ends, exclusive."""
         number, at, chunk = self.find(key)
         if not range_end:
@@ -197,7 +197,7 @@ class KeyIndex:
             return (number, at), (len(self.chunks) - 1, self._sizes[-1])
         return (number, at), max((number, at), self.find(range_end)[:2])
 
-    def _limited_bounds(self, key: bytes, range_end: bytes, limit: int) -> tuple[Place, Place]:
+    def _limited_bounds(self, key: bytes, range_end: bytes, limit: int) -> tuple[Position, Position]:
         """Like :meth:`_bounds`, for the first ``limit`` keys of a range, or all if it is 0."""
         first, last = self._bounds(key, range_end)
         if not limit:
@@ -209,7 +209,7 @@ class KeyIndex:
             number += 1
         return first, min(last, (number, at))
 
-    def _between(self, first: Place, last: Place) -> list[IndexChunk]:
+    def _between(self, first: Position, last: Position) -> list[IndexChunk]:
         """The chunks between two positions; those at the ends are copies."""
         start, end = self.chunks[first[0]], self.chunks[last[0]]
         if start is end:

@@ -98,14 +98,14 @@ def _load_pairs(backend: Backend, chunks: Sequence[IndexChunk]) -> None:
     In the order of the keys, a database that is larger than its cache would read a page from disk for each value.
     """
     revisions = array("q", chain.from_iterable(chunk.column(REVISION) for chunk in chunks))
-    places = array("q", sorted(range(len(revisions)), key=revisions.__getitem__))
+    positions = array("q", sorted(range(len(revisions)), key=revisions.__getitem__))
     pairs: list[bytes | None] = [None] * len(revisions)
-    for some in in_slices(places, PAGE_ROWS):
+    for some in in_slices(positions, PAGE_ROWS):
         found = read_pairs(backend, map(revisions.__getitem__, some))
         if len(found) < len(some):
             raise DamagedError("the database is damaged: the row of a key is missing")
-        for place in some:
-            pairs[place] = found[revisions[place]]
+        for position in some:
+            pairs[position] = found[revisions[position]]
     unused = iter(pairs)
     for chunk in chunks:
         chunk.pairs = list(islice(unused, len(chunk)))

@@ -165,13 +165,13 @@ def _filtered(request: RangeRequest, chunks: list[IndexChunk], size: SliceSize) 
     kept = []
     for piece in pieces(chunks, size):
         revisions = enumerate(zip(piece.column(REVISION), piece.column(CREATE_REVISION), strict=True))
-        places = [
+        positions = [
             (piece, at)
             for at, (packed, created) in revisions
             if min_mod <= packed >> SUB_BITS <= max_mod and min_create <= created <= max_create
         ]
-        if places:
-            kept.append(piece if len(places) == len(piece) else IndexChunk.gathered(places))
+        if positions:
+            kept.append(piece if len(positions) == len(piece) else IndexChunk.gathered(positions))
         yield
     return kept
 

@@ -62,14 +62,14 @@ class SplicedSequence(Sequence[T]):
     def __getitem__(self, at: slice) -> list[T]: ...
 
     def __getitem__(self, at: int | slice) -> T | list[T]:
-        places = range(len(self))[at]
-        if isinstance(places, int):
-            return self._run(places, places + 1)[0]
-        if places.step != 1:
-            return [self[place] for place in places]
+        positions = range(len(self))[at]
+        if isinstance(positions, int):
+            return self._run(positions, positions + 1)[0]
+        if positions.step != 1:
+            return [self[position] for position in positions]
         found: list[T] = []
-        while len(found) < len(places):
-            found += self._run(places.start + len(found), places.stop)
+        while len(found) < len(positions):
+            found += self._run(positions.start + len(found), positions.stop)
         return found
 
     def _run(self, first: int, end: int) -> list[T]:

@@ -32,11 +32,11 @@ def joined_rows(connection: Connection, query: Query, parameters: Mapping[str, o
     if numbers is None or numbers.count(b",") != count * width:
         return None
     fields = loads(b"[%b]" % numbers[:-1])
-    columns = [fields[place::width] for place in range(width)]
-    for place, data in zip(binary, joined, strict=True):
-        if len(data or b"") != sum(filter(None, columns[place])):
+    columns = [fields[position::width] for position in range(width)]
+    for position, data in zip(binary, joined, strict=True):
+        if len(data or b"") != sum(filter(None, columns[position])):
             return None
-        columns[place] = _split(data or b"", columns[place])
+        columns[position] = _split(data or b"", columns[position])
     return list(zip(*columns, strict=True))
 
 
@@ -44,10 +44,10 @@ def joined_rows(connection: Connection, query: Query, parameters: Mapping[str, o
 def _joined(query: Query) -> tuple[Query, list[int]]:
     """The statement that returns the result of ``query`` as one row, and the positions of the binary columns."""
     columns = list(query.selected_columns)
-    binary = [place for place, column in enumerate(columns) if isinstance(column.type, LargeBinary)]
-    numbers = [func.length(column) if place in binary else column for place, column in enumerate(columns)]
+    binary = [position for position, column in enumerate(columns) if isinstance(column.type, LargeBinary)]
+    numbers = [func.length(column) if position in binary else column for position, column in enumerate(columns)]
     text = func.concat(*(part for number in numbers for part in (func.ifnull(number, _NULL), _COMMA)))
-    aggregates = map(_concatenated, [text, *(columns[place] for place in binary)])
+    aggregates = map(_concatenated, [text, *(columns[position] for position in binary)])
     return query.with_only_columns(func.count(), *aggregates, maintain_column_froms=True), binary
 
 

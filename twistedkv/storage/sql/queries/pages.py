@@ -131,9 +131,11 @@ class _Walk:
                 del column[complete:]
         if keys and (max(revisions) > self.last or DELETED in value_bytes or not all(map(lt, keys, keys[1:]))):
             complete = len(set(keys))
-            newest = {keys[place]: place for place, revision in enumerate(revisions) if revision <= self.last}
-            live = [place for place in map(newest.__getitem__, sorted(newest)) if value_bytes[place] != DELETED]
-            entries = KeyColumns._make([column[place] for place in live] for column in entries)
+            newest = {keys[position]: position for position, revision in enumerate(revisions) if revision <= self.last}
+            live = [
+                position for position in map(newest.__getitem__, sorted(newest)) if value_bytes[position] != DELETED
+            ]
+            entries = KeyColumns._make([column[position] for position in live] for column in entries)
         return self._take(entries, is_end), complete
 
     def _group(self) -> KeyColumns:

@@ -88,7 +88,10 @@ class RevisionTimes:
 
 # The requested revisions or seconds, as a table. One subquery for all is planned much faster than one for each.
 _asked = union_all(
-    *(select(bindparam(f"asked_{place}", type_=BigInteger).label("number")) for place in range(NUMBERS_PER_SELECT))
+    *(
+        select(bindparam(f"asked_{position}", type_=BigInteger).label("number"))
+        for position in range(NUMBERS_PER_SELECT)
+    )
 ).subquery("asked")
 _number = _asked.c.number
 
@@ -108,6 +111,6 @@ def _ask(connection: Connection, query: Select[int, int], numbers: Sequence[int]
     answers: dict[int, int] = {}
     for start in range(0, len(numbers), NUMBERS_PER_SELECT):
         some = numbers[start : start + NUMBERS_PER_SELECT]
-        parameters = {f"asked_{place}": some[place % len(some)] for place in range(NUMBERS_PER_SELECT)}
+        parameters = {f"asked_{position}": some[position % len(some)] for position in range(NUMBERS_PER_SELECT)}
         answers.update((row[0], row[1]) for row in connection.execute(query, parameters).all())
     return [answers[number] or 0 for number in numbers]
