@@ -33,7 +33,7 @@ class GaleraRoleTests(SynchronousTestCase):
         return backend
 
     def test_unsafe_node(self) -> None:
-        """The member leaves a node that stops replicating or ignores a split, and goes on with a sound one."""
+        """The member leaves a node that stops replicating or ignores a split, and goes on with a healthy one."""
         backend = self.opened(self.first, self.second)
         run(self.first.url, "SET GLOBAL wsrep_provider_options = 'pc.ignore_sb=true'")
         self.assertRaises(DatabaseUnavailableError, backend.size)

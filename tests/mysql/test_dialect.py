@@ -114,7 +114,7 @@ class DialectTests(OnMySQL, SynchronousTestCase):
         self.assertRaises(ReplacedError, former.scan, 0, EVERYTHING, 9)
 
     def test_reader(self) -> None:
-        """A reader sees one moment, and finds the index sound, also with a long key."""
+        """A reader sees one moment, and finds the index intact, also with a long key."""
         backend, rows = self.open_backend(), [put(1, b"k" * 3_000), put(2, b"a")]
         backend.replace([Batch(rows)])
         with self.make_backend().reading() as reader:

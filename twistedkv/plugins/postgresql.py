@@ -41,7 +41,7 @@ class PostgreSQLPlugin:
             names = (*LOCATION, "user")
             user = parts.user
         query = [parameter for parameter in parts.query if unquote(parameter).partition("=")[0] in names]
-        return with_query(_base(url, user, parts.place), query)
+        return with_query(_base(url, user, parts.location), query)
 
     def normalized_location(self, location: str) -> str:
         """The location with the scheme ``postgresql``."""
@@ -50,17 +50,17 @@ class PostgreSQLPlugin:
 
     def url_to_show(self, url: str) -> ShownURL:
         parts = parse(url)
-        shown = with_query(_base(url, parts.user, parts.place), without_secrets(parts.query))
+        shown = with_query(_base(url, parts.user, parts.location), without_secrets(parts.query))
         return ShownURL(shown, is_complete=shown == url)
 
     def foreign_schemes(self) -> tuple[str, ...]:
         return ("pg", "pgsql", "postgres", "postgresql", "psql")
 
 
-def _base(url: str, user: str, place: str) -> str:
+def _base(url: str, user: str, location: str) -> str:
     """A URL without parameters that has the scheme of ``url``."""
     scheme, _, _ = url.partition(":")
-    return f"{scheme}://{user}@{place}" if user else f"{scheme}://{place}"
+    return f"{scheme}://{user}@{location}" if user else f"{scheme}://{location}"
 
 
 postgresql = PostgreSQLPlugin()

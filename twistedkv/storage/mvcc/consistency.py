@@ -32,9 +32,9 @@ Meta = Mapping[bytes, bytes]
 class MixedStateError(DamagedError):
     """The tables contradict each other, although each may be intact."""
 
-    def __init__(self, finding: str) -> None:
+    def __init__(self, problem: str) -> None:
         super().__init__(
-            f"the database is damaged: {finding}, as after a dump that was inconsistent or restored only in part; "
+            f"the database is damaged: {problem}, as after a dump that was inconsistent or restored only in part; "
             "restore all tables from one consistent dump, or restore a backup"
         )
 

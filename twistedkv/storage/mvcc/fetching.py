@@ -89,17 +89,17 @@ def read_pairs(backend: Backend, revisions: Iterable[int]) -> dict[int, bytes]:
     return found
 
 
-def pairs_of(piece: IndexChunk) -> Steps[list[bytes]]:
-    """The encoded pairs of all keys in ``piece``, evicted or not.
+def pairs_of(chunk: IndexChunk) -> Steps[list[bytes]]:
+    """The encoded pairs of all keys in ``chunk``, evicted or not.
 
     Raises:
         RowsGoneError: an evicted pair has been replaced, and its row is compacted.
     """
-    pairs = piece.pairs[:]  # This is a copy, because more pairs may be evicted during the query.
+    pairs = chunk.pairs[:]  # This is a copy, because more pairs may be evicted during the query.
     if not all(pairs):
-        missing = {piece.numbers[at * WIDTH + REVISION]: at for at, pair in enumerate(pairs) if pair is None}
-        size_bytes = len(piece) * PAIR_BYTES + sum(map(len, piece.keys)) + sum(piece.column(VALUE_BYTES))
-        found = yield from _read({revision: piece.keys[at] for revision, at in missing.items()}, size_bytes)
+        missing = {chunk.numbers[at * WIDTH + REVISION]: at for at, pair in enumerate(pairs) if pair is None}
+        size_bytes = len(chunk) * PAIR_BYTES + sum(map(len, chunk.keys)) + sum(chunk.column(VALUE_BYTES))
+        found = yield from _read({revision: chunk.keys[at] for revision, at in missing.items()}, size_bytes)
         for revision, at in missing.items():
             pairs[at] = found[revision]
     return pairs  # type: ignore[return-value]

@@ -135,20 +135,20 @@ def encoded(chunks: Sequence[IndexChunk], field: bytes, size: SliceSize, keys_on
     return parts
 
 
-def column_of(piece: IndexChunk, name: str) -> Steps[Sequence[Any]]:
+def column_of(chunk: IndexChunk, name: str) -> Steps[Sequence[Any]]:
     """The field of ``mvccpb.KeyValue`` with this name, for all keys."""
     if name == "value":
-        return [KeyValue.FromString(pair).value for pair in (yield from pairs_of(piece))]
+        return [KeyValue.FromString(pair).value for pair in (yield from pairs_of(chunk))]
     if name == "mod_revision":
-        return [revision >> SUB_BITS for revision in piece.column(REVISION)]
-    return piece.keys if name == "key" else piece.column(FIELDS[name])
+        return [revision >> SUB_BITS for revision in chunk.column(REVISION)]
+    return chunk.keys if name == "key" else chunk.column(FIELDS[name])
 
 
-def _without_values(piece: IndexChunk) -> bytes:
+def _without_values(chunk: IndexChunk) -> bytes:
     response = RangeResponse()  # Encoding one message for all keys saves a quarter of the time.
     add = response.kvs.add
-    numbers = NUMBERS.iter_unpack(piece.numbers)
-    for key, (revision, create_revision, version, lease, _) in zip(piece.keys, numbers, strict=True):
+    numbers = NUMBERS.iter_unpack(chunk.numbers)
+    for key, (revision, create_revision, version, lease, _) in zip(chunk.keys, numbers, strict=True):
         pair = add()  # Setting the fields takes less time than passing them as arguments.
         pair.key = key
         pair.create_revision = create_revision

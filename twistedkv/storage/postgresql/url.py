@@ -31,7 +31,7 @@ class PostgreSQLURL(NamedTuple):
     """The parts of a PostgreSQL URL. Except for the parameters, they are as they were written."""
 
     user: str
-    place: str  # The servers and the database.
+    location: str  # The servers and the database.
     query: list[str]  # Each item is name=value.
     parameters: dict[str, str]  # All parts of the URL, as parameters for libpq.
 
