@@ -83,10 +83,10 @@ class DirectoryHandler:
         """The ranges to check before a read: one for the permission, and one that needs about the page's memory."""
         key, range_end = request.keys
         start, limit = max(key, request.name + request.start), request.limit
-        extent = self.store.index.estimate_size(start, range_end, limit)
-        size_bytes = extent.key_bytes + extent.value_bytes
+        size = self.store.index.estimate_size(start, range_end, limit)
+        size_bytes = size.key_bytes + size.value_bytes
         if size_bytes > PAGE_BYTES:
-            limit = 1 + extent.keys * PAGE_BYTES // size_bytes
+            limit = 1 + size.keys * PAGE_BYTES // size_bytes
         return [
             pb.RangeRequest(key=key, range_end=range_end, count_only=True),
             pb.RangeRequest(key=start, range_end=range_end, limit=limit),
