@@ -43,9 +43,8 @@ def bytes_to_read(store: Store, requests: Iterable[RangeRequest]) -> Steps[int]:
 
 def bytes_to_freeze(index: KeyIndex, request: RangeRequest) -> int:
     """The memory that a frozen store for the whole range of ``request`` may keep."""
-    return len(index.chunks) * _FROZEN_CHUNK_BYTES + _bytes_to_keep(
-        index, index.estimate_size(request.key, request.range_end)
-    )
+    size = index.estimate_size(request.key, request.range_end)
+    return len(index.chunks) * _FROZEN_CHUNK_BYTES + _bytes_to_keep(index, size)
 
 
 def _bytes_to_keep(index: KeyIndex, size: RangeSize) -> int:

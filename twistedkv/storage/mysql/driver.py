@@ -126,7 +126,7 @@ class MySQLSession(PreparingConnection):
 
     def query(self, sql: str, unbuffered: bool = False) -> Any:
         packet_bytes = int(self.settings.get("max_allowed_packet", MAX_PACKET_BYTES))
-        if len(sql) >= packet_bytes - 1:  # The server would disconnect without giving a reason.
+        if len(sql) >= packet_bytes - 1:  # The server would just disconnect.
             text = sql if isinstance(sql, str) else sql.decode()
             try:
                 return run_in_pieces(text, packet_bytes, self.query)
