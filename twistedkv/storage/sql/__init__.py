@@ -9,7 +9,7 @@ running member on a database server checks the ends of its tables every second a
 
 Invariants:
 - A row or record that does not match its checksum is not served: ``tests/support/storage/checksums.py``.
-- Tables from different points in time or schemas are not served: ``tests/support/storage/moments.py``.
+- Tables from different points in time or schemas are not served: ``tests/support/storage/inconsistent.py``.
 - Changes that a server loses in a crash or failover are written again: ``tests/postgresql/test_backend.py``.
 - A commit that a synchronous replica may lack counts as failed: ``tests/mysql/test_semisync.py``.
 - Other programs can read the SQLite file at any time, but not block a member:
