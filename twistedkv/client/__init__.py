@@ -1,9 +1,9 @@
 """The client library: :class:`Client` for programs, and the modules that it and ``twistedkvctl`` are built on."""
 
-import typing as _typing  # with underscores, so that editors do not offer them
+import typing as _typing  # The aliases begin with an underscore, so that editors do not suggest them.
 from importlib import import_module as _import_module
 
-if _typing.TYPE_CHECKING:  # "as" tells type checkers that a name is public
+if _typing.TYPE_CHECKING:  # The "as" tells type checkers that a name is public.
     from twistedkv.client.awaitable import AwaitableDeferred as AwaitableDeferred
     from twistedkv.client.awaitable import Iteration as Iteration
     from twistedkv.client.blocking.catalog import BlockingCatalog as BlockingCatalog
@@ -104,7 +104,7 @@ _MODULES = {
 }
 _NAMES = [name for names in _MODULES.values() for name in names]
 
-if not _typing.TYPE_CHECKING:  # type checkers only understand a literal list
+if not _typing.TYPE_CHECKING:  # Type checkers only understand a literal list.
     __all__ = list(_NAMES)
 
 

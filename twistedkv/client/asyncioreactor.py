@@ -31,7 +31,7 @@ _to_logging = STDLibLogObserver("twistedkv.client")
 
 @provider(ILogObserver)
 def _log_client(event: LogEvent) -> None:
-    """Pass events of the client to :mod:`logging`, because a program without a reactor has no log of Twisted's."""
+    """Forward the client's log events to :mod:`logging`, because a program without a reactor has no Twisted log."""
     if event.get("log_namespace", "").startswith("twistedkv.client."):
         _to_logging(event)
 
@@ -43,7 +43,8 @@ class LoopReactor(AsyncioSelectorReactor):
         RuntimeError: the loop is a ``ProactorEventLoop``, which cannot wait for a socket to become readable.
     """
 
-    _registerAsIOThread = False  # of twisted.python.threadable: another reactor may be the one of the process
+    # Do not register with twisted.python.threadable, because the process may have another main reactor.
+    _registerAsIOThread = False
     seconds = staticmethod(steady_seconds)
 
     def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
@@ -57,10 +58,10 @@ class LoopReactor(AsyncioSelectorReactor):
         self.startRunning(installSignalHandlers=False)
 
     def crash(self) -> None:
-        super(AsyncioSelectorReactor, self).crash()  # the reactor's own would stop the loop
+        super(AsyncioSelectorReactor, self).crash()  # The inherited method would stop the loop.
 
     def close(self) -> None:
-        """Stop its threads and close its connections. Does nothing the second time."""
+        """Stop the reactor's threads and close its connections. A second call does nothing."""
         if self.running:
             self.fireSystemEvent("shutdown")
             self.removeReader(self.waker)
@@ -80,15 +81,16 @@ class ChannelPerLoop:
     def __init__(self, open_channel: Callable[[Reactor], Channel]) -> None:
         self._open_channel = open_channel
         self._channels: dict[asyncio.AbstractEventLoop | None, Channel] = {}
-        self._closers: dict[asyncio.AbstractEventLoop, AsyncGenerator[None, None]] = {}  # loops refer to them weakly
-        self._settings: dict[str, object] = {}  # attributes that the program has set; they apply to each channel
+        # A loop keeps only weak references to its generators, so these references keep them alive.
+        self._closers: dict[asyncio.AbstractEventLoop, AsyncGenerator[None, None]] = {}
+        self._settings: dict[str, object] = {}  # The attributes that the program has set. They apply to every channel.
         self._home = loop_without_reactor()
         if self._home is not None:
             HOME_LOOPS.add(self._home)
-            self._current()  # a channel can only be opened while its loop runs
+            self._current()  # A channel can only be opened while its loop runs.
 
     def __getattr__(self, name: str) -> Any:
-        if name.startswith("_"):  # tools that inspect a module's variables must not install a reactor
+        if name.startswith("_"):  # Tools that inspect a module's variables must not install a reactor.
             raise AttributeError(name)
         return getattr(self._current(), name)
 
@@ -126,12 +128,15 @@ class ChannelPerLoop:
         channel = self._open_channel(cast(Reactor, LoopReactor()))
         closer = self._closers[loop] = _close_with_loop(channel)
         with suppress(StopIteration):
-            closer.asend(None).send(None)  # runs it up to its `yield`
+            closer.asend(None).send(None)  # This runs the generator up to its `yield`.
         return channel
 
 
 async def _close_with_loop(channel: Channel) -> AsyncGenerator[None, None]:
-    """Clean up when the loop ends. Its only hook for that: ``asyncio.run`` closes all generators after its tasks."""
+    """Close the channel when the loop ends.
+
+    A generator is the only hook for that: ``asyncio.run`` closes all generators after its tasks have ended.
+    """
     try:
         yield
     finally:

@@ -17,7 +17,8 @@ from twistedkv.errors import Code, KVError
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# The loops in which a client was made. Its calls may begin while such a loop rests: run_until_complete(kv.put(…)).
+# The loops in which a client was created. A call may begin while such a loop is not running, as in
+# run_until_complete(kv.put(…)).
 HOME_LOOPS: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
 
 
@@ -36,9 +37,10 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
     call = ""
     is_early = False
     take_back: Callable[[T], object] | None = None
-    _steps: Generator[Any, Any, T] | None = None  # of the task that runs it as a coroutine
+    # The generator that an asyncio task drives when it runs this object as a coroutine.
+    _steps: Generator[Any, Any, T] | None = None
 
-    if not TYPE_CHECKING:  # type checkers would take every attribute for granted
+    if not TYPE_CHECKING:  # Type checkers would accept every attribute if they saw this method.
 
         def __getattr__(self, name: str) -> object:
             forgotten = f"; did you forget to await {self.call}(…)?" if self.call and name[0] != "_" else ""
@@ -48,15 +50,15 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         loop = running_loop()
         if loop is not None and (not self.called or self.paused):
             if self.is_early and loop not in HOME_LOOPS and loop_without_reactor() is not None:
-                self.addErrback(_ignore).cancel()  # it waits for a reactor that will never run
+                self.addErrback(_ignore).cancel()  # The call waits for a reactor that will never run.
                 raise RuntimeError(f"{self.call}(…) was called outside the event loop; call it in an `async def`")
             # Either an asyncio task or Twisted runs this code. A task waits for the future that is yielded here.
             # Twisted only waits for Deferreds, so it continues at once, and waits in the last line.
             try:
                 yield self._as_future(loop)
-            except asyncio.CancelledError:  # the task was cancelled
+            except asyncio.CancelledError:  # The task was cancelled.
                 self._abandon()
-                while self.paused:  # see waits_when_cancelled
+                while self.paused:  # See waits_when_cancelled.
                     try:
                         yield self._as_future(loop)
                     except asyncio.CancelledError:
@@ -71,8 +73,8 @@ class AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         return self._steps.send(value)
 
     def throw(self, error: Any, /, *details: Any) -> Any:
-        """Raise an exception where it waits, as in a coroutine."""
-        if self._steps is None:  # the task was cancelled before its first step, but the request has already begun
+        """Raise an exception at the point where this object is waiting, as a coroutine does."""
+        if self._steps is None:  # The task was cancelled before its first step, but the request has already begun.
             self._steps = self.__await__()
             self._abandon()
         return self._steps.throw(error, *details)
@@ -224,10 +226,10 @@ def is_cancellation(failure: Failure) -> bool:
 
 def _pass_on(result: T | Failure, reply: AwaitableDeferred[T]) -> None:
     if isinstance(result, Failure) and isinstance(result.value, KVError):
-        # The error says it all. A traceback through the library would hide where the program has made the call.
+        # The error is self-explanatory. A traceback through the library would hide where the program made the call.
         result.value.__cause__ = None
         result = Failure(result.value.with_traceback(None))
-    if not reply.called:  # a cancelled asyncio task may still be cleaning up when the reply has already failed
+    if not reply.called:  # A cancelled asyncio task may still be cleaning up when the reply has already failed.
         reply.callback(result)
     elif reply.take_back is not None and not isinstance(result, Failure):
         reply.take_back(result)

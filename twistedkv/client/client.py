@@ -133,12 +133,12 @@ class Client:
         self._servers: ChannelOpener | Channel = open_channel
         if reactor is None:
             self.channel = cast(Channel, ChannelPerLoop(open_channel))
-        else:  # type checkers take ``twisted.internet.reactor`` for a module
+        else:  # The cast is needed because type checkers take ``twisted.internet.reactor`` for a module.
             self.channel = open_channel(cast(Reactor, reactor))
 
     @classmethod
     def over(cls, channel: Channel) -> Client:
-        """A client that uses an existing channel, and closes it in the end."""
+        """Return a client that uses an existing channel. Closing the client closes the channel."""
         client = cls.__new__(cls)
         client.channel = client._servers = channel
         return client

@@ -1,7 +1,7 @@
 """Exchanges an invitation for certificates, for ``twistedkv --join`` and ``tkv login``.
 
-The token has a certificate, which lets its holder in for this one call, and the IDs of the CA's keys. Servers send
-their CA in the handshake, so the holder can check the server before it tells it anything.
+The token contains a certificate, which authenticates its holder for this one call, and the IDs of the CA's keys.
+Servers send their CA in the handshake, so the holder can verify the server before it sends anything.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ from twistedkv.protocols.tls.issued import PEM, key_pem
 from twistedkv.protocols.tls.layer import ClientContext
 from twistedkv.scheduling.reactor import Reactor
 
-_TIMEOUT_S: Final = 15.0  # a member's invitation takes three entries in the log
-_ATTEMPT: Final = "invitation-"  # begins the name of an empty file
+_TIMEOUT_S: Final = 15.0  # Redeeming a member's invitation takes three entries in the Raft log.
+_ATTEMPT: Final = "invitation-"  # The prefix of the name of the empty file that records an attempt.
 
 
 def name_of(invitation: Invitation) -> str:
-    """What identifies an invitation in files. It is no secret."""
+    """Return the name that identifies an invitation in files. The name is not secret."""
     return sha256(invitation.certificate).hexdigest()[:16]
 
 
@@ -81,7 +81,8 @@ async def redeem(invitation: Invitation, request: RedeemRequest, scratch: Path, 
         )
         tls = TLSConfig(str(pair), str(pair))
         reached, authority = await _pinned_authority(endpoints, invitation.pins, tls, reactor)
-        endpoints.sort(key=lambda endpoint: endpoint != reached)  # those before it would each take another timeout
+        # Try the reachable endpoint first, because each one before it would take another timeout.
+        endpoints.sort(key=lambda endpoint: endpoint != reached)
         trusted.write_bytes(authority.public_bytes(PEM))
         async with Channel(
             endpoints, reactor, replace(tls, trusted_ca_file=str(trusted)), timeout_s=_TIMEOUT_S
@@ -101,8 +102,8 @@ async def _pinned_authority(
         except CancelledError:
             raise
         except ssl.SSLError:
-            pass  # with TLS 1.2, the handshake fails if the server does not know the invitation's CA
-        except Exception as error:  # any network error
+            pass  # With TLS 1.2, the handshake fails if the server does not know the invitation's CA.
+        except Exception as error:  # Any kind of network error can occur here.
             errors.append(ConnectError.of(endpoint, error))
             continue
         else:

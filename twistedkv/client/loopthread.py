@@ -81,11 +81,11 @@ class LoopThread:
         reactor: to be used in this thread only.
     """
 
-    # By the ID of the process, because uWSGI forks without calling Python's hooks.
+    # The key is the ID of the process, because uWSGI forks without calling Python's hooks.
     _of_process: ClassVar[dict[int, LoopThread]] = {}
     _starting: ClassVar[dict[int, threading.RLock]] = {}  # A signal handler may fork while its thread has the lock.
-    _paused: ClassVar[LoopThread | None] = None  # by the fork that is in progress
-    _forked: ClassVar[threading.Event] = threading.Event()  # of the fork that is in progress
+    _paused: ClassVar[LoopThread | None] = None  # The thread that the fork in progress has paused.
+    _forked: ClassVar[threading.Event] = threading.Event()  # This is set when the fork in progress has completed.
 
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
@@ -102,12 +102,13 @@ class LoopThread:
         if pid not in cls._of_process:  # The loop must not wait for the lock, because a fork holds it and waits, too.
             with cls._lock():
                 if pid not in cls._of_process:
-                    cls._of_process = {pid: cls()}  # without those of ancestors, whose IDs a child may get again
+                    # Drop the threads of ancestor processes, whose IDs a child may get again.
+                    cls._of_process = {pid: cls()}
         return cls._of_process[pid]
 
     @property
     def is_inherited(self) -> bool:
-        """Whether it belongs to the process that has forked this one. Then it does not run here."""
+        """Whether this thread belongs to the parent of a forked process. If so, it does not run in this process."""
         return self is not LoopThread._of_process.get(os.getpid())
 
     def run(self, begin: Callable[[], Deferred[T]], timeout_s: float | timedelta | None = None) -> T:
@@ -205,11 +206,11 @@ class LoopThread:
 
     @classmethod
     def _before_fork(cls) -> None:
-        """Let the thread wait between two pieces of work.
+        """Pause the loop's thread between two pieces of work.
 
         Otherwise it could hold a lock, such as that of a module which it imports. In the child, nothing releases it.
         """
-        cls._lock().acquire()  # also waits until a thread that is being started is ready
+        cls._lock().acquire()  # This also waits until a thread that is being started is ready.
         waiting, cls._forked = threading.Event(), threading.Event()
 
         def wait(forked: threading.Event) -> None:
@@ -228,7 +229,7 @@ class LoopThread:
 
     @classmethod
     def _after_fork_in_child(cls) -> None:
-        """In a new child process: let it have a thread of its own, and leave the parent's connections alone.
+        """Prepare a new child process to start a thread of its own, and to leave the parent's connections alone.
 
         The child inherits the sockets, and could send on them when Python deletes objects that use them. Therefore
         their descriptors, and that of epoll, which both processes would share, become /dev/null here.
@@ -238,7 +239,8 @@ class LoopThread:
             return
         null = os.open(os.devnull, os.O_RDWR)
         descriptors = [key.fd for key in inherited._selector.get_map().values()]
-        if sys.platform == "linux" and hasattr(inherited._selector, "fileno"):  # That of gevent has no descriptor.
+        # The selector of gevent has no descriptor.
+        if sys.platform == "linux" and hasattr(inherited._selector, "fileno"):
             descriptors.append(inherited._selector.fileno())
         for descriptor in descriptors:
             os.dup2(null, descriptor, inheritable=False)
@@ -251,7 +253,7 @@ def run_blocking(work: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
     if shared._thread is not threading.current_thread():
         return shared.run(lambda: Deferred.fromCoroutine(work(shared.reactor)))
 
-    async def on_own_loop() -> T:  # the shared thread cannot wait for itself
+    async def on_own_loop() -> T:  # The shared thread cannot wait for itself.
         with closing(LoopReactor()) as reactor:
             return await Deferred.fromCoroutine(work(reactor)).asFuture(asyncio.get_running_loop())
 
@@ -264,7 +266,7 @@ def run_blocking(work: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
 
 
 atexit.register(LoopThread._at_exit)
-if hasattr(os, "register_at_fork"):  # Windows has no fork
+if hasattr(os, "register_at_fork"):  # Windows has no fork.
     os.register_at_fork(
         before=LoopThread._before_fork,
         after_in_parent=LoopThread._after_fork_in_parent,

@@ -52,7 +52,7 @@ class ChannelOpener:
     ) -> None:
         context = None
         if tls is not None:
-            from twistedkv.client.transport.openssl import TwistedContext  # slow to import
+            from twistedkv.client.transport.openssl import TwistedContext  # This module is slow to import.
 
             if files != TLSConfig():
                 raise ValueError("specify either tls or files, not both")
@@ -110,7 +110,7 @@ class _DefaultChannel(Channel):
     def redirection_changed(self) -> None:
         """Drop the connections, because watches and leases would go on using them."""
         if self._is_blocked:
-            with suppress(RuntimeError):  # the event loop is closed
+            with suppress(RuntimeError):  # The event loop is closed.
                 self.reactor.callFromThread(self.reconnect)
 
     @property
@@ -133,7 +133,7 @@ def _find_servers(
 ) -> partial[Channel]:
     """Find the servers as ``tkv`` does, and return a function that takes a reactor."""
     given = {"cacert": files.trusted_ca_file, "cert": files.cert_file, "key": files.key_file}
-    if redirection is not None:  # the variables are not enough, because the application may load its own
+    if redirection is not None:  # The environment variables are not enough, because the application may load its own.
         given = {name: given.get(name) or value for name, value in asdict(redirection).items()}
     chosen = from_environment(**given, user=user, password=password)
     if chosen.discovery_srv:

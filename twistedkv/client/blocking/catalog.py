@@ -34,7 +34,7 @@ class BlockingCatalog(BlockingContext):
         self._connect = connect
         self._name = name
         self._timeout_s = timeout_s
-        self._catalogs: dict[LoopThread, Catalog] = {}  # only that of this process is in use
+        self._catalogs: dict[LoopThread, Catalog] = {}  # Only the catalog of this process is in use.
 
     def __repr__(self) -> str:
         return f"<catalog of {self._name or 'all services'}>"
@@ -52,7 +52,10 @@ class BlockingCatalog(BlockingContext):
 
     @property
     def is_current(self) -> bool:
-        """Whether it follows the cluster. If not, it has the last known state, or none. Begins it, as a read does."""
+        """Whether the catalog is in sync with the cluster. If not, it has the last known state, or none.
+
+        Like any read, this starts the catalog.
+        """
         try:
             return self._read(lambda catalog: catalog.is_current)
         except (KVError, TimeoutError):
@@ -99,10 +102,10 @@ class BlockingCatalog(BlockingContext):
         return thread.run(lambda: succeed(read(catalog)))
 
     def _begun(self, timeout_s: float | None) -> tuple[LoopThread, Catalog]:
-        """The catalog of this process, after it has read the services."""
+        """Return the thread and the catalog of this process, once the catalog has read the services."""
         thread, client = self._connect()
         catalog = self._catalogs.get(thread)
-        if catalog is None:  # of several threads, all get the first one's catalog
+        if catalog is None:  # If several threads get here, they all use the catalog that is stored first.
             catalog = self._catalogs.setdefault(thread, client.catalog(self._name))
         if not catalog.has_begun:
             try:
@@ -111,7 +114,7 @@ class BlockingCatalog(BlockingContext):
                 if catalog.last_error is None:
                     raise
                 raise catalog.last_error from None
-            except KVError:  # the next read tries again
+            except KVError:  # The next read tries again.
                 self._catalogs.pop(thread, None)
                 raise
         return thread, catalog

@@ -88,14 +88,15 @@ class BlockingClient:
         self._timeout_s = in_seconds(timeout_s)
         # The first call starts the thread.
         self._open = ChannelOpener(endpoints, files, user, password, self._timeout_s, tls, auto_sync)
-        self._clients: dict[tuple[LoopThread, Redirection | None], Client] = {}  # only those of this process are in use
+        # Only the clients of this process are in use.
+        self._clients: dict[tuple[LoopThread, Redirection | None], Client] = {}
         self._copies = _LocalCopies(self._open)
 
     def __repr__(self) -> str:
         return describe("BlockingClient", self._open.endpoints)
 
     def __getstate__(self) -> dict[str, Any]:
-        """What another process needs that gets this client as an argument, for example from ``multiprocessing``."""
+        """Return the state to pickle, without connections, for example when ``multiprocessing`` passes the client."""
         return {**self.__dict__, "_clients": {}}
 
     # --- keys --------------------------------------------------------------------------------------------------------
@@ -211,7 +212,8 @@ class BlockingClient:
         attempts = count(1)
         while True:
             found = self.get(key)
-            value = as_bytes(function(None if found is None else found.value))  # in this thread, so it may block
+            # The function runs in the caller's thread, so it may block.
+            value = as_bytes(function(None if found is None else found.value))
             replace = partial(returns_deferred(replace_value), client.channel, as_bytes(key), found, value, ttl_s)
             if thread.run(partial(replace, next(attempts))):
                 return value
@@ -418,7 +420,7 @@ class BlockingClient:
         thread, client = self._connect()
 
         def begin() -> Deferred[T]:
-            with client.channel.write_batch:  # It sends the request now, which saves a turn of the loop.
+            with client.channel.write_batch:  # The batch sends the request now, which saves a turn of the loop.
                 return call(client)
 
         return thread.run(begin)
@@ -428,14 +430,14 @@ class BlockingClient:
         thread = LoopThread.current()
         redirection = self._open.redirection
         client = self._clients.get((thread, redirection))
-        if client is None:  # of several threads, all get the first one's client
+        if client is None:  # If several threads get here, they all use the client that is stored first.
             channel = self._open.open(cast(Reactor, thread.reactor), redirection)
             client = self._clients.setdefault((thread, redirection), Client.over(channel))
         return thread, client
 
 
 class _LocalCopies:
-    """The mirrors and catalogs of a client, which start again when a test server becomes the default or ceases to be.
+    """The mirrors and catalogs of a client, which restart when a test server becomes or stops being the default.
 
     So a test sees neither the values of another cluster nor those of the previous test.
     """
@@ -448,7 +450,7 @@ class _LocalCopies:
             OBSERVERS.add(self)
 
     def __reduce__(self) -> tuple[object, ...]:
-        return type(self), (self._opener,)  # weak references cannot be pickled
+        return type(self), (self._opener,)  # Weak references cannot be pickled.
 
     def add(self, copy: Copy) -> Copy:
         # The callback of a WeakValueDictionary is Python code, which would swallow a signal handler's exception.
@@ -461,7 +463,7 @@ class _LocalCopies:
             if (copy := reference()) is None:
                 continue
             if not (isinstance(copy, BlockingMirror) and copy._on_change and copy._mirrors):
-                copy.__exit__()  # the next read starts it again
-            elif previous != self._redirection:  # the program waits for callbacks, and may never read it again
+                copy.__exit__()  # The next read starts it again.
+            elif previous != self._redirection:  # The program waits for callbacks, and may never read it again.
                 copy.__exit__()
                 _ = copy.is_current

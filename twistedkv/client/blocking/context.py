@@ -1,4 +1,4 @@
-"""The ``with`` statement of all blocking objects, which releases them wherever a signal handler raises an exception."""
+"""The ``with`` statement of all blocking objects, which releases them even if a signal handler raises an exception."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred, succeed
 from twistedkv.client.loopthread import LoopThread
 from twistedkv.client.transport.retry import keeping_error_of_block
 
-_starting = threading.local()  # Its `statement` is the one whose `__exit__` this thread has looked up last.
+_starting = threading.local()  # Its attribute `statement` is the statement whose `__exit__` this thread looked up last.
 
 
 class _WithStatement:
@@ -78,7 +78,7 @@ class BlockingContext(ABC):
 
     @property
     def _is_inherited(self) -> bool:
-        """Whether the object belongs to the process that has forked this one, which then still uses it."""
+        """Whether the object belongs to the parent process, which still uses it after the fork."""
         return False
 
     def __enter__(self) -> Self:

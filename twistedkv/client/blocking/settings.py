@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 class BlockingValidatingMirror(BlockingMirror, Generic[T]):
-    """Has a :class:`ValidatingMirror` in each process."""
+    """A :class:`BlockingMirror` that keeps a :class:`ValidatingMirror` in each process."""
 
     def __init__(
         self,

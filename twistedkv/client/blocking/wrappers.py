@@ -1,7 +1,7 @@
 """Blocking wrappers of the long-lived objects of a :class:`BlockingClient`: leases, locks, watches and others.
 
-Each object passes its work on to the one of the same name without "Blocking", which lives in the client's thread. After
-a fork, the parent process keeps it; only a :class:`BlockingMirror` begins anew in the child.
+Each wrapper delegates to the class of the same name without "Blocking", which lives in the client's thread. After a
+fork, the object stays with the parent process; only a :class:`BlockingMirror` starts again in the child.
 """
 
 from __future__ import annotations
@@ -95,12 +95,12 @@ class BlockingLease(_Block[Lease]):
 
     @property
     def id(self) -> int:
-        """0 until it is granted."""
+        """The ID of the lease, or 0 until it is granted."""
         return self._wrapped.id
 
     @property
     def ttl_s(self) -> int:
-        """How long it remains if this program ends. The server may choose more than requested."""
+        """How long the lease remains if this program ends. The server may choose more than requested."""
         return self._wrapped.ttl_s
 
     @property
@@ -254,14 +254,14 @@ class BlockingLeading(_Block[Leading]):
             self.when_leader()
             try:
                 self._running.revision = self._wrapped.revision
-            except NotElectedError:  # lost again
+            except NotElectedError:  # The leadership was lost again.
                 continue
             try:
                 result = work()
                 if self.is_leader:
                     return result
             except NotElectedError:
-                if self.is_leader:  # it is about another election
+                if self.is_leader:  # The error is about another election.
                     raise
             except KVError as error:
                 if not is_outage(error):
@@ -331,7 +331,7 @@ class BlockingRegistration(_Block[Registration]):
         return self._wrapped.is_registered
 
     def _end(self) -> None:
-        """Delete the key when the program ends while a daemon thread is in the block, which has no end then."""
+        """Delete the key if the program ends while a daemon thread is in the ``with`` block, which then never exits."""
         if not self._thread.is_inherited:
             self._thread.start(self._wrapped.__aexit__)  # The thread's own exit function waits for it.
 
@@ -340,7 +340,7 @@ class BlockingRegistration(_Block[Registration]):
         self._thread.run(lambda: self._wrapped.update(value))
 
 
-class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # Any: see Mirror
+class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # See Mirror for why the key type is Any.
     """A read-only mapping of the keys with a prefix, which stays up to date.
 
     It needs no ``with`` block. Without one, it starts when it is first read, and lasts as long as the process. A
@@ -363,7 +363,7 @@ class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # Any: see Mirror
         self._prefix = prefix
         self._on_change = on_change
         self._timeout_s = timeout_s
-        self._mirrors: dict[LoopThread, Mirror] = {}  # only that of this process is in use
+        self._mirrors: dict[LoopThread, Mirror] = {}  # Only the mirror of this process is in use.
 
     def _acquire(self) -> None:
         try:
@@ -404,12 +404,15 @@ class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # Any: see Mirror
 
     @property
     def revision(self) -> int:
-        """The revision of the last change that it includes."""
+        """The revision of the last change that the mirror includes."""
         return self._current(self._timeout_s).revision
 
     @property
     def is_current(self) -> bool:
-        """Whether it follows the cluster. If not, it has the last known values, or none. Begins it, as a read does."""
+        """Whether the mirror is in sync with the cluster. If not, it has the last known values, or none.
+
+        Like any read, this starts the mirror.
+        """
         try:
             return self._current(self._timeout_s).is_current
         except (KVError, TimeoutError):
@@ -425,17 +428,18 @@ class BlockingMirror(BlockingContext, Mapping[Any, bytes]):  # Any: see Mirror
         if mirror is None:
             on_change = None if self._on_change is None else _in_own_thread(self._on_change)
             mirror = self._new_mirror(client, on_change)
-            for parent in list(self._mirrors.values()):  # the last one is the newest
+            for parent in list(self._mirrors.values()):  # The last one is the newest.
                 mirror.inherit(parent)
             mirror = self._mirrors.setdefault(thread, mirror)
         if not mirror.has_begun:
             try:
-                thread.run(mirror.begin, None if mirror.revision else timeout_s)  # if inherited, for one attempt
+                # A mirror with inherited values waits for one attempt only, so it needs no timeout.
+                thread.run(mirror.begin, None if mirror.revision else timeout_s)
             except TimeoutError:
                 if mirror.last_error is None:
                     raise
                 raise mirror.last_error from None
-            except KVError:  # the next read tries again
+            except KVError:  # The next read tries again.
                 self._mirrors.pop(thread, None)
                 raise
         return mirror
@@ -452,7 +456,7 @@ class BlockingDecodedMirror(BlockingContext, DecodingView[BlockingMirror, T]):
 
 
 def _in_own_thread(on_change: Callable[[Change], object]) -> Callable[[Change], object]:
-    """Report changes in a thread where the program may use the client, which would block the client's thread."""
+    """Wrap ``on_change`` to run in its own thread. If it used the client in the client's thread, it would block."""
     executor = ThreadPoolExecutor(1, "twistedkv changes")
 
     def report(change: Change) -> None:
@@ -463,7 +467,7 @@ def _in_own_thread(on_change: Callable[[Change], object]) -> Callable[[Change], 
             log_failed_callback(change)
 
     def schedule(change: Change) -> None:
-        with suppress(RuntimeError):  # the program is ending, and starts no more work in threads
+        with suppress(RuntimeError):  # The program is ending, and starts no more work in threads.
             executor.submit(report, change)
 
     return schedule

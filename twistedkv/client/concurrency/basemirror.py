@@ -16,7 +16,10 @@ from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 
 
 class BaseMirror(PersistentTask):
-    """Each attempt of a subclass reads the keys, sets ``revision``, and then awaits :meth:`_follow`."""
+    """A task that keeps a copy of the keys with a prefix.
+
+    Each attempt of a subclass reads the keys, sets ``revision``, and then awaits :meth:`_follow`.
+    """
 
     def __init__(self, channel: Channel, prefix: bytes) -> None:
         super().__init__(channel, f"mirror {prefix.decode(errors='replace')!r}")
@@ -46,7 +49,7 @@ class BaseMirror(PersistentTask):
             async for response in watcher:
                 if response.canceled:
                     raise cancel_error(response)
-                # Only now, so that the block begins with a mirror that is current.
+                # Success is reported only now, so that the block begins with a mirror that is current.
                 if not self._begun or self._was_beyond_quota:
                     self._succeeded()
                 for _, events in groupby(response.events, lambda event: event.kv.mod_revision):

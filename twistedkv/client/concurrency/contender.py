@@ -44,7 +44,7 @@ class Contender:
     """A client in the queue of a lock or an election.
 
     Args:
-        name: of the lock or election.
+        name: the name of the lock or election.
         lease_id: the lock or leadership is lost when this lease expires, so keep it alive. A lease can only have one
             key in each queue. 0: only observe an election.
 
@@ -52,7 +52,7 @@ class Contender:
         key: our key in the queue. It exists while we have the lock or leadership, or wait for it.
         revision: a fencing token, which is greater than that of every earlier owner; 0 while this client is neither the
             owner nor waiting. It is the revision at which this client's key was created.
-        header: of the last response that confirmed our key.
+        header: the header of the last response that confirmed our key.
     """
 
     def __init__(self, channel: Channel, name: bytes, lease_id: int = 0) -> None:
@@ -160,7 +160,7 @@ async def until_deleted(channel: Channel, key: bytes, revision: int) -> None:
             try:
                 if await _sees_deletion(channel, key, revision):
                     return
-            except QuotaExceededError:  # the user may have no more watches, so only reading shows the deletion
+            except QuotaExceededError:  # The user's quota allows no more watches, so the key must be polled.
                 await deferLater(channel.reactor, _RETRY_S)
             found = await channel.unary(RANGE, RangeRequest(key=key, keys_only=True))
         except KVError as error:
@@ -168,7 +168,8 @@ async def until_deleted(channel: Channel, key: bytes, revision: int) -> None:
                 raise
             await deferLater(channel.reactor, _RETRY_S)
             continue
-        is_restored = found.header.revision < revision  # from a backup, in which the key may be an earlier one
+        # If the cluster was restored from a backup, a key of this name may be an earlier one.
+        is_restored = found.header.revision < revision
         if is_restored or not found.kvs or found.kvs[0].create_revision > revision:
             return
         revision = found.header.revision

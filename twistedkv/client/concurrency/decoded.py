@@ -92,7 +92,7 @@ class DecodingView(Mapping[str, V], Generic[Raw, V]):
         return self._raw.is_current
 
     def _entry(self, key: bytes, value: bytes) -> dict[str, V]:
-        """One name with its value, or none if either is malformed."""
+        """Return a dictionary with the decoded name and value, or an empty one if either is malformed."""
         try:
             return {key.removeprefix(self._prefix).decode(): decoded(key, value, self._decode)}
         except ValueError as error:

@@ -16,13 +16,13 @@ from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 class NotElectedError(KVError):
     """This program is not the leader, or is no longer the leader."""
 
-    text = "election: not leader"  # as in etcd's client
+    text = "election: not leader"  # The text is that of etcd's client.
 
 
 class NobodyElectedError(KVError):
     """The election currently has no leader."""
 
-    text = "election: no leader"  # as in etcd's client
+    text = "election: no leader"  # The text is that of etcd's client.
 
 
 class Election(Contender):
@@ -88,7 +88,7 @@ class Election(Contender):
                 if leader is None:
                     continue
                 revision = leader.mod_revision
-            if leader != last:  # after a compaction, it can be the same
+            if leader != last:  # After a compaction, the same leader can be read again.
                 yield (last := leader)
             request = WatchCreateRequest(key=leader.key, start_revision=revision + 1)
             async with aclosing(puts(self._channel, request)) as values:

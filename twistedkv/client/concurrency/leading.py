@@ -23,7 +23,7 @@ from twistedkv.scheduling.deferreds import first_of
 
 T = TypeVar("T")
 
-RESTART_S: Final = 1.0  # time until work that an outage has ended is called again
+RESTART_S: Final = 1.0  # The delay before work that failed in an outage is called again.
 
 _log = Logger()
 
@@ -45,8 +45,9 @@ class Leading(LeasedTask):
         self._name = name
         self._value = value
         self._attempts = 0
-        self._election: Election | None = None  # while we lead
-        self._working: set[Deferred[Any]] = set()  # what run() has called, until it has ended
+        self._election: Election | None = None  # This is set only while this program is the leader.
+        # The calls of the work that run() has started and that have not ended yet.
+        self._working: set[Deferred[Any]] = set()
 
     @property
     def is_leader(self) -> bool:
@@ -89,12 +90,13 @@ class Leading(LeasedTask):
             working.addBoth(self._work_ended, working)
             lost = Deferred.fromCoroutine(self._until(lambda: not self.is_leader))
             lost.addCallback(_cancel, working)
-            ended: Deferred[T] = Deferred()  # only the caller of this method cancels it
+            ended: Deferred[T] = Deferred()  # Only the caller of this method cancels it.
             working.addErrback(_explain_cancellation, lost).addErrback(_log_if_late, ended).chainDeferred(ended)
             try:
                 return await ended
-            except NotElectedError:  # the work was cancelled, or has asked before it could be
-                if self.is_leader and not lost.called:  # it is about another election
+            # The work was cancelled, or noticed the loss of leadership before it could be cancelled.
+            except NotElectedError:
+                if self.is_leader and not lost.called:  # The error is about another election.
                     raise
             except KVError as error:
                 if not is_outage(error):
@@ -102,7 +104,7 @@ class Leading(LeasedTask):
                 log_restart(error)
                 await deferLater(self._channel.reactor, RESTART_S)
             finally:
-                if not lost.called:  # a second cancellation would interrupt the work while it cleans up
+                if not lost.called:  # A second cancellation would interrupt the work while it cleans up.
                     lost.addErrback(lambda _: None).cancel()
                     working.cancel()
                 if working in self._working:
@@ -150,17 +152,19 @@ class Leading(LeasedTask):
         return result
 
     def _ends_with(self, error: KVError) -> bool:
-        """Whether run() and when_leader() raise this error. A program that was a candidate before waits for room."""
+        """Whether run() and when_leader() raise this error. An exceeded quota is raised only in the first attempt."""
         has_no_room = isinstance(error, QuotaExceededError) and self._attempts == 1
         return error.code in LASTING or has_no_room or super()._ends_with(error)
 
     async def _clean_up(self) -> None:
         while self._working:
-            await next(iter(self._working))  # otherwise the next leader would begin while it cleans up
+            # Otherwise the next leader would begin while the work is still cleaning up.
+            await next(iter(self._working))
         await super()._clean_up()
 
     def _current(self) -> Election:
-        election = self._election  # read once, because the blocking client calls this from other threads
+        # Read the attribute once, because the blocking client calls this method from other threads.
+        election = self._election
         if election is None or not self._lease.is_alive:
             raise NotElectedError
         return election
@@ -183,7 +187,7 @@ def _explain_cancellation(failure: Failure, lost: Deferred[None]) -> Failure:
 
 
 def _log_if_late(failure: Failure, ended: Deferred[Any]) -> Failure:
-    """Log an error that the caller of run() does not get, because it has cancelled that."""
+    """Log an error of the work that nobody receives, because the caller has cancelled run()."""
     if ended.called and not (is_cancellation(failure) or failure.check(NotElectedError)):
         _log.failure("the leader's work has failed after it was cancelled", failure, LogLevel.error)
     return failure

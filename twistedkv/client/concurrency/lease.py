@@ -25,9 +25,9 @@ from twistedkv.pb.rpc_pb2 import (
 )
 from twistedkv.scheduling.backoff import Backoff
 
-_RENEWALS_PER_TTL: Final = 3  # leaves time for another attempt, on another server
-_PAUSE_S: Final = 0.1  # the shortest one between attempts
-_WAKE_S: Final = 1.0  # how soon a lost lease is reported when a suspended machine runs again
+_RENEWALS_PER_TTL: Final = 3  # Renewing this often leaves time for another attempt on another server.
+_PAUSE_S: Final = 0.1  # The shortest pause between attempts.
+_WAKE_S: Final = 1.0  # A lost lease is reported within this time after a suspended machine resumes.
 
 _log = Logger()
 
@@ -119,8 +119,9 @@ class Lease:
             await self.revoke()
 
     async def _keep(self, renewal: _Renewal) -> None:
-        # Without a generator: if the program ends without revoking the lease, asyncio would report one as an error.
-        # An event loop does not count a suspend while it sleeps. This wakes it, and it runs the timers that are due.
+        # This does not use the generator keep_alive: asyncio would report it as an error if the program ended without
+        # revoking the lease. A sleeping event loop does not count the time during which the machine is suspended, so
+        # this timer wakes the loop, which then runs the timers that are due.
         waking = LoopingCall(lambda: None)
         waking.clock = self._channel.reactor
         waking.start(_WAKE_S)
@@ -151,9 +152,10 @@ class _Renewal:
         self._clock = channel.reactor
         self._id = lease_id
         self._stream: StreamingCall[LeaseKeepAliveRequest, LeaseKeepAliveResponse] | None = None
-        self._attempt_s = channel.timeout_s  # how long to wait for a response before another attempt
-        self._expires_s: float | None = None  # unless it is renewed; None before the first response
-        self._renew_s = 0.0  # when the next renewal is due
+        self._attempt_s = channel.timeout_s  # How long to wait for a response before another attempt.
+        # When the lease expires unless it is renewed; None before the first response.
+        self._expires_s: float | None = None
+        self._renew_s = 0.0  # When the next renewal is due.
 
     @property
     def may_have_expired(self) -> bool:

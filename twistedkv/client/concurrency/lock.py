@@ -18,7 +18,7 @@ from twistedkv.pb.rpc_pb2 import Compare
 class LockLostError(KVError):
     """The lease of a lock has expired while the client waited for the lock."""
 
-    text = "mutex: session is expired"  # as in etcd's client
+    text = "mutex: session is expired"  # The text is that of etcd's client.
 
 
 class Lock(Contender):
@@ -56,7 +56,8 @@ class Lock(Contender):
     @property
     def held(self) -> Compare:
         """A condition for :meth:`Client.txn` that fails once the lock is lost, even if this client has not noticed."""
-        return created_at(self.key, self.revision or -1)  # 0 would be true for a key that does not exist
+        # A comparison with revision 0 would be true for a key that does not exist.
+        return created_at(self.key, self.revision or -1)
 
     @acquires(lambda lock: lock.release())
     async def acquire(self) -> None:
@@ -115,7 +116,8 @@ class LeasedLock(Lock):
             self._lease_id, self.key = lease.id, self._prefix + b"%x" % lease.id
             await super()._take()
         except Exception:
-            lease.revoke().addErrback(lambda _: None)  # a cancelled caller cannot wait; if it fails, the lease expires
+            # A cancelled caller cannot wait for the revocation. If it fails, the lease expires.
+            lease.revoke().addErrback(lambda _: None)
             self._turn.release()
             raise
 
@@ -123,6 +125,6 @@ class LeasedLock(Lock):
         if self._is_acquired:
             self._is_acquired, self.revision = False, 0
             try:
-                await self._lease.revoke()  # deletes our key
+                await self._lease.revoke()  # This also deletes our key.
             finally:
                 self._turn.release()

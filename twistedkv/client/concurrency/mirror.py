@@ -58,7 +58,8 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
         return self._current()[as_bytes(key)]
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._current().copy())  # it may change while the caller awaits something in its loop
+        # Iterate over a copy, because the mirror may change while the caller awaits something in its loop.
+        return iter(self._current().copy())
 
     def __len__(self) -> int:
         return len(self._current())
@@ -88,7 +89,7 @@ class Mirror(BaseMirror, Mapping[Any, bytes]):
     def _current(self) -> dict[bytes, bytes]:
         error = self._last_error if self._failure is None else self._failure.value
         if isinstance(error, KVError) and error.code in LASTING:
-            raise error.with_traceback(None)  # which would otherwise grow with each read
+            raise error.with_traceback(None)  # The traceback would otherwise grow with each read.
         if self._failure is not None and not is_cancellation(self._failure):
             raise RuntimeError(f"this mirror has ended with an error: {error}") from error
         if not self._begun:

@@ -19,7 +19,7 @@ from twistedkv.errors import Code, KVError, QuotaExceededError
 from twistedkv.scheduling.backoff import Backoff
 from twistedkv.scheduling.deferreds import DeferredGroup
 
-_FIRST_PAUSE_S: Final = 0.1  # after a failed attempt; doubled each time
+_FIRST_PAUSE_S: Final = 0.1  # The pause after the first failed attempt. It doubles with each further failure.
 _LONGEST_PAUSE_S: Final = 2.0
 
 _log = Logger()
@@ -43,9 +43,9 @@ class PersistentTask(ABC):
         self._work: Deferred[None] | None = None
         self._in_task = False  # Whether the program's `async` functions are written for asyncio.
         self._begun = False
-        self._has_tried = False  # an attempt has succeeded or failed
-        self._failure: Failure | None = None  # why the work has ended, if it has
-        self._waiting = DeferredGroup[None]()  # for the next change
+        self._has_tried = False  # Whether any attempt has succeeded or failed.
+        self._failure: Failure | None = None  # Why the work has ended, if it has.
+        self._waiting = DeferredGroup[None]()  # The callers that wait for the next change of state.
         self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         self._last_error: KVError | None = None
 
@@ -55,9 +55,11 @@ class PersistentTask(ABC):
 
     @abstractmethod
     async def _attempt(self) -> None:
-        """Do the work, and call :meth:`_succeeded` when it has what it needs. Return or raise a KVError to repeat it.
+        """Do the work, and call :meth:`_succeeded` once it is under way.
 
-        Cancelled at the end of the block.
+        The attempt is repeated if it returns or raises a KVError.
+
+        It is cancelled at the end of the block.
         """
 
     @abstractmethod
@@ -68,7 +70,7 @@ class PersistentTask(ABC):
     async def __aenter__(self) -> Self:
         in_task = runs_in_task()  # This is only known before the first wait.
         await self._channel.cleanup.wait_for(self._identity)  # An earlier block may still be ending.
-        if self._failure is not None:  # each test of a web application runs its startup code again
+        if self._failure is not None:  # Each test of a web application runs its startup code again.
             self._work = self._failure = self._last_error = None
             self._begun = self._has_tried = False
         if self._work is not None:
@@ -130,7 +132,8 @@ class PersistentTask(ABC):
                 if self._last_error is None or error.text != self._last_error.text:
                     _log.warn("cannot {what}, trying again: {error}", what=self._what, error=error)
                 self._last_error, self._has_tried = error, True
-                if isinstance(error, QuotaExceededError):  # it may follow a success in each attempt
+                # This error may follow a success in each attempt, which resets the backoff.
+                if isinstance(error, QuotaExceededError):
                     self._backoff.delay_s = _LONGEST_PAUSE_S
                 self._notify()
             await deferLater(self._channel.reactor, self._backoff.failed())
@@ -142,7 +145,10 @@ class PersistentTask(ABC):
 
     @property
     def _was_beyond_quota(self) -> bool:
-        """Whether the last error was a quota's. Then an attempt's first step proves nothing; the log would repeat."""
+        """Whether the last error was an exceeded quota.
+
+        If so, an attempt must not report success after its first step, or the same messages would be logged repeatedly.
+        """
         return isinstance(self._last_error, QuotaExceededError)
 
     def _succeeded(self) -> None:
@@ -155,7 +161,7 @@ class PersistentTask(ABC):
 
     def _ended(self, failure: Failure) -> None:
         self._failure = failure
-        if not (is_cancellation(failure) or self._waiting):  # a waiting caller gets the error instead
+        if not (is_cancellation(failure) or self._waiting):  # A waiting caller gets the error instead.
             _log.error("cannot {what}: {error}", what=self._what, error=failure.value)
         self._notify()
 
@@ -186,7 +192,7 @@ class LeasedTask(PersistentTask):
         self._lease = Lease(channel, ttl_s)
 
     async def _renew_lease(self) -> Lease:
-        """Get a new lease for this attempt. The one before ends by itself if it cannot be revoked now."""
+        """Get a new lease for this attempt. The previous lease expires if it cannot be revoked now."""
         self._lease.revoke().addErrback(lambda _: None)
         self._lease = Lease(self._channel, self._lease.ttl_s)
         await self._lease.grant()

@@ -17,13 +17,13 @@ from typing import IO, Final
 from twistedkv.client.config.profiles import profiles_file
 
 _PROC: Final = Path("/proc")
-_LISTENS: Final = "0A"  # TCP_LISTEN, in the fourth column of /proc/net/tcp
-_LINE_BYTES: Final = 150  # in /proc/net/tcp
+_LISTENS: Final = "0A"  # The state TCP_LISTEN, in the fourth column of /proc/net/tcp.
+_LINE_BYTES: Final = 150  # The length of a line in /proc/net/tcp.
 _CERTIFICATES: Final = ("cert-file", "key-file", "trusted-ca-file")
 _URLS: Final = ("listen-client-urls", "advertise-client-urls")
-_PREFIXES: Final = ("TWISTEDKV_", "ETCD_")  # of the member's environment variables
+_PREFIXES: Final = ("TWISTEDKV_", "ETCD_")  # The prefixes of the member's environment variables.
 
-Found = tuple[str, str, str]  # the files for --cacert, --cert and --key
+Found = tuple[str, str, str]  # The files for --cacert, --cert and --key.
 
 
 def certificates_for(port: int) -> Found | None:
@@ -36,7 +36,7 @@ def certificates_for(port: int) -> Found | None:
         return _recorded(port)
     holders = _lock_holders()
     for listener, pid in ((listener, pid) for listener in _listeners(port) for pid in holders):
-        with suppress(OSError, ValueError):  # the process has ended, or belongs to another user
+        with suppress(OSError, ValueError):  # The process has ended, or belongs to another user.
             home = _PROC / str(pid)
             opened = [os.readlink(descriptor.path) for descriptor in os.scandir(home / "fd")]
             if f"socket:[{listener}]" in opened:
@@ -58,11 +58,11 @@ def recording(port: int, named: Sequence[str], own_directory: Path) -> Iterator[
     """
     with ExitStack() as stack:
         if not _has_proc():
-            with suppress(OSError, RuntimeError):  # there is no writable home directory
+            with suppress(OSError, RuntimeError):  # There is no writable home directory.
                 path = _record_file(port)
                 path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 file = stack.enter_context(path.open("a"))
-                if _try_lock(file, is_shared=False):  # otherwise another member has the port
+                if _try_lock(file, is_shared=False):  # Otherwise another member has the port.
                     file.truncate(0)
                     files = _named_candidates(os.getcwd(), named) if any(named) else [_client_files(own_directory)]
                     json.dump(files, file)
@@ -72,7 +72,7 @@ def recording(port: int, named: Sequence[str], own_directory: Path) -> Iterator[
 
 def _recorded(port: int) -> Found | None:
     with suppress(ImportError, OSError, RuntimeError, ValueError), _record_file(port).open() as file:
-        if not _try_lock(file, is_shared=True):  # otherwise the member has ended, and another server may have the port
+        if not _try_lock(file, is_shared=True):  # Otherwise the member has ended, and another server may have the port.
             return _first_readable((authority, certificate, key) for authority, certificate, key in json.load(file))
     return None
 
@@ -82,7 +82,7 @@ def _record_file(port: int) -> Path:
 
 
 def _try_lock(file: IO[str], is_shared: bool) -> bool:
-    import fcntl  # Windows lacks it
+    import fcntl  # Windows lacks this module.
 
     try:
         fcntl.flock(file, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
@@ -107,7 +107,7 @@ def _candidates(home: Path, opened: Iterable[str], named: Sequence[str]) -> Iter
         yield from _named_candidates(os.readlink(home / "cwd"), named)
     else:
         for link in opened:
-            if link.endswith("/lock"):  # in the data directory of a member of twistedkv
+            if link.endswith("/lock"):  # This file is in the data directory of a twistedkv member.
                 yield _client_files(Path(link).parent / "pki")
 
 
@@ -116,7 +116,8 @@ def _named_candidates(directory: str, named: Sequence[str]) -> list[Found]:
     if not all(named):
         return []
     certificate, key, authority = (os.path.join(directory, path) for path in named)
-    return [_client_files(Path(certificate).parent), (authority, certificate, key)]  # the first are made by tkv certs
+    # The first candidate is the files that `tkv certs` creates.
+    return [_client_files(Path(certificate).parent), (authority, certificate, key)]
 
 
 def _client_files(directory: Path) -> Found:
@@ -142,7 +143,8 @@ def _listeners(port: int) -> Iterator[str]:
     """The inodes of the sockets that listen on ``port``, without those in containers, which have ports of their own."""
     for name in ("tcp", "tcp6"):
         # The listeners come first. Read by lines, because the rest makes the kernel scan all its connections.
-        with suppress(FileNotFoundError), (_PROC / "net" / name).open("rb", _LINE_BYTES) as file:  # without IPv6
+        # The file tcp6 is missing on a system without IPv6.
+        with suppress(FileNotFoundError), (_PROC / "net" / name).open("rb", _LINE_BYTES) as file:
             for line in map(bytes.decode, islice(file, 1, None)):
                 fields = line.split()
                 if fields[3] == _LISTENS and int(fields[1].rpartition(":")[2], 16) == port:
@@ -169,7 +171,7 @@ def _option_values(home: Path, names: Iterable[str]) -> list[str]:
     environment = dict(variable.partition("=")[::2] for variable in variables)
     values = []
     for option in names:
-        flags = (f"--{option}", f"-{option}")  # Go's flags may have one dash
+        flags = (f"--{option}", f"-{option}")  # Go's flags may have one dash.
         value = ""
         for at, argument in enumerate(arguments):
             name, equals, behind = argument.partition("=")

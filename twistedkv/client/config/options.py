@@ -29,7 +29,7 @@ class SetupError(ValueError):
 class ConnectionOptions:
     """The connection options that the user has specified, under the names of the options of ``tkv``."""
 
-    endpoints: tuple[str, ...] = ()  # empty: the default
+    endpoints: tuple[str, ...] = ()  # If this is empty, the default endpoint is used.
     cacert: str = ""
     cert: str = ""
     key: str = ""
@@ -40,13 +40,14 @@ class ConnectionOptions:
     password: str | None = None
     auth_jwt_token: str = ""
     profile: str = ""
-    auto_sync: bool | None = None  # None: unless the endpoints are given, which may be a proxy's
-    is_complete: bool = False  # the profile and local certificates have been applied
-    given: set[str] = field(default_factory=set)  # names of the options that the user has set
+    # None enables auto-sync unless the user has given the endpoints, which may be a proxy's.
+    auto_sync: bool | None = None
+    is_complete: bool = False  # Whether the profile and local certificates have been applied.
+    given: set[str] = field(default_factory=set)  # The names of the options that the user has set.
 
 
 def from_environment(**options: str) -> ConnectionOptions:
-    """The settings in the variables of ``tkv``, which options override unless they are empty."""
+    """Read the connection options from the environment variables of ``tkv``. Non-empty arguments override them."""
     chosen = ConnectionOptions()
     for name in {option.name for option in fields(ConnectionOptions)} - {"is_complete", "given"}:
         variables = (os.environ.get(prefix + name.upper()) for prefix in PREFIXES)

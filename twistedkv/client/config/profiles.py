@@ -13,7 +13,7 @@ from typing import Final
 
 from twistedkv.client.config.options import SetupError
 
-LOCAL: Final = "local"  # not saved: the member on this machine
+LOCAL: Final = "local"  # The name of the built-in profile for the member on this machine. It is never saved.
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class Profile:
     key: str = ""
     user: str = ""
     password: str = ""
-    password_command: str = ""  # a shell command that prints the password, which is then not saved
+    password_command: str = ""  # A shell command that prints the password, which is then not saved.
     insecure_skip_tls_verify: bool = False
     auto_sync: bool = True
 
@@ -57,7 +57,7 @@ def ask_password_command(command: str) -> str | None:
     """
     if not command:
         return None
-    import subprocess  # slow to import, and seldom needed
+    import subprocess  # This module is slow to import, and seldom needed.
 
     done = subprocess.run(command, shell=True, stdout=subprocess.PIPE, check=False)
     if done.returncode:
@@ -72,12 +72,12 @@ def profiles_file() -> Path:
 
 def members_file(endpoints: Iterable[str], cacert: str) -> Path | None:
     """The file in which auto-sync keeps the members of the cluster at these endpoints."""
-    from hashlib import sha256  # slow to import, and not needed without auto-sync
+    from hashlib import sha256  # This module is slow to import, and only auto-sync needs it.
 
     name = sha256(os.fsencode(" ".join([*endpoints, cacert and os.path.abspath(cacert)]))).hexdigest()[:16]
     try:
         return profiles_file().parent / "members" / f"{name}.json"
-    except RuntimeError:  # the account has no home directory
+    except RuntimeError:  # The account has no home directory.
         return None
 
 
@@ -87,14 +87,14 @@ def load_profiles() -> ProfileStore:
     try:
         with open(path, "rb") as file:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
-            if mode & 0o077 and sys.platform != "win32":  # Windows reports 0o666, whatever the permissions
-                import shlex  # seldom needed
+            if mode & 0o077 and sys.platform != "win32":  # Windows reports 0o666, whatever the permissions.
+                import shlex  # This module is seldom needed.
 
                 raise SetupError(
                     f"other users can read the passwords in {path}; run `chmod 600 {shlex.quote(str(path))}`", "file"
                 )
             read = json.load(file)
-        known = {field.name for field in fields(Profile)}  # ignore fields of later versions
+        known = {field.name for field in fields(Profile)}  # Fields from later versions are ignored.
         saved = {}
         for name, values in read["profiles"].items():
             chosen = {key: value for key, value in values.items() if key in known}
@@ -105,7 +105,7 @@ def load_profiles() -> ProfileStore:
     except SetupError:
         raise
     except UnicodeDecodeError as error:
-        from twistedkv.files.lines import undecodable_line  # seldom needed
+        from twistedkv.files.lines import undecodable_line  # This module is seldom needed.
 
         raise SetupError(f"line {undecodable_line(error)} of {path} is not UTF-8", "file") from None
     except OSError as error:

@@ -17,7 +17,7 @@ from twistedkv.protocols.grpc.client import Metadata
 from twistedkv.protocols.tls.contexts import TLSConfig
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
-# Options that replace the current profile as a whole
+# Any of these options replaces the current profile as a whole.
 _SERVER_OPTIONS: Final = frozenset({"cacert", "cert", "key", "endpoints", "discovery_srv"})
 
 
@@ -27,11 +27,11 @@ class ConnectionTarget:
 
     endpoints: tuple[Endpoint, ...]
     tls: TLSConfig
-    verify: bool  # check the servers' certificates
+    verify: bool  # Whether to verify the servers' certificates.
     user: str
     password: str
-    token: str  # given by the user instead of a password
-    members: KnownMembers | None = field(default=None, compare=False)  # for auto-sync
+    token: str  # A token that the user has given instead of a password.
+    members: KnownMembers | None = field(default=None, compare=False)  # The member list for auto-sync.
 
     @property
     def known_endpoints(self) -> Sequence[Endpoint]:
@@ -68,7 +68,10 @@ class ConnectionTarget:
 
 
 def _known_members(chosen: ConnectionOptions) -> KnownMembers | None:
-    """The member list for auto-sync, or None. A local member's is not saved: another cluster may get its port."""
+    """Return the member list for auto-sync, or None if auto-sync is off.
+
+    The list is not saved for a member on this machine, because another cluster may later use the same port.
+    """
     is_given = "endpoints" in chosen.given
     if chosen.auto_sync is False or (chosen.auto_sync is None and is_given):
         return None
@@ -89,13 +92,13 @@ def _check_certificate_options(chosen: ConnectionOptions) -> None:
 
 
 def profile_name(settings: ConnectionOptions) -> str:
-    """The name of the profile that :func:`fill_in` uses; empty if there is none but the one for this machine."""
+    """The name of the profile that :func:`fill_in` uses; empty for the local profile or no profile."""
     name = settings.profile or (load_profiles().current if settings.given.isdisjoint(_SERVER_OPTIONS) else "")
     return "" if name == LOCAL else name
 
 
 def fill_in(settings: ConnectionOptions) -> None:
-    """Complete the connection settings that the user has left open.
+    """Complete the connection options that the user has left open.
 
     Options override the profile that --profile names, or else the one selected by ``login`` or ``profile use``. The
     selected profile is ignored if options specify a server or certificates. For a member on this machine, use its
@@ -120,7 +123,7 @@ def overriding_variables() -> list[str]:
 
 
 def lacks_certificates(settings: ConnectionOptions) -> bool:
-    """Whether the certificates of a member on this machine may be used."""
+    """Whether the options specify neither certificates nor SRV discovery, so a local member's files may be used."""
     return not (settings.cacert or settings.cert or settings.key or settings.discovery_srv)
 
 
@@ -141,9 +144,10 @@ def use_own_certificates(settings: ConnectionOptions) -> None:
     try:
         endpoints = [Endpoint.parse(text, secure=True) for text in texts]
     except ValueError:
-        return  # reported when the endpoint is used
+        return  # The error is reported when the endpoint is used.
     if all(endpoint.host in LOOPBACK_HOSTS and endpoint.secure for endpoint in endpoints):
-        found = next(filter(None, (certificates_for(server.port) for server in endpoints)), None)  # some may be down
+        # Some of the members may be down.
+        found = next(filter(None, (certificates_for(server.port) for server in endpoints)), None)
         if found is not None:
             settings.endpoints = texts
             settings.cacert, settings.cert, settings.key = found
@@ -155,7 +159,7 @@ def own_certificates_now(
     """The certificates of a member on this machine that was still starting when the command began, if any.
 
     Args:
-        endpoints: returned with TLS, unless they have another scheme.
+        endpoints: they are returned with the certificates, and use TLS unless they specify another scheme.
     """
     if lacks_certificates(settings):
         use_own_certificates(settings)

@@ -28,8 +28,10 @@ from twistedkv.pb.methods import RANGE
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 
-MAX_EMPTY_SERVICES: Final = 10_000  # whose last index is remembered
-PERMISSION_CHECK_S: Final = 30.0  # how often a missing permission for the statuses is tried again
+# The catalog remembers the last index of at most this many services without instances.
+MAX_EMPTY_SERVICES: Final = 10_000
+# The interval at which the catalog checks whether it has been granted the permission to read the statuses.
+PERMISSION_CHECK_S: Final = 30.0
 
 _log = Logger()
 
@@ -54,7 +56,7 @@ class _Service:
         return self._instances
 
     def update(self, address: str, status: Status | None) -> bool:
-        """Set an instance's status, and return whether it changed. After an outage, only its lease is new."""
+        """Set an instance's status, and return whether it changed. A new lease alone, after an outage, is no change."""
         before = self.by_address.get(address)
         if status == before and _times(status) == _times(before):
             return False
@@ -95,12 +97,12 @@ class Catalog(PersistentTask):
         self._entries = CatalogEntries(self._outages)
         self._watch: MergedWatch | None = None
         self._has_statuses = True
-        self._is_keeping = False  # instances whose leases have expired
-        self._revision = 0  # of the latest change
+        self._is_keeping = False  # Whether the catalog is keeping instances whose leases have expired.
+        self._revision = 0  # The revision of the latest change.
         self._publishing: IDelayedCall | None = None
         self._services: dict[str, _Service] = {}
-        self._emptied: dict[str, int] = {}  # the indexes of services without instances, lowest first
-        self._forgotten_index = 0  # the highest one that was removed from there
+        self._emptied: dict[str, int] = {}  # The indexes of services without instances, lowest first.
+        self._forgotten_index = 0  # The highest index that was dropped from `_emptied`.
         self._index = 1
         self._waiting_by_service: dict[str, DeferredGroup[None]] = {}
 
@@ -161,7 +163,10 @@ class Catalog(PersistentTask):
                 del self._waiting_by_service[service]
 
     def spared(self, read_at: int) -> dict[bytes, Instance]:
-        """The instances that count even if an outage has left their keys missing at a revision. For ``tkv render``."""
+        """Return the instances that count as present even if an outage has left their keys missing at ``read_at``.
+
+        ``tkv render`` uses this.
+        """
         return self._entries.spared(read_at)
 
     # --- following the cluster ---------------------------------------------------------------------------------------
@@ -172,10 +177,10 @@ class Catalog(PersistentTask):
             prefixes = [self._listed, self._reported] if self._has_statuses else [self._listed]
             with MergedWatch(self._channel, prefixes, self._revision, self._apply) as watch:
                 await self._follow(watch)
-        except CompactedError:  # or a backup was restored, which lacks the latest registrations
+        except CompactedError:  # This is also raised if a backup was restored, which lacks the latest registrations.
             self._outages.interrupt()
         except PermissionDeniedError:
-            if self._watch is None:  # otherwise the next attempt shows which permission was withdrawn
+            if self._watch is None:  # If the watch was running, the next attempt shows which permission was withdrawn.
                 raise
         finally:
             self._watch = None

@@ -25,7 +25,7 @@ class _Known:
     value: bytes
     lease: int
     revision: int
-    unaffected_by: Outage | None  # an outage that is no reason to keep this key
+    unaffected_by: Outage | None  # If the key is deleted because of this outage, it is not kept.
 
     @property
     def identity(self) -> InstanceIdentity:
@@ -47,12 +47,13 @@ class CatalogEntries:
         self._outages = outages
         self._known: dict[bytes, _Known] = {}
         self._by_identity: dict[InstanceIdentity, dict[bytes, Entry]] = {}
-        self._kept: dict[bytes, Outage] = {}  # the deleted ones among the known keys
+        # The known keys that have been deleted, with the outage because of which each is kept.
+        self._kept: dict[bytes, Outage] = {}
         self._changed: set[InstanceIdentity] = set()
 
     @property
     def kept_instances(self) -> int:
-        """The number of instances that are only there because of a grace period."""
+        """The number of deleted instances that are kept for a grace period."""
         return sum(isinstance(self._known[key].entry, Instance) for key in self._kept)
 
     def put(self, pair: KeyValue) -> None:
@@ -97,7 +98,10 @@ class CatalogEntries:
                 self._remove(key)
 
     def spared(self, read_at: int) -> dict[bytes, Instance]:
-        """The instances that are kept, would be if their keys were deleted now, or have returned after ``read_at``."""
+        """Return the instances that a reader should count even if their keys were missing at revision ``read_at``.
+
+        These are the instances that are kept, would be kept if their keys were deleted now, or were put afterwards.
+        """
         outage = self._outages.outage
         if outage is None and not self._kept:
             return {}
@@ -121,7 +125,7 @@ class CatalogEntries:
         outage = self._outages.outage
         if outage is None:
             return None
-        if before is None:  # otherwise an instance that has come and gone during the outage would appear
+        if before is None:  # Otherwise an instance that has come and gone during the outage would appear.
             return outage
         is_afterwards = outage.last_revision is not None and pair.mod_revision > outage.last_revision
         return outage if is_afterwards and pair.lease != before.lease else before.unaffected_by

@@ -16,12 +16,12 @@ from twisted.python.failure import Failure
 from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.deferreds import DeferredGroup
 
-FRESH_S: Final = 5.0  # getaddrinfo does not tell the TTL
+FRESH_S: Final = 5.0  # A result is reused for this long, because getaddrinfo does not report the TTL.
 
 _NO_SUCH_NAME: Final = (socket.EAI_NONAME, socket.EAI_NODATA)
 
 Addresses = Sequence[IPv4Address | IPv6Address]
-LookUp = Callable[[str], Deferred[Addresses]]  # fails with socket.gaierror
+LookUp = Callable[[str], Deferred[Addresses]]  # The Deferred fails with socket.gaierror.
 
 
 def look_up_blocking(name: str) -> Addresses:
@@ -29,7 +29,8 @@ def look_up_blocking(name: str) -> Addresses:
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except socket.gaierror:
-        socket.socket().close()  # raises the true error if there are no descriptors; glibc then calls all names unknown
+        # If no descriptors are left, glibc reports every name as unknown. This raises the true error in that case.
+        socket.socket().close()
         raise
     # A link-local IPv6 address needs its scope, which follows the port and the flow.
     return [ip_address(f"{ip!s}%{rest[-1]!s}" if any(rest[2:]) else ip) for *_, (ip, *rest) in found]
@@ -83,6 +84,7 @@ class CachedHost:
         if isinstance(result, Failure):
             if isinstance(self.error, socket.gaierror) and self.error.errno in _NO_SUCH_NAME:
                 self.addresses = ()
-        elif set(result) != set(self.addresses):  # a probe remembers the position of the address that works
+        # The same addresses keep their order, because a probe remembers the position of the address that works.
+        elif set(result) != set(self.addresses):
             self.addresses = result
         self.waiting.fire(None)

@@ -22,8 +22,8 @@ from twistedkv.pb.keys import as_bytes
 
 SERVICES: Final = b"services/"
 
-MAX_WEIGHT: Final = 65_535  # of an SRV record
-MAX_META_PAIRS: Final = 64  # these three are Consul's limits, too
+MAX_WEIGHT: Final = 65_535  # The highest weight that an SRV record can hold.
+MAX_META_PAIRS: Final = 64  # Consul has the same three limits for metadata.
 MAX_META_NAME_LENGTH: Final = 128
 MAX_META_VALUE_LENGTH: Final = 512
 
@@ -34,7 +34,8 @@ _PORTS: Final = {"http": 80, "https": 443}
 
 _log = Logger()
 
-WRONG_SHAPE: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)  # from reading foreign JSON
+# The exceptions that JSON of an unexpected shape can cause when it is read.
+WRONG_SHAPE: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 
 OnMalformed = Callable[[bytes, ValueError], None]
 
@@ -110,7 +111,7 @@ class Instance:
         return prefix_of(self.service) + self.address.encode()
 
     def fields(self) -> dict[str, object]:
-        """The fields of its JSON; its age begins now, unless it has one."""
+        """Return the fields of the instance's JSON. If ``since`` is not set, the current time is used."""
         since = (self.since or datetime.now(UTC)).isoformat(timespec="seconds")
         fields: dict[str, object] = {"Op": 0, "Addr": self.address, "Metadata": None, "Tags": self.tags, "Since": since}
         if self.meta:
@@ -122,7 +123,7 @@ class Instance:
         return fields
 
     def encoded(self) -> bytes:
-        """The value of its key; its age begins now, unless it has one."""
+        """Return the value of the instance's key. If ``since`` is not set, the current time is used."""
         return json.dumps(self.fields()).encode()
 
     @classmethod
@@ -145,9 +146,9 @@ class Instance:
 
     @classmethod
     def from_fields(cls, service: str, fields: Mapping[str, Any]) -> Instance:
-        """The instance in the result of :func:`json_fields`. Raises ValueError, or one of ``WRONG_SHAPE``.
+        """Build an instance from the result of :func:`json_fields`. Raises ValueError, or one of ``WRONG_SHAPE``.
 
-        Other programs may use ``Meta``, ``Weight`` and ``Consul`` in another way. Their instances count without these.
+        Other programs may use ``Meta``, ``Weight`` and ``Consul`` in another way. Such values are ignored.
         """
         meta, weight = {}, 1
         with suppress(ValueError):
@@ -173,12 +174,12 @@ def time_of(text: str | None) -> datetime | None:
 
 
 def is_service_name(name: str) -> bool:
-    """Whether keys with this name count. They may have ``.``, which :func:`prefix_of` does not allow."""
-    return re.fullmatch(r"[a-z0-9_.-]+", name) is not None  # templates write the name as it is
+    """Whether readers accept this service name. Unlike :func:`prefix_of`, they allow ``.`` in it."""
+    return re.fullmatch(r"[a-z0-9_.-]+", name) is not None  # Templates write the name without escaping it.
 
 
 def prefix_of(service: str) -> bytes:
-    """The prefix of a service's keys. Raises ValueError if DNS cannot have the name."""
+    """Return the prefix of a service's keys. Raises ValueError if the name is not valid in DNS."""
     if not _LABEL.fullmatch(service):
         raise ValueError(f"{service!r} cannot be a name in DNS; use up to 63 lower-case letters, digits, _ and -")
     if service == "_tcp":
@@ -213,7 +214,7 @@ def instances_in(
 def counted_keys(by_key: Mapping[bytes, Instance]) -> list[bytes]:
     """One key for each instance, sorted by service and address.
 
-    If several keys have an address, the one that is named after it counts, and otherwise the last one.
+    If several keys have the same address, the key that is named after it is used, or else the last key.
     """
     chosen: dict[tuple[str, str], bytes] = {}
     for key in sorted(by_key, key=lambda key: (key.endswith(b"/" + by_key[key].address.encode()), key)):
@@ -247,11 +248,12 @@ def _checked_weight(weight: object) -> int:
 
 
 def _split(address: str) -> tuple[str, int | None]:
-    """The host and the port. A host has only characters that are harmless in any configuration file."""
+    """Split an address into host and port. A valid host has only characters that are safe in any configuration file."""
     try:
         if not address.isprintable() or " " in address:
             raise ValueError
-        is_bare = address.count(":") > 1 and "[" not in address and "/" not in address  # IPv6 without a port
+        # This is an IPv6 address without a port.
+        is_bare = address.count(":") > 1 and "[" not in address and "/" not in address
         parts = urlsplit(address if "://" in address else f"//[{address}]" if is_bare else f"//{address}")
         host, port = (parts.hostname or "").removesuffix("."), parts.port
         if port == 0 or "%" in host or (not parts.scheme and re.search("[/?#@]", address)):
@@ -262,6 +264,6 @@ def _split(address: str) -> tuple[str, int | None]:
                 raise ValueError
             host = str(parsed)
     except ValueError:
-        shown = "this" if re.search("[@=]", address) else repr(address[:80])  # either may mark a password
+        shown = "this" if re.search("[@=]", address) else repr(address[:80])  # Either character may mark a password.
         raise _AddressError(f"{shown} is not an address that others can reach, such as 10.0.0.5:8080") from None
     return host, port or _PORTS.get(parts.scheme)

@@ -15,7 +15,9 @@ from twistedkv.pb.kv_pb2 import Event
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 from twistedkv.scheduling.deferreds import first_of
 
-MAX_HOLD_S: Final = 0.5  # etcd's gRPC proxy does not answer a request for progress, nor etcd while it catches up
+# Events are held for at most this long, because a progress request may get no answer: etcd's gRPC proxy never answers
+# one, and etcd does not while the watch catches up.
+MAX_HOLD_S: Final = 0.5
 MAX_HELD_EVENTS: Final = 100_000
 
 
@@ -39,8 +41,9 @@ class MergedWatch:
             request = WatchCreateRequest(key=start, range_end=end, start_revision=revision + 1)
             self._watchers.append(Watcher(channel, request, is_quiet=bool(self._watchers)))
         self._held: list[Event] = []
-        self._asked: set[Watcher] = set()  # for their progress, without a response since then
-        self._timer: IDelayedCall | None = None  # runs while events are held
+        # The watchers that were asked for their progress and have not responded since.
+        self._asked: set[Watcher] = set()
+        self._timer: IDelayedCall | None = None  # The timer runs while events are held.
 
     def __enter__(self) -> Self:
         return self
@@ -101,7 +104,7 @@ class MergedWatch:
     def _waited(self, was_connected: bool) -> None:
         self._timer = None
         self._asked.clear()
-        if was_connected and self.is_connected:  # a watch that resumes may still bring earlier events
+        if was_connected and self.is_connected:  # A watch that resumes may still bring earlier events.
             self._release_all()
         self._ask_for_progress()
 

@@ -1,7 +1,8 @@
 """Tells a reader of services when a lease may have expired only because of an outage.
 
-The reader cannot see the network of the registrations, so it takes its own outages for theirs. A watch alone does not
-show them: a connection whose packets were dropped for a while delivers its events late, without any error.
+The reader cannot see the network of the programs that register, so it assumes that they share its own outages. A watch
+alone does not reveal an outage: a connection whose packets were dropped for a while delivers its events late, without
+any error.
 """
 
 from __future__ import annotations
@@ -22,15 +23,21 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.deferreds import DeferredGroup
 
 PROBE_INTERVAL_S: Final = 1.0
-_PROBE_TIMEOUT_S: Final = 2.0  # the channel then gives up the silent connection, and the watches resume on another one
+# After this timeout, the channel drops the silent connection, and the watches resume on another one.
+_PROBE_TIMEOUT_S: Final = 2.0
 
 OUTAGE_S: Final = 3.0
 """A longer time between two answers is an outage. Changing to another server takes less."""
 
 GRACE_S: Final = 20.0
-"""How long registrations get to return. One of an older release may need 16 s to give up its connection, and 2 more."""
+"""How long instances get to register again.
 
-_GRACE_PER_OUTAGE: Final = 3  # after a short outage they return sooner, because their pauses have not grown much
+A client of an older release may need 16 s to give up its connection, and 2 s more to register.
+"""
+
+# The grace period is at most this many times as long as the outage. After a short outage, instances register again
+# sooner, because their backoff has not grown much.
+_GRACE_PER_OUTAGE: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +49,7 @@ class ProbeReply:
 
 
 class ServerProbe:
-    """Asks a server once a second while anybody waits for an answer. Several readers can share one.
+    """Probes a server once a second while any caller waits for a reply. Several readers can share one probe.
 
     It reads a key. Servers refuse such frequent pings, and etcd does not answer all requests for a watch's progress.
     """
@@ -53,7 +60,7 @@ class ServerProbe:
         self._asking: Deferred[None] | None = None
 
     async def next_answer(self, key: bytes) -> ProbeReply:
-        """Wait for the next answer, through any outage. The caller must be allowed to read ``key``.
+        """Wait for the next reply, through any outage. The caller must be allowed to read ``key``.
 
         Raises:
             KVError: the server refuses the request.
@@ -69,7 +76,8 @@ class ServerProbe:
 
     async def _ask(self, key: bytes) -> ProbeReply:
         clock = self._channel.reactor
-        request = RangeRequest(key=key, count_only=True, serializable=True)  # a watch ends if there is no leader
+        # A serializable read is enough, because the watches end if there is no leader.
+        request = RangeRequest(key=key, count_only=True, serializable=True)
         pause_s = PROBE_INTERVAL_S
         while True:
             await deferLater(clock, pause_s)
@@ -93,8 +101,8 @@ class Outage:
     """An interval in which a reader could not reach the cluster. Its fields are set when it ends.
 
     Attributes:
-        grace_ends_s: on the scale of :attr:`OutageDetector.connected_s`.
-        last_revision: of the cluster at the end.
+        grace_ends_s: the end of the grace period, on the scale of :attr:`OutageDetector.connected_s`.
+        last_revision: the cluster's revision at the end of the outage.
     """
 
     grace_ends_s: float = inf
@@ -107,15 +115,15 @@ class OutageDetector:
     Attributes:
         connected_s: the total time in contact. A grace period runs on this scale. So it pauses during another outage,
             and still ends if the network keeps coming and going.
-        answered_s: when the latest answer was asked for.
+        answered_s: when the latest request that got a reply was sent.
     """
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self.connected_s = 0.0
         self.answered_s = -inf
-        self._confirmed_s: float | None = None  # None before the first answer
-        self._ended = Outage(grace_ends_s=0.0)  # the latest one that has ended
+        self._confirmed_s: float | None = None  # This is None before the first reply.
+        self._ended = Outage(grace_ends_s=0.0)  # The latest outage that has ended.
         self._next = Outage()
 
     @property
@@ -133,7 +141,8 @@ class OutageDetector:
     def confirm(self, answer: ProbeReply) -> None:
         """Record that a server has answered, and that the reader's watches work."""
         if self.is_lost:
-            self.connected_s += PROBE_INTERVAL_S  # a network that only ever passes single requests counts, too
+            # Time must advance even on a network that only ever passes single requests.
+            self.connected_s += PROBE_INTERVAL_S
             grace_s = min(_GRACE_PER_OUTAGE * self._silence_s(), GRACE_S)
             self._next.grace_ends_s = max(self.connected_s + grace_s, self._ended.grace_ends_s)
             self._next.last_revision = answer.revision
@@ -143,7 +152,7 @@ class OutageDetector:
         self._confirmed_s = self.answered_s = answer.asked_s
 
     def interrupt(self) -> None:
-        """Count a long outage, however short it was."""
+        """Record an outage that gets the full grace period, however short the interruption was."""
         if self._confirmed_s is not None:
             self._confirmed_s = -inf
 

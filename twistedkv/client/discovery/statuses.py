@@ -37,7 +37,7 @@ from twistedkv.pb.methods import DELETE_RANGE, PUT
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, PutRequest
 
 STATUSES: Final = b"service-status/"
-MAX_REASON_LENGTH: Final = 1000  # characters, for a maintenance
+MAX_REASON_LENGTH: Final = 1000  # The longest reason for a maintenance, in characters.
 
 _MAINTENANCE: Final = "maintenance"
 
@@ -53,9 +53,9 @@ class State(StrEnum):
     """
 
     PASSING = "passing"
-    FAILING = "failing"  # also until its checks have passed for the first time
+    FAILING = "failing"  # This is also the state until the checks have passed for the first time.
     MAINTENANCE = "maintenance"
-    LEAVING = "leaving"  # it was stopped on purpose, and finishes its requests
+    LEAVING = "leaving"  # The instance was stopped on purpose, and is finishing its requests.
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +112,7 @@ class Maintenance:
         return json.dumps({"Reason": self.reason, "Since": time_text(self.since)}).encode()
 
 
-Entry = Instance | HealthReport | Maintenance  # what a key below one of the two prefixes holds
+Entry = Instance | HealthReport | Maintenance  # What a key below one of the two prefixes holds.
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +163,7 @@ def maintenance_key(instance: Instance) -> bytes:
 
 
 def time_text(time: datetime | None) -> str | None:
-    """A time for JSON."""
+    """Format a time for JSON."""
     return None if time is None else time.isoformat(timespec="seconds")
 
 
@@ -207,7 +207,7 @@ def _maintenance(instance: Instance, value: bytes) -> Maintenance:
 
 
 def entries_in(pairs: Iterable[tuple[bytes, bytes]], on_malformed: OnMalformed = log_malformed) -> dict[bytes, Entry]:
-    """The entries in keys and their values, by key."""
+    """Parse pairs of keys and values, and return the entries by key."""
     entries = {}
     for key, value in pairs:
         try:
@@ -287,7 +287,7 @@ async def read_statuses(channel: Channel, service: str = "", tag: str = "") -> l
 
 
 async def begin_maintenance(channel: Channel, status: Status, reason: str) -> None:
-    """Disable an instance. If it is disabled already, it keeps its time, and without a new reason the old one."""
+    """Disable an instance. If it is already disabled, keep the start time, and the old reason unless one is given."""
     instance = status.instance
     before = status.maintenance or Maintenance(instance.service, instance.address, since=datetime.now(UTC))
     maintenance = replace(before, reason=reason or before.reason)

@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 def in_thread(reactor: IReactorFromThreads, function: Callable[[], T]) -> Deferred[T]:
     """Call ``function`` in a new thread. Raises OSError with EAGAIN if the system allows no more threads."""
-    outcome: Deferred[T] = Deferred()  # ignores the result once it is cancelled
+    outcome: Deferred[T] = Deferred()  # The Deferred ignores the result once it is cancelled.
 
     def run() -> None:
         result: Any
@@ -25,7 +25,7 @@ def in_thread(reactor: IReactorFromThreads, function: Callable[[], T]) -> Deferr
             result = function()
         except BaseException:
             result = Failure()
-        with suppress(RuntimeError):  # the event loop was closed
+        with suppress(RuntimeError):  # The event loop was closed.
             reactor.callFromThread(outcome.callback, result)
 
     try:

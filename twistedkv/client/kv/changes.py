@@ -47,7 +47,8 @@ class Changes:
     def __init__(self, watcher: Watcher) -> None:
         self._watcher = watcher
         self._entered = False
-        self._unread: deque[Change] = deque()  # not in the generator, because the next loop gets a new one
+        # The queue is not kept in the generator, because each loop gets a new generator.
+        self._unread: deque[Change] = deque()
 
     def __repr__(self) -> str:
         return repr(self._watcher)

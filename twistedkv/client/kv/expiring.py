@@ -33,11 +33,13 @@ Write = TypeVar("Write", PutRequest, DeleteRangeRequest)
 
 # After these errors a write may still be carried out. Revoking its lease would then delete the key.
 _UNDECIDED: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.UNKNOWN, Code.INTERNAL)
-_PREVIOUS: Final = "prev_kv"  # one name for all keys, because a program may write each key only once
+# The entry in `channel.refusals` for a refused prev_kv. All keys share it, because a program may write each key only
+# once.
+_PREVIOUS: Final = "prev_kv"
 
 
 def checked_ttl(ttl_s: int | timedelta) -> int:
-    """The seconds of a TTL. Refuses what a server would silently turn into its shortest TTL."""
+    """Return a TTL in whole seconds. Rejects values that a server would silently turn into its shortest TTL."""
     seconds = in_whole_seconds(ttl_s)
     if not isinstance(seconds, int) or seconds < 1:
         raise ValueError(f"ttl_s must be a whole number of seconds, at least 1, or a timedelta, not {ttl_s!r}")
@@ -45,7 +47,7 @@ def checked_ttl(ttl_s: int | timedelta) -> int:
 
 
 def max_wait_of(ttl_s: int) -> float:
-    """How long a write may wait for its user's rate. Its lease runs meanwhile, so the key has less than its TTL."""
+    """Return how long a write may wait for its user's rate limit. The wait uses up part of the lease's TTL."""
     return ttl_s / 2
 
 
@@ -80,18 +82,19 @@ async def new_lease(channel: Channel, key: bytes, ttl_s: int) -> AsyncIterator[i
         yield lease_id
     except KVError as error:
         if error.code not in _UNDECIDED:
-            with suppress(KVError):  # without asking for its keys: it has none, and a read could be refused, too
+            # Do not ask for the lease's keys first: it has none, and a read could be refused too.
+            with suppress(KVError):
                 await channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id))
         raise
 
 
 async def release(channel: Channel, key: bytes, lease_id: int) -> None:
-    """Revoke a lease that a key does not have, if it was granted for that key. If that fails, it expires by itself."""
+    """Revoke a lease that was granted for ``key`` but is not attached to it. If that fails, the lease expires."""
     if not is_own_lease(key, lease_id):
         return
     with suppress(KVError):
         lease = await channel.unary(LEASE_TIME_TO_LIVE, LeaseTimeToLiveRequest(ID=lease_id, keys=True))
-        if not lease.keys:  # a program may have attached other keys, so that they expire together with this one
+        if not lease.keys:  # A program may have attached other keys, so that they expire together with this one.
             await channel.unary(LEASE_REVOKE, LeaseRevokeRequest(ID=lease_id))
 
 
@@ -113,5 +116,6 @@ async def _write_with_previous(
         return await channel.unary(method, request, max_wait_s=max_wait_s)
     request.prev_kv = False
     response = await channel.unary(method, request, max_wait_s=max_wait_s)
-    channel.refusals.add(_PREVIOUS)  # only now, because a key that may not even be written says nothing about others
+    # Record this only now, because a refusal for a key that may not even be written says nothing about others.
+    channel.refusals.add(_PREVIOUS)
     return response

@@ -16,7 +16,10 @@ from twistedkv.scheduling.deferreds import shielded
 
 
 async def grant_lease(channel: Channel, request: LeaseGrantRequest) -> tuple[LeaseGrantResponse, float]:
-    """Return the response, and the time of the last attempt, because the call may wait for longer than the TTL."""
+    """Grant a lease, and return the response and the time at which the last attempt was sent.
+
+    The caller needs that time because the call may have waited for longer than the TTL.
+    """
     attempts_s: list[float] = []
     call = channel.unary(LEASE_GRANT, request, on_send=lambda: attempts_s.append(channel.reactor.seconds()))
     granting = Deferred.fromCoroutine(call)

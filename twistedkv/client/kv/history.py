@@ -22,8 +22,8 @@ class KeyRevision:
     """The change that one revision has made to a key."""
 
     event: Event
-    time: datetime | None  # when it was reached, in UTC; None if the server does not know it
-    value_before: bytes  # b"" if there was none, or if it is not known
+    time: datetime | None  # When the revision was created, in UTC; None if the server does not know.
+    value_before: bytes  # The previous value; b"" if there was none, or if it is not known.
 
     @property
     def change(self) -> str:
@@ -82,7 +82,8 @@ async def oldest_revision(channel: Channel, key: bytes, range_end: bytes = b"") 
         CompactedError: the server did not return it.
     """
     watcher = Watcher(channel, pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=1))
-    timeout = channel.reactor.callLater(channel.timeout_s, watcher.cancel)  # another server may have compacted nothing
+    # The watch might never fail, because another server may have compacted nothing.
+    timeout = channel.reactor.callLater(channel.timeout_s, watcher.cancel)
     try:
         async for _ in watcher:
             pass

@@ -16,8 +16,9 @@ from twistedkv.pb.methods import RANGE, RANGE_STREAM
 from twistedkv.pb.rpc_pb2 import RangeRequest, RangeResponse
 
 _FIRST_PAGE: Final = 100
-_LARGEST_PAGE: Final = 5000  # other clients wait while the server collects a page
-_PAGE_BYTES: Final = 1 << 20  # wanted size of a page, estimated from the previous one
+_LARGEST_PAGE: Final = 5000  # Pages are limited because other clients wait while the server collects one.
+# The target size of a page. The number of keys for it is estimated from the previous page.
+_PAGE_BYTES: Final = 1 << 20
 
 
 class RangeReader:
@@ -45,7 +46,7 @@ class RangeReader:
     ) -> None:
         self._channel = channel
         self.prefix = prefix
-        self._next = prefix or b"\0" if is_prefix else prefix  # b"\0" is the smallest key
+        self._next = prefix or b"\0" if is_prefix else prefix  # The smallest key is b"\0".
         self._end = prefix_end(prefix) if is_prefix else prefix + b"\0"
         self._keys_only = keys_only
         self._limit = _LARGEST_PAGE if keys_only else _FIRST_PAGE
@@ -94,7 +95,7 @@ class RangeReader:
             following = self._next = _after(response)
             yield response.kvs
             if self._can_stream and not self.is_done and self._next is following:
-                async with aclosing(self._streamed()) as pages:  # so that closing the reader cancels the stream
+                async with aclosing(self._streamed()) as pages:  # With aclosing, closing the reader cancels the stream.
                     async for page in pages:
                         yield page
 
@@ -120,7 +121,7 @@ class RangeReader:
                     if self._next is not following:
                         return
         except RateLimitedError:
-            return  # the next Range waits for its turn
+            return  # The next Range request waits for the rate limit.
         except KVError as error:
             self._can_stream = error.code != Code.UNIMPLEMENTED
             if self._can_stream and not is_transient(error) and not self._channel.refused(error):

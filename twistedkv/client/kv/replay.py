@@ -17,8 +17,9 @@ from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 from twistedkv.scheduling.deferreds import all_of
 from twistedkv.scheduling.periodic import PeriodicCall
 
-_PROGRESS_INTERVAL_S: Final = 0.05  # the server ignores requests while the watch is catching up
-_RATION: Final = 1000  # revisions; etcd mvcc/watcher_group.go, watchBatchMaxRevs
+# The request is repeated at this interval, because the server ignores it while the watch is catching up.
+_PROGRESS_INTERVAL_S: Final = 0.05
+_RATION: Final = 1000  # etcd sends at most this many revisions in a round (mvcc/watcher_group.go, watchBatchMaxRevs).
 _MAX_WATCHES: Final = 32
 
 
@@ -38,7 +39,7 @@ async def replay(
         KVError: the server refuses the watch.
     """
     if request.start_revision > last:
-        return  # the watch would wait for the next change
+        return  # The watch would wait for the next change.
     with Watcher(channel, request, joins_fragments=False) as watcher:
         asking = PeriodicCall(channel.reactor, _PROGRESS_INTERVAL_S, watcher.request_progress)
         try:
@@ -107,4 +108,5 @@ def _count_revisions(events: Sequence[Event]) -> int:
 
 def _up_to(last: int, events: Sequence[Event]) -> Sequence[Event]:
     count = bisect_right(events, last, key=lambda event: event.kv.mod_revision)
-    return events if count == len(events) else events[:count]  # a copy of a million events would take long
+    # Avoid a copy if possible, because copying a million events would take long.
+    return events if count == len(events) else events[:count]

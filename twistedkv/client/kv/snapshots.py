@@ -10,13 +10,13 @@ from twistedkv.client.transport.stream import StreamingCall
 from twistedkv.errors import Code, RPCError
 from twistedkv.pb import rpc_pb2 as pb
 
-_DIGEST_BYTES: Final = 32  # at the end of each snapshot
+_DIGEST_BYTES: Final = 32  # The length of the SHA-256 digest at the end of each snapshot.
 
 
 async def checked_chunks(
     stream: StreamingCall[pb.SnapshotRequest, pb.SnapshotResponse],
 ) -> AsyncIterator[pb.SnapshotResponse]:
-    """The responses to a request for a snapshot.
+    """Request a snapshot, yield the responses, and verify its digest at the end.
 
     Raises:
         KVError: the server has stopped sending, or what it has sent is corrupt.

@@ -11,7 +11,7 @@ from twistedkv.errors import Code, KVError
 from twistedkv.pb.history_pb2 import TimesRequest, TimesResponse
 from twistedkv.pb.methods import TIMES
 
-_MAX_REVISIONS: Final = 1000  # in one request; servers refuse much longer ones
+_MAX_REVISIONS: Final = 1000  # The most revisions in one request. Servers refuse much longer requests.
 
 
 class NoTimesError(KVError):

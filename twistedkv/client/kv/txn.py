@@ -11,7 +11,7 @@ from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeR
 
 T = TypeVar("T")
 
-_MAX_TXN_BYTES: Final = 1 << 20  # servers accept 1.5 MiB by default
+_MAX_TXN_BYTES: Final = 1 << 20  # Servers accept 1.5 MiB by default.
 _FIELDS: Final = {
     Compare.VALUE: "value",
     Compare.VERSION: "version",
@@ -68,7 +68,7 @@ class Field:
     def _compare(self, result: Compare.CompareResult, other: object) -> Compare:
         operand = other if isinstance(other, int) else as_bytes(other)  # type: ignore[arg-type]
         compare = Compare(key=self._key, target=self._target, result=result)
-        setattr(compare, _FIELDS[self._target], operand)  # a TypeError if it is of the wrong type
+        setattr(compare, _FIELDS[self._target], operand)  # This raises TypeError if the operand has the wrong type.
         return compare
 
 

@@ -1,4 +1,4 @@
-"""Values as text and JSON, values that are computed from the ones before, and how a ``KeyValue`` is printed."""
+"""Helpers for values: text and JSON, compare-and-swap updates, and the ``repr`` of a ``KeyValue``."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ from twistedkv.scheduling.backoff import backoff_s
 T = TypeVar("T")
 
 _ATTEMPTS: Final = 100
-_FIRST_PAUSE_S: Final = 0.004  # after a conflict; doubled each time
+# The upper limit of the pause after the first conflict. It doubles with each further conflict.
+_FIRST_PAUSE_S: Final = 0.004
 _LONGEST_PAUSE_S: Final = 0.5
 
 
@@ -34,7 +35,7 @@ class ContentionError(KVError):
 
 
 def to_json(value: object) -> bytes:
-    """JSON that other languages can read, so without NaN."""
+    """Encode a value as JSON that other languages can read, so NaN is rejected."""
     return json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
 
 
@@ -42,17 +43,20 @@ def decoded(key: str | bytes, value: bytes, decode: Callable[[bytes], T]) -> T:
     """Decode a value. The ValueError for a malformed one names its key."""
     try:
         return decode(value)
-    except (ValueError, RecursionError) as error:  # JSON can be nested too deeply
+    except (ValueError, RecursionError) as error:  # JSON can be nested too deeply.
         raise ValueError(f"cannot decode the value of {as_text(key)!r}: {error}") from None
 
 
 def as_text(key: str | bytes) -> str:
-    """A key for messages."""
+    """Return a key as text for use in messages."""
     return as_bytes(key).decode(errors="replace")
 
 
 def on_json(key: str | bytes, function: Callable[[T], T], default: T) -> Callable[[bytes | None], bytes]:
-    """Make a function for JSON work on stored values. Each call gets its own copy of the default, and may change it."""
+    """Adapt a function of JSON values to stored bytes.
+
+    Each call gets its own copy of the default, and may change it.
+    """
     missing = to_json(default)
 
     def change(value: bytes | None) -> bytes:
@@ -71,7 +75,7 @@ async def replace_value(
     A transaction whose answer is lost is not repeated: if the key has changed then, nobody can tell who has changed it.
 
     Args:
-        ttl_s: None: the key keeps its lease.
+        ttl_s: the TTL of the key's new lease; with None, the key keeps its lease.
     """
     if ttl_s is None:
         if found is not None and found.value == value:
@@ -90,7 +94,7 @@ async def replace_value(
         return True
     if attempt >= _ATTEMPTS:
         raise ContentionError
-    # Random, so that competing writers do not collide again.
+    # The pause is random, so that competing writers do not collide again.
     await deferLater(channel.reactor, random.uniform(0, backoff_s(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, attempt)))
     return False
 

@@ -37,9 +37,9 @@ from twistedkv.scheduling.backoff import Backoff
 
 T = TypeVar("T")
 
-_FIRST_PAUSE_S: Final = 0.05  # between attempts to resume; doubled each time
+_FIRST_PAUSE_S: Final = 0.05  # The first pause between attempts to resume. It doubles with each attempt.
 _LONGEST_PAUSE_S: Final = 1.0
-_REASON: Final = "rpc error: code = "  # some versions of etcd put a whole gRPC status into cancel_reason
+_REASON: Final = "rpc error: code = "  # Some versions of etcd put a whole gRPC status into cancel_reason.
 
 _log = Logger()
 _no_log = Logger(observer=LogPublisher())
@@ -75,7 +75,8 @@ class Watcher:
         self, channel: Channel, request: WatchCreateRequest, *, is_quiet: bool = False, joins_fragments: bool = True
     ) -> None:
         self._joins_fragments = joins_fragments
-        self._is_between_fragments = False  # that were returned
+        # Whether the caller has received some, but not all, fragments of a response.
+        self._is_between_fragments = False
         self._log = _no_log if is_quiet else _log
         self._name = request.key.decode(errors="backslashreplace")
         self._channel = channel
@@ -83,16 +84,17 @@ class Watcher:
         self._request.CopyFrom(request)
         self._created = False
         self._cluster_id = 0
-        self._newest = 0  # the highest revision that a server has reported
-        self._learners_since_s: float | None = None  # since when only learners have answered
+        self._newest = 0  # The highest revision that a server has reported.
+        self._learners_since_s: float | None = None  # The time since which only learners have answered.
         self._ended = False
         self._stream: StreamingCall[WatchRequest, WatchResponse] | None = None
-        self._calling: Deferred[Any] | None = None  # what the iteration waits for, if not for the stream
+        # The call that the iteration is waiting for, unless it is waiting for the stream.
+        self._calling: Deferred[Any] | None = None
         self._fragments: WatchResponse | None = None
         self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         self._last_reason = ""
         self.cancel_reason = ""
-        self._has_warned = False  # of the present outage
+        self._has_warned = False  # Whether the current outage has been logged as a warning.
 
     def __repr__(self) -> str:
         what = "prefix" if self._request.range_end else "key"
@@ -105,7 +107,7 @@ class Watcher:
 
     @property
     def is_connected(self) -> bool:
-        """False until it was created, from the loss of its stream until it has resumed, and after its end."""
+        """Whether the watch is live: created, not ended, and not waiting to resume after the loss of its stream."""
         return self._created and not (self._ended or self._backoff.delay_s)
 
     def cancel(self) -> None:
@@ -140,7 +142,7 @@ class Watcher:
                     response = await anext(self._stream)
                 if response.created and response.header.revision < self._newest:
                     await self._call(self._check_history())
-            except StopAsyncIteration:  # a server that shuts down may end the stream without an error
+            except StopAsyncIteration:  # A server that shuts down may end the stream without an error.
                 self._lost("the server ended the stream")
             except CancelledError:
                 if self._ended:
@@ -192,13 +194,13 @@ class Watcher:
         Raises:
             CompactedError: the whole cluster has an older revision.
         """
-        request = RangeRequest(key=self._request.key, limit=1, keys_only=True)  # linearizable
+        request = RangeRequest(key=self._request.key, limit=1, keys_only=True)  # This read is linearizable.
         try:
             revision = (await self._channel.unary(RANGE, request)).header.revision
         except KVError as error:
             if error.code != Code.DEADLINE_EXCEEDED:
                 raise
-            raise RPCError(Code.UNAVAILABLE, error.text) from error  # the watch tries again
+            raise RPCError(Code.UNAVAILABLE, error.text) from error  # The watch tries again.
         if revision < self._newest:
             raise CompactedError(revision)
 
@@ -221,7 +223,7 @@ class Watcher:
             self._stream.cancel()
             self._stream = None
         self._fragments = None
-        if self._backoff.delay_s and not self._has_warned:  # not if the first attempt to resume succeeds
+        if self._backoff.delay_s and not self._has_warned:  # Do not warn if the first attempt to resume succeeds.
             self._log.warn("cannot watch {key!r}, trying again: {reason}", key=self._name, reason=reason)
             self._has_warned, self._last_reason = True, reason
         self._backoff.failed()
@@ -284,7 +286,7 @@ class Watcher:
 
 def cancel_error(response: WatchResponse) -> KVError:
     """The error for a response that says ``canceled``."""
-    code, text = Code.FAILED_PRECONDITION, response.cancel_reason  # as in etcd's client
+    code, text = Code.FAILED_PRECONDITION, response.cancel_reason  # The code is the one that etcd's client uses.
     if text.startswith(_REASON):
         text = text.partition(" desc = ")[2]
     return error_of(code, text or "etcdserver: watch canceled")

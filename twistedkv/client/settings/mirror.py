@@ -36,7 +36,7 @@ def passing_settings(on_change: Callable[[T], object] | None) -> Callable[[Chang
 class ValidatingMirror(Mirror, Generic[T]):
     """A mirror that creates an object from its keys at each revision, and reports one change for each new object."""
 
-    _settings: T  # set before the mirror has begun
+    _settings: T  # This is set before the mirror can be read.
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class ValidatingMirror(Mirror, Generic[T]):
 
     @property
     def settings(self) -> T:
-        self._current()  # raises if the mirror cannot be read
+        self._current()  # This raises an exception if the mirror cannot be read.
         return self._settings
 
     def inherit(self, parent: Mirror) -> None:

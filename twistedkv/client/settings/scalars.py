@@ -34,7 +34,7 @@ class ScalarReader:
 
 
 def _float(text: str) -> float:
-    if math.isnan(number := float(text)):  # it would pass a check such as `if rate > 1`
+    if math.isnan(number := float(text)):  # NaN would pass a check such as `if rate > 1`.
         raise ValueError
     return number
 
@@ -92,7 +92,7 @@ def _string(node: SettingNode) -> str:
 
 
 def _choice_reader(choices: Iterable[object]) -> Callable[[SettingNode], object]:
-    """Accept a choice's value, or else its value or its name in any case."""
+    """Return a reader that accepts a choice's exact value, or else its value or its name in upper or lower case."""
     exact = {"null" if choice is None else str(plain_value(choice)): choice for choice in choices}
     loose: dict[str, object] = {choice.name.lower(): choice for choice in choices if isinstance(choice, Enum)}
     loose |= {text.lower(): choice for text, choice in exact.items()}

@@ -31,7 +31,7 @@ Reader = Callable[[SettingNode], Any]
 
 _SEQUENCES: Final = {list: list, abc.Sequence: list, tuple: tuple, set: set, abc.Set: set, frozenset: frozenset}
 _MAPPINGS: Final = (dict, abc.Mapping)
-_MIN_SECRET_LENGTH: Final = 6  # shorter values also occur in messages by chance
+_MIN_SECRET_LENGTH: Final = 6  # Shorter values are not redacted, because they also occur in messages by chance.
 
 
 @runtime_checkable
@@ -56,7 +56,8 @@ def _read_root(read: Reader, root: SettingNode) -> Any:
         return read(root)
     except InvalidSettingsError:
         raise
-    except Exception as error:  # such as a list in a set; no stored value may end a mirror
+    # No stored value may end a mirror, not even one that causes another error, such as a list in a set.
+    except Exception as error:
         raise root.invalid(f"creating the object has raised {type(error).__name__}") from None
 
 
@@ -86,7 +87,8 @@ class _ReaderBuilder:
         if not _is_record(annotation):
             return self._scalar(annotation, where)
         if annotation not in self._records:
-            self._records[annotation] = partial(self._read_record, annotation)  # for a class that contains itself
+            # This placeholder serves a class that contains itself.
+            self._records[annotation] = partial(self._read_record, annotation)
             self._records[annotation] = self._record(annotation)
         return self._records[annotation]
 
@@ -122,7 +124,7 @@ class _DataclassReader:
         values = _read_all(partial(self._field, node, members, name, default) for name in self._readers)
         try:
             return self._kind(**dict(zip(self._readers, values, strict=True)))
-        except Exception as error:  # of __post_init__
+        except Exception as error:  # The class's __post_init__ may raise anything.
             reason = _redacted(f"{type(error).__name__}: {error}", node)
         raise node.invalid(reason)
 
@@ -132,7 +134,7 @@ class _DataclassReader:
         if default is MISSING:
             default = declared.default
         if default is MISSING and declared.default_factory is not MISSING:
-            with suppress(TypeError):  # a nested class with required fields, which the keys may provide
+            with suppress(TypeError):  # This fails for a nested class with required fields, which the keys may provide.
                 default = declared.default_factory()
         member = find_member(members, name)
         if member is None or not (member.has_value or _has_parts(self._types[name])):
@@ -149,7 +151,7 @@ class _InputBuilder(_ReaderBuilder):
         def read_or_pass_on(node: SettingNode) -> object:
             try:
                 return read(node)
-            except InvalidSettingsError:  # a validator may accept it, such as a list with commas
+            except InvalidSettingsError:  # A validator may still accept the raw value, such as a comma-separated list.
                 if node.children:
                     raise
                 return node.raw()
@@ -236,8 +238,8 @@ def _validate(kind: Any, read: Reader, node: SettingNode) -> object:
     """Create an instance of a pydantic class, and translate the locations of its errors to keys."""
     content = read(node) if node.has_value or node.children else _required_sections(kind)
     try:
-        return kind.__pydantic_validator__.validate_python(content, strict=False)  # every value is stored as text
-    except Exception as error:  # pydantic passes on most exceptions of validators
+        return kind.__pydantic_validator__.validate_python(content, strict=False)  # Every value is stored as text.
+    except Exception as error:  # pydantic passes on most exceptions of validators.
         details = error.errors() if isinstance(error, _PydanticError) else [{"msg": f"{type(error).__name__}: {error}"}]
     raise InvalidSettingsError({_key_of(detail, node): _redacted(detail["msg"], node) for detail in details})
 
@@ -246,7 +248,8 @@ def _key_of(detail: dict[str, Any], node: SettingNode) -> str:
     for name in map(str, detail.get("loc", ())):
         if member := find_member(node.children, name):
             node = member
-        elif detail["type"] == "missing" and not node.has_value and name not in node.texts():  # not a union's tag
+        # The last condition excludes a name that is the tag of a union.
+        elif detail["type"] == "missing" and not node.has_value and name not in node.texts():
             node = node.absent(name)
     return node.key
 
@@ -261,7 +264,7 @@ def _redacted(message: str, node: SettingNode) -> str:
 
 def _pydantic_fields(kind: Any) -> dict[str, Any]:
     if hasattr(kind, "model_rebuild"):
-        kind.model_rebuild()  # resolves the names of classes that were defined later
+        kind.model_rebuild()  # This resolves the names of classes that were defined later.
         return dict(kind.model_fields)
     return dict(kind.__pydantic_fields__)
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from twistedkv.errors import Code, KVError
 
-_NO_JSON: Final = object()  # None is a JSON value
+_NO_JSON: Final = object()  # This marks the absence of a JSON value, because None is itself a JSON value.
 
 
 class InvalidSettingsError(KVError, ValueError):
@@ -52,7 +52,7 @@ class SettingNode:
             node, path = root, key.removeprefix(prefix).decode(errors="replace")
             for name in re.finditer("[^/]+", path):
                 node = node.children.setdefault(name[0], cls(root.key + path[: name.end()]))
-            if node is not root and not path.endswith("/"):  # Consul stores folders as keys
+            if node is not root and not path.endswith("/"):  # Consul stores folders as keys.
                 node.stored = value
         return root
 
@@ -65,7 +65,8 @@ class SettingNode:
         """Whether the value stands for None."""
         if self.children or self.stored is None:
             return not self.children and self.decoded is None
-        return self.stored.decode("utf-8-sig", "replace").strip() in ("", "null", "~")  # as in YAML
+        # These are the spellings of null in YAML.
+        return self.stored.decode("utf-8-sig", "replace").strip() in ("", "null", "~")
 
     def invalid(self, reason: str) -> InvalidSettingsError:
         return InvalidSettingsError({self.key: reason})

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from twistedkv.pb.rpc_pb2 import MemberListResponse
 
 INTERVAL_S: Final = 10.0
-_CLOSE_S: Final = 0.5  # how long the end of a short program waits for the member list
+_CLOSE_S: Final = 0.5  # How long the end of a short program waits for the member list.
 
 
 class KnownMembers:
@@ -35,10 +35,10 @@ class KnownMembers:
 
     def __init__(self, file: Path | None = None) -> None:
         self._file = file
-        self._saved: object = None  # the file's content
+        self._saved: object = None  # The content of the file, as it was last read or written.
         self._cluster_id = 0
         self._current: list[Endpoint] = []
-        self._removed: list[Endpoint] = []  # given endpoints that have left the list
+        self._removed: list[Endpoint] = []  # The given endpoints that have left the member list.
         if file is not None:
             with suppress(OSError, ValueError, LookupError, TypeError):
                 self._saved = saved = json.loads(file.read_bytes())
@@ -61,7 +61,7 @@ class KnownMembers:
         return [server for server in given if _address(server) not in map(_address, self._removed)] or self._current
 
     def expected_cluster(self, given: Sequence[Endpoint], endpoint: Endpoint) -> int:
-        """The ID that the cluster at a learned endpoint must have, whose address may have been reused; otherwise 0."""
+        """Return the cluster ID that a learned endpoint must report, as its address may have been reused; else 0."""
         return self._cluster_id if endpoint in self._current and _address(endpoint) not in map(_address, given) else 0
 
     def update(self, given: Sequence[Endpoint], response: MemberListResponse) -> None:
@@ -80,7 +80,7 @@ class KnownMembers:
         content = {"cluster": self._cluster_id, "current": _urls(self._current), "removed": _urls(self._removed)}
         if self._file is None or content == self._saved:
             return
-        from twistedkv.files.private import make_directory, replace_file  # seldom needed
+        from twistedkv.files.private import make_directory, replace_file  # This module is seldom needed.
 
         self._saved = content
         with suppress(OSError):
@@ -98,7 +98,7 @@ class AutoSync:
         self._running: Deferred[None] | None = None
 
     def start(self) -> None:
-        """Begin, unless it has begun or has been stopped."""
+        """Start refreshing, unless auto-sync has already been started or stopped."""
         if self._refresh is not None and self._timer is None:
             self._timer = self._clock.callLater(0, self._run)
 
@@ -119,7 +119,7 @@ class AutoSync:
 
     async def _try_to_refresh(self) -> None:
         assert self._refresh is not None
-        with suppress(KVError):  # the program's own calls report an outage
+        with suppress(KVError):  # The program's own calls report an outage.
             await self._refresh()
 
 

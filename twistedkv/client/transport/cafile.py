@@ -42,7 +42,7 @@ def issuer_ids(certificate: str | Path, trusted: bytes) -> set[str]:
     """The key IDs of those CAs of twistedkv in ``trusted`` that have signed the certificate in this file."""
     found = []
     for authority in authorities_in(trusted):
-        # Beside a missing file: a wrong key, name of the issuer, or type of key.
+        # Besides a missing file, these errors mean a wrong key, issuer name or key type.
         with suppress(FileNotFoundError, InvalidSignature, ValueError, TypeError):
             x509.load_pem_x509_certificate(Path(certificate).read_bytes()).verify_directly_issued_by(authority)
             found.append(authority)
@@ -50,7 +50,7 @@ def issuer_ids(certificate: str | Path, trusted: bytes) -> set[str]:
 
 
 def cluster_ids(certificate: str | Path, trusted: bytes, sent: Sequence[x509.Certificate]) -> set[str]:
-    """The key IDs of all CAs that are known to belong to the cluster that has just sent some."""
+    """Return the key IDs of all CAs that are known to belong to the cluster, which has just sent the CAs ``sent``."""
     certain = ids_of(sent) | issuer_ids(certificate, trusted)
     try:
         remembered = set(known_file(certificate).read_text("latin-1").split())
@@ -66,7 +66,7 @@ def encoded_ids(ids: Collection[str]) -> bytes:
 
 
 def updated(trusted: bytes, sent: Sequence[x509.Certificate], replaced_ids: Collection[str]) -> bytes:
-    """A CA file in which ``sent`` take the place of the CAs with these key IDs. All else stays as and where it is."""
+    """Return the content of a CA file with ``sent`` instead of the CAs in ``replaced_ids``. The rest is unchanged."""
     kept: list[bytes] = []
     position = None
     for part in _BLOCK.split(trusted):

@@ -50,15 +50,18 @@ if TYPE_CHECKING:
 
 TIMEOUT_S: Final = 5.0
 CONNECT_TIMEOUT_S: Final = 2.0
-PING_INTERVAL_S: Final = 10.0  # the minimum of grpc-go, which raises etcdctl's 2 s to it
+PING_INTERVAL_S: Final = 10.0  # This is the minimum in grpc-go, which raises etcdctl's 2 s to it.
 PING_TIMEOUT_S: Final = 6.0
 
 
-_FIRST_PAUSE_S: Final = 0.025  # after a round of all endpoints; doubled each time
+# The pause after the first round in which all endpoints have failed. It doubles with each round.
+_FIRST_PAUSE_S: Final = 0.025
 _LONGEST_PAUSE_S: Final = 1.0
-# Of its timeout, for which a call waits for its user's rate. A later attempt might end without a certain outcome.
+# A rate-limited call waits for at most this share of its timeout. A later attempt might time out, which would leave its
+# outcome uncertain.
 _WAITING_SHARE: Final = 0.8
-# The server has a newer token for us, or none. Source: etcd client/v3/retry_interceptor.go
+# After these errors, the client logs in again, and gets a new token or learns that it needs none. Source: etcd
+# client/v3/retry_interceptor.go
 _TOKEN_ERRORS: Final = (InvalidAuthTokenError, OldAuthRevisionError, UserEmptyError)
 
 T = TypeVar("T")
@@ -76,7 +79,7 @@ class Channel:
     Args:
         endpoints: addresses of the cluster's servers.
         tls: certificates; without a trusted CA those of the system are trusted.
-        context: what secures the connections instead.
+        context: secures the connections instead of ``tls``.
         verify: whether to check the server's certificate.
         user, password: get a token with them, and a new one when it has expired.
         token: identifies the user instead of a password.
@@ -89,7 +92,8 @@ class Channel:
             made its certificates only now. Gets the endpoints. Returns them with the certificates, or None.
         setting_names: what errors call ``tls``; by default the arguments of :class:`~twistedkv.client.client.Client`.
         advice: added to the error if no server can be reached.
-        members: turns auto-sync on: the channel keeps them current, and fails over to them.
+        members: the member list for auto-sync, which the channel keeps current and uses for failover; None for no
+            auto-sync.
     """
 
     def __init__(
@@ -131,9 +135,10 @@ class Channel:
         self.cleanup = CleanupQueue(reactor)
         self._pacer = RetryPacer(reactor)
         self._login = (user, password) if user else None
-        self._token = token or None  # None: to be asked for; "": authentication is disabled
+        # None means that the channel must log in first. "" means that authentication is disabled.
+        self._token = token or None
         self._members = members
-        # The channels from only() share it.
+        # This is an attribute, so that the channels from only() share it.
         self.expected_cluster: Callable[[Endpoint], int] = self._expected_cluster
         self._selector = LinkSelector(self, self.known_endpoints)
         self._closed = False
@@ -153,7 +158,7 @@ class Channel:
 
     @property
     def selected_endpoints(self) -> Sequence[Endpoint]:
-        """For an operation on each server: the given ``endpoints``, unless auto-sync has seen their removal."""
+        """The targets of an operation on each server: the given ``endpoints``, except those of removed members."""
         return self.endpoints if self._members is None else self._members.without_removed(self.endpoints)
 
     def only(self, endpoint: Endpoint, wait_for_ready: bool = True) -> Channel:
@@ -165,7 +170,8 @@ class Channel:
         single._members, single.auto_sync = None, AutoSync(None, self.reactor)
         single.cleanup = CleanupQueue(self.reactor)
         single._pacer = RetryPacer(self.reactor)
-        single.renewal = CertificateRenewer(single, self._files, self.reactor)  # a nightly backup uses no other channel
+        # This channel must renew the certificate too, because a nightly backup uses no other channel.
+        single.renewal = CertificateRenewer(single, self._files, self.reactor)
         return single
 
     async def unary(
@@ -180,8 +186,8 @@ class Channel:
         """Make a call and return the response.
 
         Args:
-            timeout_s: for everything together; None: the channel's default; ``inf``: no limit.
-            max_wait_s: for the user's rate, if that is to be less than the timeout allows.
+            timeout_s: the timeout for all attempts together; None for the channel's default, ``inf`` for no limit.
+            max_wait_s: how long to wait for the user's rate limit, if that should be less than the timeout allows.
             on_send: called before each attempt.
 
         Raises:
@@ -195,7 +201,7 @@ class Channel:
 
         async def ask(client: GrpcClient, metadata: Metadata) -> bytes:
             left_s = until_s - self.reactor.seconds()
-            if left_s <= 0:  # connecting or logging in has taken too long
+            if left_s <= 0:  # Connecting or logging in has taken too long.
                 raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s")
             if on_send is not None:
                 on_send()
@@ -359,7 +365,7 @@ class Channel:
         """The TLS context for HTTP/1.1 requests, such as those for metrics. The first request loads it."""
 
         def load() -> SSL.Context:
-            from twistedkv.client.transport.openssl import openssl_context  # slow to import
+            from twistedkv.client.transport.openssl import openssl_context  # This module is slow to import.
 
             return openssl_context(tls, verify)
 
@@ -389,7 +395,7 @@ class Channel:
         except RPCError as error:
             if not isinstance(error_of(error.code, error.text), AuthNotEnabledError):
                 raise
-            self._token = ""  # no user needs a token
+            self._token = ""  # Authentication is disabled, so no token is needed.
         else:
             self._token = AUTHENTICATE.response.FromString(reply).token
 
@@ -408,7 +414,7 @@ class _Search:
         self._connect_until_s = min(until_s, channel.reactor.seconds() + channel.connect_timeout_s)
         self._advice = advice
         self._backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
-        self._errors: dict[ServerLink, KVError] = {}  # the latest of each server
+        self._errors: dict[ServerLink, KVError] = {}  # The latest error of each server.
         self.tried: set[ServerLink] = set()
 
     async def next_server(self) -> tuple[ServerLink, GrpcClient]:
@@ -451,7 +457,7 @@ class _Search:
         return RPCError(error.code, "; ".join((f"{error.text} ({link.endpoint})", *others)))
 
     def _error(self) -> KVError:
-        """One error for all servers: their own if they agree."""
+        """Return one error for all servers. If they all failed with the same error, that error is returned."""
         errors = {
             link: self._errors.get(link) or ConnectError(link.endpoint, NO_RESPONSE) for link in self._selector.links
         }

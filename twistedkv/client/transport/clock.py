@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from twistedkv.scheduling.reactor import Reactor
 
 
-_CHECK_S: Final = 0.25  # by how much setting the system clock can delay a timer
+_CHECK_S: Final = 0.25  # Setting the system clock can delay a timer by at most this much.
 
 _log = Logger()
 
@@ -59,11 +59,11 @@ class SteadyReactor:
     seconds = staticmethod(steady_seconds)
 
     def __init__(self, reactor: ReactorBase) -> None:
-        self._reactor: Any = reactor  # its class's methods are called with this object
-        self._calls: list[DelayedCall] = []  # a heap
-        self._cancelled = 0  # how many of them
-        self._alarm: DelayedCall | None = None  # the reactor's timer
-        self._is_checking = False  # a thread will call _check
+        self._reactor: Any = reactor  # The methods of the reactor's class are called with this wrapper as `self`.
+        self._calls: list[DelayedCall] = []  # The pending calls, as a heap.
+        self._cancelled = 0  # The number of cancelled calls in the heap.
+        self._alarm: DelayedCall | None = None  # The one timer in the wrapped reactor.
+        self._is_checking = False  # Whether the thread is going to call _check.
         self._thread: Thread | None = None
         self._wanted: SimpleQueue[None] = SimpleQueue()
 
@@ -71,7 +71,8 @@ class SteadyReactor:
         return getattr(self._reactor, name)
 
     def connectTCP(self, *args: Any, **kwargs: Any) -> Any:
-        return type(self._reactor).connectTCP(self, *args, **kwargs)  # so that its timeout is one of our timers
+        # With this object as the reactor, the connection timeout is one of our timers.
+        return type(self._reactor).connectTCP(self, *args, **kwargs)
 
     def connectUNIX(self, *args: Any, **kwargs: Any) -> Any:
         return type(self._reactor).connectUNIX(self, *args, **kwargs)
@@ -85,7 +86,8 @@ class SteadyReactor:
 
     def _cancel(self, _: DelayedCall) -> None:
         self._cancelled += 1
-        if self._cancelled == len(self._calls):  # trial fails a test that leaves a timer in the reactor
+        # Stop the alarm, because trial fails a test that leaves a timer in the reactor.
+        if self._cancelled == len(self._calls):
             self._calls, self._cancelled = [], 0
             self._set_alarm()
 
@@ -101,7 +103,8 @@ class SteadyReactor:
         self._alarm = self._reactor.callLater(max(0.0, self._calls[0].time - self.seconds()), self._run_due)
         if not self._is_checking:
             self._is_checking = True
-            self._reactor.callWhenRunning(self._check_later)  # twistd forks before that, which ends threads
+            # Wait until the reactor runs, because twistd forks before that, which ends threads.
+            self._reactor.callWhenRunning(self._check_later)
 
     def _check_later(self) -> None:
         """Schedule the next check. The thread stays: starting one each time was half of an idle client's CPU time."""
@@ -112,7 +115,7 @@ class SteadyReactor:
         self._wanted.put(None)
 
     def _keep_checking(self) -> None:
-        never = Event()  # time.sleep() fails under libfaketime
+        never = Event()  # An Event is used for sleeping, because time.sleep() fails under libfaketime.
         while True:
             self._wanted.get()
             never.wait(_CHECK_S)
@@ -120,7 +123,8 @@ class SteadyReactor:
 
     def _check(self) -> None:
         self._is_checking = False
-        if 2 * self._cancelled > len(self._calls):  # the timeouts of calls that were answered
+        # Drop the cancelled timers, which are mostly the timeouts of calls that were answered.
+        if 2 * self._cancelled > len(self._calls):
             self._calls, self._cancelled = sorted(call for call in self._calls if not call.cancelled), 0
         self._run_due()
 
@@ -130,7 +134,7 @@ class SteadyReactor:
             call = heappop(self._calls)
             if call.cancelled:
                 self._cancelled -= 1
-            elif call.delayed_time:  # it was postponed
+            elif call.delayed_time:  # The call was postponed.
                 call.activate_delay()
                 heappush(self._calls, call)
             else:

@@ -32,7 +32,7 @@ CONNECT_TIMEOUT_S: Final = 10.0
 CALL_TIMEOUT_S: Final = 10.0
 _CLOSING_CHECK_S: Final = 0.1
 _SILENT_S: Final = 1.5
-_DOWNLOADS: Final = (SNAPSHOT.path, RANGE_STREAM.path)  # streams that end by themselves, and cannot be resumed
+_DOWNLOADS: Final = (SNAPSHOT.path, RANGE_STREAM.path)  # These streams end by themselves, and cannot be resumed.
 
 
 @implementer(IPushProducer)
@@ -44,8 +44,8 @@ class GrpcClient(protocol.Protocol):
         write_batch: shared by all connections of the process; None: a new one.
     """
 
-    transport: Any  # a DirectTransport
-    sender = ConnectionClient(MEMBER)  # all connections of a client are in one line of the write batch
+    transport: Any  # This is a DirectTransport.
+    sender = ConnectionClient(MEMBER)  # All connections of a client share one queue of the write batch.
 
     def __init__(self, reactor: Reactor, endpoint: Endpoint, write_batch: WriteBatch | None = None) -> None:
         self._reactor = reactor
@@ -53,16 +53,16 @@ class GrpcClient(protocol.Protocol):
         self._write_batch = write_batch or WriteBatch(reactor)
         self._grpc = GrpcClientConnection(endpoint.authority, "https" if endpoint.secure else "http")
         self._blocked = False
-        self.is_lost = False  # the connection is closed
+        self.is_lost = False  # Whether the connection is closed.
         self.lost_reason: BaseException | None = None
-        self._closed: Deferred[None] = Deferred()  # fires after all calls have failed
-        self._last_data_s = 0.0  # when the server last sent anything, or accepted the connection
-        self._next_check: IDelayedCall | None = None  # of keep_alive()
-        self._closing: IDelayedCall | None = None  # of close_when_answered()
+        self._closed: Deferred[None] = Deferred()  # This fires after all calls have failed.
+        self._last_data_s = 0.0  # When the server last sent anything, or accepted the connection.
+        self._next_check: IDelayedCall | None = None  # The timer of keep_alive().
+        self._closing: IDelayedCall | None = None  # The timer of close_when_answered().
         self._downloads: list[ClientStream] = []
-        self._reads = 0  # how often data has arrived
+        self._reads = 0  # How many times data has arrived.
         self._probes = DeferredGroup[None]()
-        self.is_doubted = False  # the server may be dead: see doubt()
+        self.is_doubted = False  # Whether the server may be dead; see doubt().
 
     @property
     def accepts_calls(self) -> bool:
@@ -80,7 +80,10 @@ class GrpcClient(protocol.Protocol):
         return bool(self._reactor.seconds() - self._last_data_s >= _SILENT_S)
 
     def doubt(self) -> None:
-        """Set :attr:`is_doubted` until the server sends anything. A call that is given up in silence does so too."""
+        """Mark the server as possibly dead, by setting :attr:`is_doubted` until it sends anything.
+
+        Cancelling a call has the same effect if no data has arrived since the call began.
+        """
         self.is_doubted = True
 
     def probe(self) -> Deferred[None]:
@@ -88,7 +91,7 @@ class GrpcClient(protocol.Protocol):
         if self.is_lost or (self.has_answered and not self.is_doubted):
             return succeed(None)
         waiting = self._probes.add()
-        if self.has_answered:  # otherwise the server still owes its first frame
+        if self.has_answered:  # Otherwise the server still owes its first frame.
             self._grpc.probe()
         return waiting
 
@@ -143,7 +146,7 @@ class GrpcClient(protocol.Protocol):
         elif self.is_lost:
             return
         elif self.is_silent:
-            self.abort()  # otherwise the kernel would deliver requests that were given up, perhaps after later ones
+            self.abort()  # Otherwise the kernel would deliver requests that were given up, perhaps after later ones.
         else:
             self.close()
 
@@ -169,7 +172,8 @@ class GrpcClient(protocol.Protocol):
             elif pinged_s is not None and self._last_data_s < pinged_s:
                 self.abort()
             elif self._grpc.streams:
-                self._next_check = self._reactor.callLater(timeout_s, check, now_s)  # first: the ping may fail
+                # Set the timer first, because the ping may fail.
+                self._next_check = self._reactor.callLater(timeout_s, check, now_s)
                 self._grpc.ping()
             else:
                 self._next_check = self._reactor.callLater(interval_s, check)
@@ -222,7 +226,7 @@ class GrpcClient(protocol.Protocol):
             self._end()
 
     def _end(self) -> None:
-        self.transport.unregisterProducer()  # otherwise the transport would wait for it before closing
+        self.transport.unregisterProducer()  # Otherwise the transport would wait for the producer before closing.
         self.transport.loseConnection()
 
     def abort(self) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from twistedkv.errors import Code, KVError
 from twistedkv.files.home import expand_home
 
-if TYPE_CHECKING:  # Twisted is slow to import, and single calls of the command line do without it
+if TYPE_CHECKING:  # Twisted is slow to import, and single calls of the command line do without it.
     from twisted.internet.interfaces import IStreamClientEndpoint
 
     from twistedkv.scheduling.reactor import Reactor
@@ -53,7 +53,7 @@ class Endpoint:
         Raises:
             ValueError: it is none of these.
         """
-        scheme, rest = _URL.fullmatch(text.strip()).groups()  # type: ignore[union-attr]  # it matches every line
+        scheme, rest = _URL.fullmatch(text.strip()).groups()  # type: ignore[union-attr]  # Every line matches.
         if scheme in ("unix", "unixs"):
             if not rest:
                 raise ValueError(f"{text!r}: a unix URL needs the path of a socket")
@@ -62,7 +62,8 @@ class Endpoint:
             raise ValueError("an endpoint cannot have a user or a password; give them separately")
         address = _ADDRESS.fullmatch(rest)
         if address is None or not (address[1] or address[2]) or int(address[3] or 0) > 65535:
-            shown = re.sub(r"(?<=\w):[^\d:/].*", ":***", text)  # a comma in a password has split the URL
+            # A comma in a password may have split the URL, so hide what could be a part of the password.
+            shown = re.sub(r"(?<=\w):[^\d:/].*", ":***", text)
             raise ValueError(f"{shown!r} is not an address such as https://10.0.0.1:2379")
         port = int(address[3] or DEFAULT_PORT)
         return cls(text, address[1] or address[2], port, secure if scheme is None else scheme == "https")
@@ -145,13 +146,13 @@ class ConnectError(KVError):
     @classmethod
     def of(cls, endpoint: Endpoint, error: BaseException | None, names: SettingNames | None = None) -> ConnectError:
         """Explain a failed attempt to the user."""
-        if isinstance(error, cls):  # the endpoint knows the reason
+        if isinstance(error, cls):  # The error already explains the reason.
             return error
         from twisted.internet import error as tcp
 
         from twistedkv.protocols.sockets.reasons import connection_reason
 
-        if "OpenSSL.SSL" in sys.modules:  # otherwise the error is not pyOpenSSL's, which is slow to import
+        if "OpenSSL.SSL" in sys.modules:  # Otherwise the error is not pyOpenSSL's, which is slow to import.
             from OpenSSL import SSL
             from service_identity import VerificationError
 
@@ -162,7 +163,7 @@ class ConnectError(KVError):
         if isinstance(error, ssl.SSLError):
             reason, missing = _explain_tls(error, names or SettingNames())
             return cls(endpoint, reason, permanent=True, missing=missing)
-        if isinstance(error, ValueError):  # a CertificateError names the file
+        if isinstance(error, ValueError):  # A CertificateError names the file.
             return cls(endpoint, str(error), permanent=True)
         if isinstance(error, tcp.ConnectError | tcp.DNSLookupError | tcp.ConnectionAborted):
             return cls(endpoint, connection_reason(error))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 from twistedkv.client.transport.endpoints import Endpoint
 from twistedkv.errors import Code, KVError, RPCError
 
-if TYPE_CHECKING:  # slow to import
+if TYPE_CHECKING:  # This module is slow to import.
     from twistedkv.client.transport.channel import Channel
 
 T = TypeVar("T")
@@ -29,7 +29,7 @@ async def ask_all(
         wait_for_ready: see :class:`~twistedkv.client.transport.channel.Channel`.
         timeout_s: for everything together; None: each step has its own timeout.
     """
-    from twisted.internet.defer import Deferred, DeferredList  # slow to import
+    from twisted.internet.defer import Deferred, DeferredList  # Twisted is slow to import.
     from twisted.python.failure import Failure
 
     async def ask_one(endpoint: Endpoint) -> T:

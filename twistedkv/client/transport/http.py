@@ -64,8 +64,8 @@ class HTTPResponse(NamedTuple):
 
     status: int
     body: bytes
-    date: str | None  # the header "Date"
-    certificate: bytes | None  # the server's, in DER; None without TLS
+    date: str | None  # The value of the Date header.
+    certificate: bytes | None  # The server's certificate in DER; None without TLS.
 
 
 @implementer(IAgentEndpointFactory, IStreamClientEndpoint)
@@ -86,9 +86,9 @@ class HTTPClient:
         self._timeout_s = timeout_s
         self._is_bulk = is_bulk
         self._pool = HTTPConnectionPool(channel.reactor, persistent=is_bulk)
-        self._pool.retryAutomatically = False  # it would not repeat a PUT
+        self._pool.retryAutomatically = False  # The pool's own retry would not repeat a PUT.
         self._agent = Agent.usingEndpointFactory(channel.reactor, self, self._pool)
-        self._connection: Any = None  # the protocol of the newest connection
+        self._connection: Any = None  # The protocol of the newest connection.
         self._certificate: bytes | None = None
 
     async def request(
@@ -100,7 +100,8 @@ class HTTPClient:
             RPCError: there is no response.
         """
         authority = quote(self._endpoint.authority, safe="[]:")
-        uri = f"http://{authority}{path}".encode("ascii")  # connect() adds TLS if the endpoint needs it
+        # The scheme is always http, because connect() adds TLS if the endpoint needs it.
+        uri = f"http://{authority}{path}".encode("ascii")
         headers = Headers({name: [value] for name, value in (fields or {}).items()})
 
         def give_up() -> None:
@@ -115,7 +116,7 @@ class HTTPClient:
         try:
             return await asking
         except CancelledError:
-            if timer.active():  # the caller has cancelled the request
+            if timer.active():  # The caller has cancelled the request.
                 raise
             text = f"{self._endpoint} has not answered an HTTP request within {self._timeout_s:g} s"
             raise RPCError(Code.UNAVAILABLE, text) from None
@@ -143,9 +144,9 @@ class HTTPClient:
             reason = error.reasons[0]
         if reason.check(CancelledError):
             raise CancelledError
-        if self._connection is kept:  # the server has closed it while it was idle
+        if self._connection is kept:  # The server closed the kept connection while it was idle.
             return await self._ask(method, uri, headers, body, on_data)
-        if reason.check(SSL.Error):  # TLS 1.3 refuses a client certificate only after the handshake
+        if reason.check(SSL.Error):  # TLS 1.3 refuses a client certificate only after the handshake.
             raise ConnectError.of(self._endpoint, reason.value, self._channel.setting_names)
         raise RPCError(
             Code.UNAVAILABLE, f"{self._endpoint} does not respond by HTTP: {connection_reason(reason.value)}"

@@ -32,12 +32,14 @@ if TYPE_CHECKING:
     from twistedkv.scheduling.reactor import Reactor
 
 NO_RESPONSE: Final = "the server does not respond"
-MAX_RACE_S: Final = 0.5  # for so long a server that does not respond delays the next attempt on those that have failed
+# A server that does not respond delays the next attempt on the failed servers by at most this long.
+MAX_RACE_S: Final = 0.5
 
-# For so long only the preferred server is tried, and then all others too. Source: RFC 8305 §5
+# For this long only the preferred server is tried, and then all others too. Source: RFC 8305 §5
 _HEAD_START_S: Final = 0.25
-_HEAD_START_SHARE: Final = 0.25  # of the time that the call has left, at most
-_SHORT_HEAD_START_S: Final = 0.025  # after a sign of trouble; the caller may have a shorter timeout of its own
+_HEAD_START_SHARE: Final = 0.25  # The head start is at most this share of the time that the call has left.
+# The head start after a sign of trouble. It is short because the caller may have a shorter timeout of its own.
+_SHORT_HEAD_START_S: Final = 0.025
 
 _log = Logger()
 
@@ -71,7 +73,7 @@ class SharedAttempt(Generic[T]):
 
     def __init__(self) -> None:
         self._running: Deferred[None] | None = None
-        self._waiting: DeferredGroup[T] | None = None  # None while there is no attempt
+        self._waiting: DeferredGroup[T] | None = None  # This is None while there is no attempt.
 
     def join(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Deferred[T]:
         """Fires with the result of the attempt in progress. If there is none, ``work`` is started."""
@@ -81,7 +83,7 @@ class SharedAttempt(Generic[T]):
         waiting = group.add()
 
         def finish(result: T | Failure) -> None:
-            self._waiting = None  # first, because a callback may need a new attempt
+            self._waiting = None  # Reset this first, because a callback may need a new attempt.
             group.fire(result)
 
         self._running = Deferred.fromCoroutine(work()).addBoth(finish)
@@ -182,7 +184,8 @@ class ServerLink:
     async def _greeted(self, client: GrpcClient) -> GrpcClient:
         """Wait for the server's first frame, because the kernel also accepts connections for a process that hangs."""
         channel = self._channel
-        timeout_s = max(channel.connect_timeout_s, min(channel.timeout_s, sum(channel.pings_s)))  # it may just be busy
+        # The timeout is generous, because the server may just be busy.
+        timeout_s = max(channel.connect_timeout_s, min(channel.timeout_s, sum(channel.pings_s)))
         try:
             if await self._responds(client, timeout_s):
                 return client
@@ -205,7 +208,7 @@ class ServerLink:
                 raise ConnectError(self.endpoint, "this former member now belongs to another cluster", permanent=True)
         except BaseException as error:
             if isinstance(error, RPCError) and error.code not in (*SERVER_FAILED, Code.CANCELLED):
-                return client  # it requires a login, which another cluster would refuse
+                return client  # The server requires a login, which another cluster would refuse.
             reason = client.lost_reason if client.is_lost else None
             client.abort()
             if reason is not None:
@@ -224,7 +227,7 @@ class ServerLink:
         else:
             if not self._channel.use_new_certificates():
                 return client
-            client.abort()  # it was made without them
+            client.abort()  # This connection was made without the new certificates.
         return await self._dial_once()
 
     def _dial_once(self) -> Deferred[GrpcClient]:
@@ -252,7 +255,7 @@ class LinkSelector:
         self._channel = channel
         self.links = [ServerLink(channel, endpoint) for endpoint in endpoints]
         self.current = self.links[0]
-        self._is_urgent = False  # a server has not responded, and no other one has been found since
+        self._is_urgent = False  # Whether a server has failed to respond, and no other one has been found since.
 
     async def update(self, endpoints: Sequence[Endpoint]) -> None:
         """Use these servers from now on. The server in use stays in use, even if it is not among them."""
@@ -268,14 +271,14 @@ class LinkSelector:
         """Prefer the next server, unless another call has already moved on from ``link``."""
         if self.current is link and len(self.links) > 1:
             self.current = self.links[(self.links.index(link) + 1) % len(self.links)]
-            self.current.doubt()  # its connection may have been idle for long
+            self.current.doubt()  # Its connection may have been idle for long.
 
     def timed_out(self, link: ServerLink) -> None:
         """Move on from a server that has not answered a call in time."""
         self._is_urgent = True
         link.doubt()
         link.retire_if_silent()
-        if link.client is not None:  # if the server is dead, this ends its streams, which then resume elsewhere
+        if link.client is not None:  # If the server is dead, this ends its streams, which then resume elsewhere.
             link.connected().addErrback(lambda _: None)
         self.use_next(link)
 
@@ -320,7 +323,7 @@ class LinkSelector:
                 link, result = outcome.link, outcome.result
                 if not isinstance(result, Failure):
                     self._is_urgent = False
-                    if link in self.links:  # auto-sync may have removed it meanwhile
+                    if link in self.links:  # Auto-sync may have removed the link meanwhile.
                         self.current = link
                     return link, result
                 self.use_next(link)
@@ -328,7 +331,7 @@ class LinkSelector:
                 on_error(link, result.value)
         except CancelledError:
             self._is_urgent = True
-            start_all()  # for the next call, which may be cancelled just as soon
+            start_all()  # Start the remaining attempts for the next call, which may be cancelled just as soon.
             raise
         finally:
             queued.clear()

@@ -52,9 +52,11 @@ def openssl_context(config: TLSConfig, verify: bool = True) -> SSL.Context:
             context.use_certificate_chain_file(config.cert_file)
             context.use_privatekey_file(config.key_file)
         if verify:
-            context.set_verify(SSL.VERIFY_PEER, _verify)  # pyOpenSSL 24 would drop its errors if set on a connection
+            # The callback is set on the context, because pyOpenSSL 24 would drop its errors if it were set on a
+            # connection.
+            context.set_verify(SSL.VERIFY_PEER, _verify)
             _load_trust(context, config.trusted_ca_file)
-    except SSL.Error as error:  # for example, a file has been replaced since it was checked
+    except SSL.Error as error:  # For example, a file has been replaced since it was checked.
         raise CertificateError(f"cannot load the certificates: {error}") from error
     ciphers = [cipher["name"] for cipher in standard.get_ciphers()]
     context.set_cipher_list(":".join([*ciphers, f"@SECLEVEL={standard.security_level}"]).encode())
@@ -62,7 +64,7 @@ def openssl_context(config: TLSConfig, verify: bool = True) -> SSL.Context:
 
 
 def _load_trust(context: SSL.Context, ca_file: str) -> None:
-    system = get_default_verify_paths()  # pyOpenSSL has its own copy of OpenSSL, with other default paths
+    system = get_default_verify_paths()  # pyOpenSSL has its own copy of OpenSSL, with other default paths.
     if ca_file:
         context.load_verify_locations(ca_file)
     elif system.cafile or system.capath:
@@ -80,7 +82,7 @@ class _RefusedCertificateError(SSL.Error, SSLCertVerificationError):
 
 
 class _HostConnection(SSL.Connection):
-    host: str  # that the server's certificate must be valid for
+    host: str  # The name or address that the server's certificate must be valid for.
 
 
 def _verify(connection: Any, certificate: crypto.X509, code: int, depth: int, is_valid: int) -> bool:
@@ -90,7 +92,8 @@ def _verify(connection: Any, certificate: crypto.X509, code: int, depth: int, is
     host = connection.host
     try:
         matches = depth > 0 or _is_for(certificate.to_cryptography(), host)
-    except (ValueError, x509.InvalidVersion, x509.UnsupportedGeneralNameType) as error:  # OpenSSL is less strict
+    # OpenSSL accepts some certificates that cryptography cannot parse.
+    except (ValueError, x509.InvalidVersion, x509.UnsupportedGeneralNameType) as error:
         raise _RefusedCertificateError(_CODES.ERR_APPLICATION_VERIFICATION, f"it cannot be read: {error}") from error
     if not matches:
         kind = "IP address" if is_address(host) else "Hostname"
@@ -100,7 +103,7 @@ def _verify(connection: Any, certificate: crypto.X509, code: int, depth: int, is
 
 
 def _is_for(certificate: x509.Certificate, host: str) -> bool:
-    if host.count(".") == 1:  # as in OpenSSL, a wildcard for a top-level domain matches nothing
+    if host.count(".") == 1:  # As in OpenSSL, a wildcard for a top-level domain matches nothing.
         return host.lower() in map(str.lower, alternative_names(certificate)[1])
     return is_good_for(certificate, host)
 
@@ -114,7 +117,7 @@ class HTTPSOptions:
 
     def __init__(self, context: SSL.Context, host: str) -> None:
         self._context = context
-        self._host = host.removesuffix(".").encode("idna").decode()  # certificates have no trailing dot
+        self._host = host.removesuffix(".").encode("idna").decode()  # Certificates have no trailing dot.
 
     def clientConnectionForTLS(self, tlsProtocol: TLSMemoryBIOProtocol) -> SSL.Connection:  # noqa: N803
         connection = _HostConnection(self._context)
@@ -233,7 +236,7 @@ class _HTTP2Endpoint:
 
 class _Connection(TLSMemoryBIOProtocol):
     transport: Any
-    writeSomeData = None  # otherwise that of the TCP transport is found, which sends without TLS
+    writeSomeData = None  # Otherwise the method of the TCP transport would be found, which sends without TLS.
 
     def loseConnection(self) -> None:
         super().loseConnection()

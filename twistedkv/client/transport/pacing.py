@@ -18,7 +18,8 @@ from twisted.internet.task import deferLater
 from twistedkv.errors import RateLimitedError
 from twistedkv.scheduling.backoff import backoff_s
 
-_JITTER: Final = 1.2  # each interval is up to this much longer, so that processes of one user drift apart
+# Each interval is stretched by a random factor up to this, so that the processes of one user drift apart.
+_JITTER: Final = 1.2
 _SHORTEST_INTERVAL_S: Final = 0.0001
 _LONGEST_BACKOFF_S: Final = 1.0
 
@@ -28,7 +29,7 @@ class _Queue:
     """The calls that wait for one limit, oldest first."""
 
     interval_s: float
-    due_s: float  # of the next call
+    due_s: float  # When the next call is due.
     timer: IDelayedCall | None = None
     turns: dict[Deferred[bool], None] = field(default_factory=dict)
 
@@ -38,12 +39,13 @@ class RetryPacer:
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
-        self._queues: dict[str, _Queue] = {}  # by the reason, which names the limit; none is empty
+        self._queues: dict[str, _Queue] = {}  # The key is the error's reason, which names the limit. No queue is empty.
 
     async def wait(self, error: RateLimitedError, earlier_refusals: int, until_s: float) -> bool:
         """Wait for the turn of a refused call. Returns False at ``until_s`` if it has not come by then."""
         clock, interval_s = self._clock, max(error.retry_after_s, _SHORTEST_INTERVAL_S)
-        if earlier_refusals:  # other processes use the same limit, and no queue has them all
+        # Back off, because other processes may use the same limit, and this queue does not know their calls.
+        if earlier_refusals:
             longest_s = backoff_s(interval_s, _LONGEST_BACKOFF_S, earlier_refusals)
             await deferLater(clock, max(min(uniform(0, longest_s), until_s - clock.seconds()), 0))
         left_s = until_s - clock.seconds()
@@ -70,14 +72,14 @@ class RetryPacer:
     def release_all(self) -> None:
         """Give all calls in the queues their turn now, because the channel was closed."""
         for turn in [turn for queue in self._queues.values() for turn in queue.turns]:
-            if not turn.called:  # the caller of an earlier one may have cancelled it
+            if not turn.called:  # The caller of an earlier call may have cancelled this one.
                 turn.callback(True)
 
     def _schedule(self, queue: _Queue) -> None:
         queue.timer = self._clock.callLater(max(queue.due_s - self._clock.seconds(), 0), self._release, queue)
 
     def _release(self, queue: _Queue) -> None:
-        """Release the calls that are due: several, if the timer is late. A server saves up one second."""
+        """Release the calls that are due. If the timer is late, that is several: a server allows a burst of 1 s."""
         now_s = self._clock.seconds()
         queue.due_s = min(max(queue.due_s, now_s - max(1 - queue.interval_s, 0)), now_s)
         while queue.turns and queue.due_s <= now_s:

@@ -1,4 +1,4 @@
-"""Requests that the user may not make: names their keys, and remembers optional ones so that they are not repeated.
+"""Handles requests that the user may not make: names their keys in errors, and remembers refused optional requests.
 
 The command line uses this module without Twisted.
 """
@@ -16,11 +16,11 @@ from twistedkv.pb.keys import FROM_KEY, prefix_end
 if TYPE_CHECKING:
     from twisted.internet.interfaces import IReactorTime
 
-REMEMBERED_S: Final = 30.0  # a permission may be granted at any time
+REMEMBERED_S: Final = 30.0  # A refusal is forgotten after this time, because a permission may be granted at any time.
 MAX_REMEMBERED: Final = 1000
 _LEASE_KEYS: Final = "the keys of lease"
-_MAX_ACTIONS: Final = 10  # in one message
-_MAX_KEY_CHARACTERS: Final = 120  # of a longer key, a message shows the start and the end
+_MAX_ACTIONS: Final = 10  # One message lists at most this many actions.
+_MAX_KEY_CHARACTERS: Final = 120  # A message shows only the start and the end of a longer key.
 
 
 class RefusalCache:
@@ -28,7 +28,7 @@ class RefusalCache:
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
-        self._until_s: dict[object, float] = {}  # the earliest first
+        self._until_s: dict[object, float] = {}  # When each refusal expires, the earliest first.
 
     def __contains__(self, what: object) -> bool:
         return what in self._until_s and self._clock.seconds() < self._until_s[what]
@@ -55,7 +55,8 @@ def action_of(*requests: object) -> str:
     for verb, keys in chain.from_iterable(map(_accesses, requests)):
         verbs.setdefault(keys, set()).add(verb)
     actions = [f"{' and '.join(sorted(needed))} {keys}" for keys, needed in verbs.items()]
-    actions.sort(key=lambda action: _LEASE_KEYS in action)  # They are the least likely cause, so they come last.
+    # The keys of a lease are the least likely cause, so they come last.
+    actions.sort(key=lambda action: _LEASE_KEYS in action)
     if len(actions) <= 1:
         return "".join(actions)
     more = f", and {len(actions) - _MAX_ACTIONS} more" if len(actions) > _MAX_ACTIONS else ""

@@ -1,8 +1,8 @@
 """Renews a client's certificate, and keeps its CA file current.
 
-A channel does so by itself if the certificate is from ``tkv login``, or is a copy of one. The time of a file beside it
-is that of the last check, so that short programs do not ask at each start. The command line checks it without Twisted,
-so this module imports Twisted late.
+A channel does so by itself if the certificate is from ``tkv login``, or is a copy of one. The modification time of a
+file beside the certificate records the last check, so that short programs do not ask at each start. The command line
+checks that time without Twisted, so this module imports Twisted late.
 """
 
 from __future__ import annotations
@@ -28,13 +28,16 @@ if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
     from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-RENEWAL_LOG: Final = __name__  # the namespace of its warnings
-ASK_S: Final = 600.0  # between two questions to the cluster, which may be replacing its CA
-LOOK_S: Final = 10.0  # between two looks at the files, which another process may renew
-_SOON_S: Final = 30 * 86_400  # before its end, a certificate that cannot be replaced gets a warning
-_INVITED: Final = b"twistedkv user"  # in the subject; see twistedkv.protocols.tls.issued, which is slow to import
-_CLOSE_S: Final = 2.0  # how long the end of a short program waits for a renewal
-_IRREPLACEABLE: Final = (errno.EBUSY, errno.EROFS, errno.EACCES)  # a mount point, or a file in a read-only directory
+RENEWAL_LOG: Final = __name__  # The log namespace of this module's warnings.
+ASK_S: Final = 600.0  # The interval between two requests to the cluster, which may be replacing its CA.
+LOOK_S: Final = 10.0  # The interval between two reads of the certificate file, which another process may renew.
+_SOON_S: Final = 30 * 86_400  # A certificate that cannot be replaced causes a warning from this long before it expires.
+# The subject of an invited user's certificate contains this. It is repeated from twistedkv.protocols.tls.issued, which
+# is slow to import.
+_INVITED: Final = b"twistedkv user"
+_CLOSE_S: Final = 2.0  # How long the end of a short program waits for a renewal.
+# These errors occur for a mount point, or for a file in a read-only directory.
+_IRREPLACEABLE: Final = (errno.EBUSY, errno.EROFS, errno.EACCES)
 
 
 class RenewableChannel(Protocol):
@@ -70,7 +73,7 @@ def _renews_automatically(file: str) -> bool:
             return bool(file)
         _, _, text = Path(file).read_bytes().partition(b"-----BEGIN CERTIFICATE-----")
         return _INVITED in b64decode(text.partition(b"-----")[0])
-    except (OSError, ValueError):  # connecting reports that
+    except (OSError, ValueError):  # The attempt to connect reports this error.
         return False
 
 
@@ -90,15 +93,15 @@ class CertificateRenewer:
         self._channel = channel
         self._files = files
         self._clock = clock
-        self._used = b""  # the certificate of the open connections
+        self._used = b""  # The certificate of the open connections.
         self._timer: IDelayedCall | None = None
         self._looking: Deferred[None] | None = None
         self._is_stopped = False
-        self._asked_s = -inf  # for a process that cannot write the check file
+        self._asked_s = -inf  # When the cluster was last asked. This is for a process that cannot write the check file.
         self._error = RepeatedError()
 
     def start(self) -> None:
-        """Begin to renew automatically, if the certificate is one for that. Call it when there is a connection."""
+        """Start renewing, if the certificate is one that renews automatically. Call this once there is a connection."""
         file = self._files.cert_file
         if self._timer is None and not self._is_stopped and _renews_automatically(file):
             self._timer = self._clock.callLater(0, self._look)
@@ -137,13 +140,15 @@ class CertificateRenewer:
 
         self._timer = self._clock.callLater(LOOK_S, self._look)
         if self._looking is None or self._looking.called:
-            self._looking = Deferred.fromCoroutine(self._try_to_renew()).addErrback(lambda _: None)  # it was cancelled
+            # The errback ignores the cancellation by stop().
+            self._looking = Deferred.fromCoroutine(self._try_to_renew()).addErrback(lambda _: None)
 
     async def _try_to_renew(self) -> None:
         from twisted.logger import Logger
 
         try:
-            if Path(self._files.cert_file).read_bytes() != self._used:  # first: this process may be unable to write
+            # Check this first, because this process may be unable to write, and rely on another one to renew.
+            if Path(self._files.cert_file).read_bytes() != self._used:
                 await self._reconnect()
             if self._clock.seconds() - self._asked_s >= ASK_S and is_check_due(self._files):
                 await self.renew()
@@ -155,7 +160,8 @@ class CertificateRenewer:
         except (KVError, OSError, ValueError) as error:
             if isinstance(error, KVError) and is_outage(error):
                 return
-            if isinstance(error, OSError):  # the cluster has answered, and need not sign every few seconds
+            # The cluster has answered, and need not sign a new certificate every few seconds.
+            if isinstance(error, OSError):
                 self._asked_s = self._clock.seconds()
             if self._error.is_new(error):
                 file = self._files.cert_file
@@ -193,10 +199,10 @@ def save_authorities(ca_file: str, cert_file: str, authorities: bytes) -> None:
     from twistedkv.client.transport import cafile
 
     sent = x509.load_pem_x509_certificates(authorities)
-    with _locked_directory(Path(ca_file).resolve().parent):  # clients with other keys may share the file
+    with _locked_directory(Path(ca_file).resolve().parent):  # Clients with other keys may share the file.
         trusted = Path(ca_file).read_bytes()
         ids = cafile.cluster_ids(cert_file, trusted, sent)
-        if len(ids) > 1:  # a single one is known from the certificate
+        if len(ids) > 1:  # A single ID is not saved, because it is known from the certificate.
             _replace(str(cafile.known_file(cert_file)), cafile.encoded_ids(ids), like=ca_file)
         _replace(ca_file, cafile.updated(trusted, sent, ids))
 
@@ -204,7 +210,7 @@ def save_authorities(ca_file: str, cert_file: str, authorities: bytes) -> None:
 @contextmanager
 def _locked_directory(directory: Path) -> Iterator[None]:
     with ExitStack() as stack:
-        with suppress(PermissionError):  # a process that may not list the directory can still read the file
+        with suppress(PermissionError):  # A process that may not list the directory can still read the file.
             descriptor = os.open(directory, os.O_RDONLY)
             stack.callback(os.close, descriptor)
             _lock(descriptor)

@@ -37,7 +37,7 @@ _NOT_PROCESSED: Final = (REFUSED, "etcdserver: not capable")
 _TRANSIENT: Final = (Code.UNAVAILABLE, Code.INTERNAL)
 
 
-SERVER_FAILED: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)  # another server may work
+SERVER_FAILED: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)  # After these errors, another server may work.
 
 LASTING: Final = frozenset(
     {Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.UNIMPLEMENTED, Code.CANCELLED}
@@ -62,7 +62,11 @@ def is_temporary(error: Exception) -> bool:
 
 @contextmanager
 def keeping_error_of_block(exception: tuple[object, ...]) -> Iterator[None]:
-    """In an exit method with these arguments, a release that will be repeated does not hide the block's own error."""
+    """Suppress a temporary error of a release if the ``with`` block has raised an exception of its own.
+
+    The release will be repeated, and its error must not hide the block's. ``exception`` holds the arguments of the exit
+    method.
+    """
     try:
         yield
     except KVError as error:

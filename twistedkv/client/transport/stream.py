@@ -15,7 +15,7 @@ from twistedkv.errors import KVError
 from twistedkv.pb.methods import Method, Q, R
 from twistedkv.protocols.grpc.client import ClientStream, Metadata
 
-_MAX_UNREAD: Final = 16  # messages, after which flow control stops the server
+_MAX_UNREAD: Final = 16  # With this many unread messages, flow control stops the server.
 
 
 class StreamingCall(Generic[Q, R]):
@@ -41,11 +41,11 @@ class StreamingCall(Generic[Q, R]):
         self._method = method
         self._client = client
         self._has_answered = False
-        self._request: Q | None = None  # the latest
+        self._request: Q | None = None  # The latest request that was sent.
         self._error_of = error_of
         self._avoid_server = avoid_server
         self._unread: deque[R] = deque()
-        self._end: Exception | None = None  # what the iteration ends with
+        self._end: Exception | None = None  # The exception with which the iteration ends.
         self._waiting: Deferred[None] | None = None
         self._call: ClientStream = client.open_stream(method.path, self._on_message, self._on_end, metadata)
 
@@ -78,7 +78,7 @@ class StreamingCall(Generic[Q, R]):
             try:
                 await self._waiting
             except CancelledError:
-                if not self._has_answered:  # the caller's own timeout may be the only sign that the server is dead
+                if not self._has_answered:  # The caller's own timeout may be the only sign that the server is dead.
                     self._client.doubt()
                 raise
             finally:

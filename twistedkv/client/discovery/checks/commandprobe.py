@@ -22,8 +22,8 @@ from twistedkv.client.discovery.threads import in_thread
 from twistedkv.scheduling.commands import run_command
 from twistedkv.scheduling.reactor import Reactor
 
-_NOT_FOUND_STATUS: Final = 127  # of a shell
-_KILL_S: Final = 1.0  # how long to wait for a command that is being killed
+_NOT_FOUND_STATUS: Final = 127  # A shell exits with this status if it cannot find the command.
+_KILL_S: Final = 1.0  # How long to wait for a command that is being killed.
 
 
 class CommandProbe:
@@ -31,14 +31,13 @@ class CommandProbe:
 
     def __init__(self, command: str) -> None:
         self._command = command
-        self._sanitizer = OutputSanitizer(
-            [command, *map(str.strip, command.splitlines())]
-        )  # a shell quotes an invalid line
+        # A shell quotes an invalid line in its error message, so each line of the command is hidden too.
+        self._sanitizer = OutputSanitizer([command, *map(str.strip, command.splitlines())])
         self._last: _Execution | None = None
 
     @property
     def is_running(self) -> bool:
-        """Whether the command runs, even after the timeout if it cannot be killed, such as on a dead NFS server."""
+        """Whether the command is running. One that cannot be killed, as on a dead NFS server, outlasts its timeout."""
         return self._last in _RUNNING
 
     async def run(self, reactor: Reactor, timeout_s: float) -> str:
@@ -124,7 +123,7 @@ class _Execution(FileDescriptor):
         try:
             return run_command(
                 self._command,
-                timeout_s=LONGEST_S,  # the caller keeps the time, because it knows when this process was paused
+                timeout_s=LONGEST_S,  # The caller keeps the time, because it knows when this process was paused.
                 interrupted=self.interrupted,
                 output_to=self._writer,
             ).returncode
@@ -135,7 +134,7 @@ class _Execution(FileDescriptor):
 
 
 _RUNNING: Final[set[_Execution]] = set()
-if hasattr(os, "register_at_fork"):  # Windows has no fork
+if hasattr(os, "register_at_fork"):  # Windows has no fork.
     os.register_at_fork(after_in_child=_RUNNING.clear)
 
 

@@ -64,7 +64,7 @@ class Check:
         headers: Mapping[str, str] | None = None,
     ) -> None:
         self._url: CheckTarget | None
-        vars(self).update(  # because it is frozen
+        vars(self).update(  # The dataclass is frozen, so its attributes cannot be assigned.
             target=target,
             interval_s=in_seconds(interval_s),
             timeout_s=in_seconds(timeout_s),

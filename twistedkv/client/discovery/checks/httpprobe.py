@@ -27,19 +27,20 @@ from twistedkv.client.discovery.hostcache import Addresses
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS
 from twistedkv.scheduling.reactor import Reactor
 
-MAX_REDIRECTS: Final = 10  # as in Consul
+MAX_REDIRECTS: Final = 10  # Consul has the same limit.
 
 _PORTS: Final = {"http": 80, "https": 443}
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _DEFAULT_HEADERS: Final = {"user-agent": "twistedkv", "accept": "*/*", "accept-encoding": "identity"}
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.\d +([1-9]\d\d)(?![^ \r\n])[^\r\n]*")
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
-_LOCATION: Final = re.compile(rb"(?i)\nlocation:([^\r\n]*)")  # may be longer than the lines that Twisted accepts
+# This header may be longer than the lines that Twisted accepts.
+_LOCATION: Final = re.compile(rb"(?i)\nlocation:([^\r\n]*)")
 _FRAMING: Final = [
     re.compile(rb"(?i)\ncontent-length:[ \t]*\d{1,18}"),
     re.compile(rb"(?i)\ntransfer-encoding:[ \t]*chunked"),
 ]
-_SWITCHING_PROTOCOLS: Final = 101  # the only 1xx after which no other response follows
+_SWITCHING_PROTOCOLS: Final = 101  # This is the only 1xx status after which no other response follows.
 
 
 class HttpExchange(HTTP11ClientProtocol):
@@ -68,7 +69,7 @@ class HttpExchange(HTTP11ClientProtocol):
         self._received_bytes = 0
 
     def connectionMade(self) -> None:
-        self.transport.setTcpNoDelay(True)  # or the request waits for the acknowledgement of the TLS handshake
+        self.transport.setTcpNoDelay(True)  # Otherwise the request waits for the acknowledgement of the TLS handshake.
         self.request(_request(self.target)).addCallbacks(self._take_response, lambda _: self._end())
 
     def dataReceived(self, data: bytes) -> None:
@@ -88,7 +89,7 @@ class HttpExchange(HTTP11ClientProtocol):
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         if not self.status and b"\n" in self._head:
             self._head = self._head.rstrip(b"\r\n")
-            self.dataReceived(b"\n\n")  # the end of the connection also ends the head
+            self.dataReceived(b"\n\n")  # The end of the connection also ends the head.
         if not self.status:
             self._end(tls_error(reason) or FailedError("the connection was closed without a response"))
         super().connectionLost(reason)
@@ -153,7 +154,7 @@ class HttpProbe(TcpProbe):
     def __init__(self, target: CheckTarget) -> None:
         super().__init__(target)
         self._redirected_trust: TLSContextCache | None = None
-        self._exchange: HttpExchange | None = None  # the latest one of the check in progress
+        self._exchange: HttpExchange | None = None  # The latest exchange of the check in progress.
 
     async def run(self, reactor: Reactor, addresses: Addresses, timeout_s: float) -> str:
         try:
@@ -194,7 +195,10 @@ class HttpProbe(TcpProbe):
         return output
 
     def _redirected(self, asked: CheckTarget, location: str) -> CheckTarget | None:
-        """The next request, or None if there is no redirect on the same host. No error repeats the location."""
+        """Return the target of a redirect on the same host, or None.
+
+        Error messages never include the location.
+        """
         if not location:
             return None
         first, origin = self.target, f"{'https' if asked.trust else 'http'}://{asked.authority}"
@@ -213,7 +217,7 @@ class HttpProbe(TcpProbe):
                 asked.server_name.lower(),
                 before.port or _PORTS[before.scheme],
             ):
-                port = asked.port  # the header Host may name another port than the one that is checked
+                port = asked.port  # The header Host may name another port than the one that is checked.
         except ValueError:
             raise FailedError("the response redirects to an invalid URL") from None
         # The headers may hold secrets. Another port may be another server, except in a change to TLS.

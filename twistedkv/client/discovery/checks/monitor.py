@@ -17,14 +17,17 @@ from twistedkv.client.discovery.checks.runners import SharedCheckState
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.scheduling.reactor import Reactor
 
-_LOGGED_LENGTH: Final = 200  # of an output
+_LOGGED_LENGTH: Final = 200  # At most this many characters of a check's output are logged.
 _SOURCE_LOCATION: Final = re.compile(r" \(_ssl\.c:\d+\)")
 
 _log = Logger()
 
 
 class Monitor(Protocol):
-    """Keeps the result of one check. A registration takes one in place of a :class:`Check` if its owner runs that."""
+    """Keeps the result of one check.
+
+    A caller that runs a check itself passes a monitor to the registration instead of a :class:`Check`.
+    """
 
     result: CheckResult
     has_result: bool
@@ -37,8 +40,8 @@ class HealthMonitor:
     """Runs one health check periodically, and keeps its result.
 
     Args:
-        what: is checked, for the log.
-        in_task: an ``async`` function of the program is written for asyncio.
+        what: names the subject of the check in the log.
+        in_task: whether the program's ``async`` functions are written for asyncio.
 
     Attributes:
         result: what :meth:`follow` has found. It is failing until the check has passed. It stays as it is during
@@ -50,7 +53,7 @@ class HealthMonitor:
         self._what = what
         self._shared = SharedCheckState.of(reactor)
         self._runner = self._shared.runner(check, in_task)
-        self._failures = 0  # in a row
+        self._failures = 0  # The number of consecutive failures.
         self._has_logged_failure = False
         self._has_logged_obstacle = False
         self.result = CheckResult(check.name or check.kind, False, "it has not passed yet", datetime.now(UTC))
@@ -62,7 +65,8 @@ class HealthMonitor:
         Args:
             changed: called when the status has changed, or the output of a failing check.
         """
-        # `changed` may cancel this, which Twisted ignores for the coroutine that is running. So another one calls it.
+        # `changed` may cancel this method, but Twisted ignores the cancellation of a running coroutine. So a second
+        # coroutine calls `changed`.
         ended: Deferred[None] = Deferred()
 
         async def repeat() -> None:
@@ -91,7 +95,7 @@ class HealthMonitor:
             raise
         except CannotCheckError as error:
             self._could_not_run(str(error))
-        except Exception as error:  # not only OSError: nothing that a target sends may end the checks
+        except Exception as error:  # Catch more than OSError, because nothing that a target sends may end the checks.
             self._failed(_described(error))
         else:
             self._passed(output)

@@ -14,11 +14,14 @@ from twistedkv.config.redaction import without_secrets
 
 MAX_OUTPUT_BYTES: Final = 1024
 
-_MIN_SECRET_LENGTH: Final = 6  # hiding values such as "1" or "true" would garble every output
-_MAX_ESCAPE_BYTES: Final = 8  # of one character, as in &percnt;
-_MARGIN: Final = 256  # the password of a URL is recognized by what follows it
-_SECRET_HEADER: Final = re.compile(r"((?:authorization|cookie): )[^\r\n]+", re.IGNORECASE)  # as curl -v prints it
-_UNPRINTABLE: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")  # not tabs and line feeds
+_MIN_SECRET_LENGTH: Final = 6  # Hiding values such as "1" or "true" would garble every output.
+_MAX_ESCAPE_BYTES: Final = 8  # The longest escape sequence for one character, as in &percnt;.
+# This much more output is examined than shown, because a URL's password is recognized by what follows it.
+_MARGIN: Final = 256
+# This matches the headers as `curl -v` prints them.
+_SECRET_HEADER: Final = re.compile(r"((?:authorization|cookie): )[^\r\n]+", re.IGNORECASE)
+# Tabs and line feeds count as printable.
+_UNPRINTABLE: Final = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 _HIDDEN: Final = re.compile("\0+")
 
 
@@ -58,13 +61,14 @@ class OutputSanitizer:
         self.needed_bytes = MAX_OUTPUT_BYTES + _MARGIN + _MAX_ESCAPE_BYTES * max(map(len, hidden), default=0)
 
     def of(self, summary: str, output: bytes = b"") -> str:
-        """``summary: output``, in at most :data:`MAX_OUTPUT_BYTES` of UTF-8."""
+        """Return the sanitized text ``summary: output``, in at most :data:`MAX_OUTPUT_BYTES` of UTF-8."""
         details = output[: self.needed_bytes].decode(errors="replace")
         text = f"{summary}: {details}" if details.strip() else summary
         text = text.replace("\0", "\ufffd")
-        # All are found before one is hidden, because they may overlap.
+        # All secrets are located before any is hidden, because they may overlap.
         for start, end in [found.span() for pattern in self._patterns for found in pattern.finditer(text)]:
-            text = text[:start] + "\0" * (end - start) + text[end:]  # as long, or a part that was cut would move up
+            # The length must stay the same, or text from beyond the cut would move into the excerpt.
+            text = text[:start] + "\0" * (end - start) + text[end:]
         text = _SECRET_HEADER.sub(r"\1***", without_secrets(text[: MAX_OUTPUT_BYTES + _MARGIN]))
         text = _HIDDEN.sub("***", text[:MAX_OUTPUT_BYTES])
         text = _UNPRINTABLE.sub("\ufffd", text.replace("\r", ""))

@@ -33,14 +33,17 @@ from twistedkv.scheduling.reactor import Reactor
 if TYPE_CHECKING:
     from twistedkv.client.discovery.checks.tcpprobe import TcpProbe
 
-MAX_COMMANDS: Final = 8  # at a time, and as many again of those that are slow; see _NEW_COMMAND_S
+# At most this many commands run at a time, plus as many that were slow last time. See also _NEW_COMMAND_S.
+MAX_COMMANDS: Final = 8
 MAX_LOOKUPS: Final = 8
 MAX_NEW_CONNECTIONS: Final = 64
-MAX_NEW_PER_SERVER: Final = 4  # below the backlog of Python's own servers, which is 5
+MAX_NEW_PER_SERVER: Final = 4  # This is below the listen backlog of Python's own servers, which is 5.
 
-_NEW_S: Final = 0.04  # for so long, a connection without an answer counts as new
-_NEW_TCP_S: Final = 0.02  # a TCP check never learns when the server has taken its connection out of the backlog
-_NEW_COMMAND_S: Final = 2.0  # then a command no longer counts, or a few with long time limits would stop all others
+_NEW_S: Final = 0.04  # A connection without an answer counts as new for this long.
+_NEW_TCP_S: Final = 0.02  # A TCP check never learns when the server has taken its connection out of the backlog.
+# After this time, a command no longer counts against MAX_COMMANDS. Otherwise a few commands with long timeouts would
+# block all others.
+_NEW_COMMAND_S: Final = 2.0
 _SLOW_S: Final = 0.5
 _OWN_ERRORS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EAGAIN)
 
@@ -74,7 +77,7 @@ class SharedCheckState:
         return _SHARED.get(id(reactor)) or _SHARED.setdefault(id(reactor), SharedCheckState(reactor))
 
     def runner(self, check: Check, in_task: bool) -> CheckRunner:
-        """A new runner. ``in_task``: an ``async`` function is written for asyncio."""
+        """Return a new runner. ``in_task`` says whether an ``async`` function is written for asyncio."""
         probe = new_probe(check)
         if isinstance(probe, CommandProbe):
             limiters = self._limiters.setdefault("commands", _LimiterPair(self.reactor, MAX_COMMANDS, _NEW_COMMAND_S))
@@ -88,7 +91,7 @@ class SharedCheckState:
         return _NetworkRunner(self, probe, check.timeout_s, limiters, self._hosts.setdefault(name, host))
 
 
-# By the ID of the reactor, which the value keeps alive.
+# The key is the ID of the reactor, which the value keeps alive.
 _SHARED: Final[WeakValueDictionary[int, SharedCheckState]] = WeakValueDictionary()
 
 
@@ -113,16 +116,16 @@ class _NetworkRunner:
         self._timeout_s = timeout_s
         self._limiters = limiters
         self._host = host
-        self._literal: Addresses = ()  # if the host is an IP address
+        self._literal: Addresses = ()  # The address of the host, if it is given as an IP address.
         with suppress(ValueError):
             self._literal = [ip_address(host.name)]
-        self._last_s = 0.0  # how long the last run took
+        self._last_s = 0.0  # How long the last run took.
 
     async def run(self) -> str:
         try:
             return await self._run()
         except OSError as error:
-            self._host.expire()  # it may have moved
+            self._host.expire()  # The host may have a new address.
             _raise_if_own(error)
             raise
 
@@ -147,7 +150,7 @@ class _CommandRunner:
         self._probe = probe
         self._timeout_s = timeout_s
         self._limiters = limiters
-        self._last_s = 0.0  # how long the last run took
+        self._last_s = 0.0  # How long the last run took.
 
     async def run(self) -> str:
         if self._probe.is_running:
@@ -171,8 +174,9 @@ class _FunctionRunner:
         self._function = function
         self._timeout_s = timeout_s
         self._in_task = in_task
-        self._is_in_thread = False  # possibly after its time limit
-        self._is_awaited = False  # likewise, because a function can catch its cancellation
+        self._is_in_thread = False  # Whether the function is running in a thread, possibly past its timeout.
+        # Whether the function is being awaited, possibly past its timeout, because it can catch its cancellation.
+        self._is_awaited = False
 
     async def run(self) -> str:
         if self._is_in_thread or self._is_awaited:
@@ -190,9 +194,9 @@ class _FunctionRunner:
                 result = await call_async(lambda: awaitable, self._in_task)
             if result is not None and not result:
                 raise FailedError(f"it has returned {result!r}")
-        except SystemExit as error:  # it would end the checks, and leave the last result for ever
+        except SystemExit as error:  # SystemExit would end the checks, and the last result would remain for ever.
             raise FailedError(OutputSanitizer().of(f"it has called sys.exit({error.code!r})")) from None
-        except (Exception, asyncio.CancelledError) as error:  # whatever the program's function raises
+        except (Exception, asyncio.CancelledError) as error:  # The program's function may raise anything.
             raise FailedError(OutputSanitizer().of(str(error) or type(error).__name__)) from None
         finally:
             self._is_awaited = False
@@ -230,5 +234,5 @@ async def resolve(reactor: Reactor, host: CachedHost, timeout_s: float) -> Addre
 
 
 def _raise_if_own(error: OSError) -> None:
-    if error.errno in _OWN_ERRORS and not isinstance(error, ssl.SSLError):  # which has numbers of its own
+    if error.errno in _OWN_ERRORS and not isinstance(error, ssl.SSLError):  # SSLError has error numbers of its own.
         raise CannotCheckError(error.strerror) from error

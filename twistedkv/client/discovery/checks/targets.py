@@ -1,4 +1,4 @@
-"""The URL of a check, and its headers. No error repeats them, because they may hold secrets."""
+"""Parses the URL and the headers of a check. Error messages never include them, because they may hold secrets."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from twistedkv.client.discovery.checks.tlscontexts import TLSContextCache
 class _Scheme:
     kind: str
     default_port: int | None = None
-    tls_protocol: str = ""  # for ALPN; empty without TLS
+    tls_protocol: str = ""  # The protocol to offer with ALPN; empty without TLS.
 
 
 _SCHEMES: Final = {
@@ -34,7 +34,8 @@ _HEADER_NAME: Final = re.compile(r"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")  # RFC 9110 §
 _METADATA_NAME: Final = re.compile(r"(?!grpc-|content-type$)[-_.0-9a-z]+")  # grpc/grpc doc/PROTOCOL-HTTP2.md
 _HEADER_VALUE: Final = re.compile("[ -~]*")
 _AUTHORITY: Final = re.compile(r"(?:\[(?P<ip>[0-9A-Fa-f:.]+)\]|(?P<name>(?:[\w-]{1,63}\.)*[\w-]{1,63})\.?)(?::\d+)?")
-_TOKEN_IN_PATH: Final = re.compile("[^/]{16,}")  # words such as "readiness" are shorter, and help in an output
+# Words such as "readiness" are shorter than this, and are useful in a check's output.
+_TOKEN_IN_PATH: Final = re.compile("[^/]{16,}")
 _FRAMING_HEADERS: Final = ("connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade")
 
 
@@ -44,9 +45,9 @@ class CheckTarget:
 
     Attributes:
         authority: the value of ``Host``.
-        server_name: that TLS asks for, and that the certificate must have: the host of ``authority``.
-        headers: without ``Host``.
-        trust: None without TLS.
+        server_name: the host of ``authority``, which is sent in the TLS handshake and must match the certificate.
+        headers: the request headers, without ``Host``.
+        trust: provides the TLS context; None without TLS.
         verify: see :class:`Check`. It also applies after a redirect to ``https://``.
     """
 
@@ -62,7 +63,7 @@ class CheckTarget:
     verify: bool | str | os.PathLike[str]
 
     def secrets(self) -> Iterator[str]:
-        """The query, long parts of the path and the values of the headers, and the parts that a server may repeat."""
+        """Yield the possible secrets: the query, long path segments, header values, and parts of these."""
         parameters = self.query.split("&")
         values = [parameter.partition("=")[2] for parameter in parameters]
         tokens = _TOKEN_IN_PATH.findall(self.path) if self.kind == "http" else []
@@ -70,7 +71,7 @@ class CheckTarget:
             yield from (secret, unquote(secret), unquote_plus(secret))
         for header in self.headers.values():
             yield header
-            for part in re.split("[,;]", header):  # of a list, such as cookies
+            for part in re.split("[,;]", header):  # The value may be a list, such as of cookies.
                 yield from (part.strip(), part.partition("=")[2].strip('"= '))
             scheme, _, credentials = header.partition(" ")
             yield credentials.strip("= ")
@@ -102,7 +103,7 @@ def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.
         raise ValueError("the URL of a gRPC check cannot have a query; write grpc://HOST:PORT/SERVICE")
     _check_headers(headers, scheme.kind)
 
-    server_name = host.partition("%")[0].removesuffix(".")  # without the zone of an IPv6 address
+    server_name = host.partition("%")[0].removesuffix(".")  # The server name omits the zone of an IPv6 address.
     authority = f"[{server_name}]" if ":" in host else host
     if port != scheme.default_port:
         authority += f":{port}"

@@ -29,10 +29,11 @@ from twistedkv.scheduling.reactor import Reactor
 
 MAX_ANSWER_BYTES: Final = 64 * 1024
 
-_NO_LOG: Final = Logger(observer=LogPublisher())  # a failed check is logged once, by its monitor
-_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # by the version of OpenSSL
+_NO_LOG: Final = Logger(observer=LogPublisher())  # A failed check is logged once, by its monitor.
+_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # The reason depends on the version of OpenSSL.
 _NO_SUCH_NETWORK: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.ENETUNREACH)
-_CLOSED_BY_SERVER: Final = (errno.ECONNRESET, errno.EPIPE)  # after it has accepted the connection
+# These errors occur after the server has accepted the connection.
+_CLOSED_BY_SERVER: Final = (errno.ECONNRESET, errno.EPIPE)
 
 
 class TcpProbe:
@@ -41,7 +42,7 @@ class TcpProbe:
     def __init__(self, target: CheckTarget) -> None:
         self.target = target
         self._sanitizer = OutputSanitizer(target.secrets())
-        self._first = 0  # the position of the address to try first
+        self._first = 0  # The position of the address to try first.
 
     async def run(self, reactor: Reactor, addresses: Addresses, timeout_s: float) -> str:
         """Check once, and return the output. Raises OSError if the check fails."""
@@ -67,7 +68,7 @@ class TcpProbe:
         for _ in addresses:
             endpoint = tcp_endpoint(reactor, str(addresses[self._first % len(addresses)]), target.port, LONGEST_S)
             try:
-                if wrap is None:  # open_connection writes at once, and can lose an answer that precedes the request
+                if wrap is None:  # open_connection writes at once, and can lose an answer that precedes the request.
                     await endpoint.connect(ProtocolFactory(lambda: protocol))
                 else:
                     await open_connection(protocol, reactor, endpoint, wrap, LONGEST_S, error_log=_NO_LOG)
@@ -79,7 +80,7 @@ class TcpProbe:
                 if error.osError in _CLOSED_BY_SERVER:
                     raise errors[-1] from None
                 self._first += 1
-            except ConnectionDone:  # during the TLS handshake, like the next one
+            except ConnectionDone:  # Both this error and ConnectionLost occur during the TLS handshake.
                 raise FailedError("TLS/SSL connection has been closed (EOF)") from None
             except ConnectionLost:
                 raise _os_error(errno.ECONNRESET) from None
@@ -90,7 +91,7 @@ class TcpProbe:
                 raise
             else:
                 return protocol.transport
-        # That this machine has no IPv6 says less than the error of another address.
+        # Prefer an error other than a missing network, such as IPv6 on this machine, which is less informative.
         raise min(errors, key=lambda error: error.errno in _NO_SUCH_NETWORK)
 
 
@@ -100,6 +101,6 @@ def tls_error(reason: Failure) -> ssl.SSLError | None:
 
 
 def _os_error(number: int) -> OSError:
-    if sys.platform == "win32":  # strerror has no texts for the errors of sockets there
+    if sys.platform == "win32":  # On Windows, strerror has no texts for socket errors.
         return OSError(number, errno.errorcode.get(number, "cannot connect"))
     return OSError(number, os.strerror(number))

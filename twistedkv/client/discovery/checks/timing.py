@@ -15,11 +15,12 @@ from twistedkv.client.discovery.checks.outcomes import NoAnswerError
 
 T = TypeVar("T")
 
-LONGEST_S: Final = 86400.0 * 20  # stands for infinity, which timers and poll() do not take
+LONGEST_S: Final = 86400.0 * 20  # This stands for infinity, which timers and poll() do not accept.
 
 _BATCHES_PER_DELAY: Final = 10
-_PARTS: Final = 4  # of a time limit
-_MAX_REPEATED_PARTS: Final = 8  # or a process that is always busy would never notice a target that hangs
+_PARTS: Final = 4  # A timeout is counted in this many parts.
+# Without this limit, a process that is always busy would never notice a target that hangs.
+_MAX_REPEATED_PARTS: Final = 8
 _LATE_S: Final = 0.05
 
 
@@ -75,7 +76,7 @@ async def within(clock: IReactorTime, timeout_s: float, work: Deferred[T]) -> T:
 @dataclass(slots=True)
 class _Batch:
     timer: IDelayedCall
-    sleepers: dict[Deferred[None], None] = field(default_factory=dict)  # in order
+    sleepers: dict[Deferred[None], None] = field(default_factory=dict)  # The dictionary serves as an ordered set.
 
 
 class CheckScheduler:
@@ -83,7 +84,7 @@ class CheckScheduler:
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
-        self._batches: dict[float, _Batch] = {}  # by their time
+        self._batches: dict[float, _Batch] = {}  # The key is the time at which the batch is due.
 
     def sleep(self, delay_s: float) -> Deferred[None]:
         """Fires after ``delay_s``, give or take 5 %."""
@@ -106,7 +107,7 @@ class CheckScheduler:
 
     def _wake(self, due_s: float) -> None:
         for sleeper in list(self._batches.pop(due_s).sleepers):
-            if not sleeper.called:  # an earlier one may have cancelled it
+            if not sleeper.called:  # An earlier sleeper may have cancelled this one.
                 sleeper.callback(None)
 
 
@@ -123,9 +124,9 @@ class ConcurrencyLimiter:
         self._clock = clock
         self._slots = slots
         self._hold_s = hold_s
-        self._holders: dict[object, float] = {}  # until when each has its slot, the earliest first
+        self._holders: dict[object, float] = {}  # The time at which each holder's slot expires, the earliest first.
         self._waiting: dict[object, Deferred[None]] = {}
-        self._timer: IDelayedCall | None = None  # only while some are waiting
+        self._timer: IDelayedCall | None = None  # The timer runs only while checks are waiting.
 
     async def enter(self, holder: object) -> None:
         """Wait for a free slot."""

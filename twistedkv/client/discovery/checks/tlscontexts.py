@@ -19,14 +19,15 @@ class TLSContextCache:
 
     Args:
         verify: see :class:`Check`.
-        protocol: is offered by ALPN.
+        protocol: the protocol to offer with ALPN.
 
     Raises:
         ValueError: the CA file cannot be used.
     """
 
     def __init__(self, verify: bool | str | os.PathLike[str], protocol: str) -> None:
-        self._verifies = verify is not False  # also for an empty name, as from a variable that is not set
+        # An empty file name, as from an unset variable, does not turn verification off.
+        self._verifies = verify is not False
         self._ca_file = os.path.abspath(expand_home(os.fspath(verify))) if verify and verify is not True else None
         self._protocol = protocol
         try:
@@ -37,7 +38,7 @@ class TLSContextCache:
     def context(self) -> ssl.SSLContext:
         """Return the TLS context for the next connection."""
         if self._ca_file is not None:
-            with suppress(OSError):  # the file is being replaced
+            with suppress(OSError):  # The file is being replaced.
                 self._context = self._shared_context()
         return self._context
 
@@ -59,7 +60,8 @@ class TLSContextCache:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
-        # Python 3.13 has changed both. Like curl, take an intermediate CA, and one without the optional extensions.
+        # Python 3.13 changed the defaults of both flags. Like curl, trust an intermediate CA, and a CA without the
+        # optional extensions.
         context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
         context.set_alpn_protocols([self._protocol])
         return context

@@ -19,8 +19,8 @@ from twistedkv.pb.methods import TXN
 from twistedkv.pb.rpc_pb2 import DeleteRangeRequest, RequestOp, TxnRequest
 from twistedkv.scheduling.deferreds import all_of
 
-_MAX_ASKED: Final = 16  # services at a time
-_MAX_NAMED: Final = 3  # prefixes in one line of the log
+_MAX_ASKED: Final = 16  # The permissions of at most this many services are probed at a time.
+_MAX_NAMED: Final = 3  # One line of the log names at most this many prefixes.
 
 _log = Logger()
 
@@ -29,7 +29,7 @@ class ServiceAccess(Enum):
     """Which of a service's keys the user may write."""
 
     ALL = auto()
-    NO_STATUS = auto()  # only services/NAME/
+    NO_STATUS = auto()  # The user may write only below services/NAME/.
     NONE = auto()
 
 
@@ -55,7 +55,7 @@ class RegistrationPermissions:
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self._limited: dict[str, ServiceAccess] = {}
-        self._due_s: dict[str, float] = {}  # when to ask again about each of those
+        self._due_s: dict[str, float] = {}  # When to probe each service in `_limited` again.
 
     def of(self, service: str) -> ServiceAccess:
         """Return the last known access to a service."""
@@ -68,7 +68,7 @@ class RegistrationPermissions:
 
     @property
     def next_due_s(self) -> float | None:
-        """When :meth:`due` will have a service; None if nothing is refused."""
+        """When the next service is due to be probed again; None if nothing is refused."""
         return min(self._due_s.values(), default=None)
 
     def due(self) -> list[str]:
@@ -76,7 +76,7 @@ class RegistrationPermissions:
         return [service for service, due_s in self._due_s.items() if due_s <= self._channel.reactor.seconds()]
 
     def keep_only(self, services: Collection[str]) -> None:
-        """Forget all other services."""
+        """Forget the refusals for all services except these."""
         for service in self._limited.keys() - services:
             del self._limited[service], self._due_s[service]
 
@@ -99,7 +99,8 @@ class RegistrationPermissions:
             if access is ServiceAccess.ALL:
                 self._due_s.pop(service, None)
             else:
-                pause_s = max(_ASK_AGAIN_S[access], len(self._limited))  # at most one refusal a second, on average
+                # This causes at most one refusal a second, on average.
+                pause_s = max(_ASK_AGAIN_S[access], len(self._limited))
                 self._due_s[service] = self._channel.reactor.seconds() + pause_s
         _log_changes(changed)
         return set(changed)
@@ -114,7 +115,8 @@ class RegistrationPermissions:
     async def _may_write(self, keys: Collection[bytes]) -> bool:
         """Probe write access. A transaction without conditions needs the permissions for its unused second branch."""
         key_range = KeyRange.around(keys)
-        never = DeleteRangeRequest(key=key_range.start, range_end=key_range.end, prev_kv=True)  # reads and writes
+        # With prev_kv, the deletion needs both read and write permission.
+        never = DeleteRangeRequest(key=key_range.start, range_end=key_range.end, prev_kv=True)
         try:
             await self._channel.unary(TXN, TxnRequest(failure=[RequestOp(request_delete_range=never)]))
         except PermissionDeniedError:
@@ -125,7 +127,8 @@ class RegistrationPermissions:
 def registration_denied(specs: Iterable[RegistrationSpec]) -> PermissionDeniedError:
     """The error for registrations that may not be written. It names the prefix of each service, and any other keys."""
     ranges = (prefix_range(spec.key.rpartition(b"/")[0] + b"/") if spec.instance else (spec.key, b"") for spec in specs)
-    needed = (DeleteRangeRequest(key=start, range_end=end, prev_kv=True) for start, end in ranges)  # as for a probe
+    # These are the same kind of request as in a probe.
+    needed = (DeleteRangeRequest(key=start, range_end=end, prev_kv=True) for start, end in ranges)
     return PermissionDeniedError(action_of(*needed))
 
 

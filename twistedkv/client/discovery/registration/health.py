@@ -17,8 +17,10 @@ from twistedkv.client.discovery.checks import Check, HealthMonitor, Monitor
 from twistedkv.client.discovery.statuses import CheckResult
 from twistedkv.scheduling.reactor import Reactor
 
-OUTPUT_INTERVAL_S: Final = 5.0  # an output may differ each time, for example if it has the time of day
-_TRIAL_MARGIN_S: Final = 1.0  # a check may have to wait for its turn
+# A change of output alone is published at most this often, because an output may differ each time, for example if it
+# contains the time of day.
+OUTPUT_INTERVAL_S: Final = 5.0
+_TRIAL_MARGIN_S: Final = 1.0  # This is added to a trial period, because a check may have to wait for a free slot.
 
 _log = Logger()
 
@@ -53,10 +55,11 @@ class HealthAggregator:
 
     Args:
         what: names the key in the log.
-        in_task: an ``async`` function of the program is written for asyncio.
+        in_task: whether the program's ``async`` functions are written for asyncio.
 
     Attributes:
-        results: with unique names. Whether each one passes is always current; its output may be a few seconds old.
+        results: the results of the checks, with unique names. Whether each one passes is always current; its output may
+            be a few seconds old.
     """
 
     def __init__(self, reactor: Reactor, what: str, in_task: bool, changed: Callable[[], None]) -> None:
@@ -65,7 +68,7 @@ class HealthAggregator:
         self._in_task = in_task
         self._changed = changed
         self._running: list[_Running] = []
-        self._resting: IDelayedCall | None = None  # active while a change of output alone has to wait
+        self._resting: IDelayedCall | None = None  # This timer is active while a change of output alone has to wait.
         self.results: tuple[CheckResult, ...] = ()
 
     @property
@@ -118,7 +121,7 @@ class HealthAggregator:
         return running
 
     def _update(self) -> None:
-        if not self._running:  # a check that was cancelled may still finish
+        if not self._running:  # A check that was cancelled may still finish.
             return
         for running in self._running:
             if running.health.result.is_passing:

@@ -27,9 +27,11 @@ from twistedkv.errors import Code, KVError, LeaseNotFoundError, QuotaExceededErr
 from twistedkv.pb.keys import as_bytes
 from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 
-_REPAIR_PAUSE_S: Final = 0.05  # limits the writes if another program deletes a key again and again
-_OUTAGE_PAUSE_S: Final = 0.25  # at most; after an outage, readers wait for the keys
-_LAST_ATTEMPT_S: Final = 1.0  # by how much the end is delayed once an outage is known
+_REPAIR_PAUSE_S: Final = 0.05  # This pause limits the writes if another program deletes a key again and again.
+# The longest pause between attempts during an outage. It is short because readers wait for the keys afterwards.
+_OUTAGE_PAUSE_S: Final = 0.25
+# The timeout of the final cleanup if an outage has already prevented the instances from leaving.
+_LAST_ATTEMPT_S: Final = 1.0
 
 _OneCheck = Check | str | Callable[[], object]
 Checks = _OneCheck | Iterable[_OneCheck] | None
@@ -47,10 +49,11 @@ class _Registrar(PersistentTask):
         self._writer = RegistrationWriter(channel, ttl_s)
         self._is_running = False
         self._has_failed_to_leave = False
-        self._by_key: dict[bytes, RegistrationState] = {}  # by each key that is watched
+        # The state of the registration to which each watched key belongs.
+        self._by_key: dict[bytes, RegistrationState] = {}
         self._key_watches = RegistrationWatches(channel, self._key_changed, self._changes_missed)
         self._status_watches = RegistrationWatches(channel, self._key_changed, self._changes_missed)
-        self._watched: object = None  # what the watches were chosen for
+        self._watched: object = None  # The registrations and permissions for which the current watches were chosen.
         self._is_woken = False
         self._sleeping = DeferredGroup[None]()
         self._flushes = DeferredGroup[None]()
@@ -79,12 +82,13 @@ class _Registrar(PersistentTask):
             for spec in self._specs:
                 self._add(spec)
             if any(spec.checks for spec in self._specs):
-                self._succeeded()  # the program may only pass its checks inside the block
+                # Let the block begin now, because the program may only pass its checks inside the block.
+                self._succeeded()
             await super()._persist()
         except CancelledError:
             raise
         except Exception:
-            self._writer.lease.abandon()  # the keys must not outlive their checks
+            self._writer.lease.abandon()  # The keys must not outlive their checks.
             raise
         finally:
             self._halt()
@@ -96,7 +100,8 @@ class _Registrar(PersistentTask):
                 await self._writer.flush()
             except KVError as error:
                 if is_outage(error):
-                    self._backoff.delay_s = min(self._backoff.delay_s, _OUTAGE_PAUSE_S / 2)  # which is then doubled
+                    # The backoff doubles this value before it is used.
+                    self._backoff.delay_s = min(self._backoff.delay_s, _OUTAGE_PAUSE_S / 2)
                 raise
             finally:
                 self._follow_keys()
@@ -112,12 +117,14 @@ class _Registrar(PersistentTask):
         if due_s is not None:
             events.append(deferLater(reactor, max(0.0, due_s - reactor.seconds())))
         await first_of(*events)
-        await deferLater(reactor, 0)  # not from within the lease or the timer, which may be about to do more
+        # Leave the callback of the lease or the timer first, which may be about to do more.
+        await deferLater(reactor, 0)
 
     async def _clean_up(self) -> None:
         async def leave_and_revoke() -> None:
             try:
-                if not self._was_refused_at_start:  # the attempt would need another lease, and be refused, too
+                # After a refusal, withdrawing would need another lease, which would be refused too.
+                if not self._was_refused_at_start:
                     await self._withdraw()
             except KVError as error:
                 if is_outage(error):
@@ -151,7 +158,7 @@ class _Registrar(PersistentTask):
             self._alarm.cancel()
 
     async def _withdraw(self) -> None:
-        """Delete the keys, and say in the reports that this is on purpose. The caller limits the time."""
+        """Delete the keys, and mark the reports as leaving. The caller sets the timeout."""
         for state in self._writer.states.values():
             if state.phase is RegistrationPhase.ACTIVE:
                 state.leave()
@@ -253,7 +260,8 @@ class Registration(_Registrar):
         (spec,) = self._specs
         spec = replace(spec, value=as_bytes(value))
         if spec.instance is not None:
-            with suppress(ValueError):  # any value is allowed; the report then keeps the instance as it was
+            # Any value is allowed. If it is not an instance, the report keeps the instance as it was.
+            with suppress(ValueError):
                 described = Instance.parse(spec.key, spec.value)
                 if described.address == spec.instance.address:
                     spec = replace(spec, instance=replace(described, since=described.since or spec.instance.since))
@@ -318,7 +326,7 @@ class RegistrationSet(_Registrar):
                 return
 
     async def leave(self) -> None:
-        """Take all instances out, and leave their reports until the end of the block.
+        """Delete the keys of all instances, but keep their reports until the end of the block.
 
         During an outage, this returns after the channel's timeout at the latest, and goes on trying in the background.
         """

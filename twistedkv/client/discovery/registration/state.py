@@ -40,7 +40,7 @@ class RegistrationSpec:
 
     @classmethod
     def of(cls, instance: Instance, checks: Sequence[Check | Monitor] = ()) -> RegistrationSpec:
-        """The spec of an instance. Raises ValueError if DNS cannot have the name of its service."""
+        """Return the spec for an instance. Raises ValueError if the name of its service is not valid in DNS."""
         instance = replace(instance, since=instance.since or datetime.now(UTC))
         return cls(instance.key, instance.encoded(), tuple(checks), instance)
 
@@ -56,10 +56,10 @@ class RegistrationSpec:
 
 
 class RegistrationPhase(Enum):
-    """The phases of a registration, in order. It returns to the first if it is registered again."""
+    """The phases of a registration, in order. A key that is registered again returns to the first phase."""
 
     ACTIVE = auto()
-    LEAVING = auto()  # only the report is left
+    LEAVING = auto()  # Only the report is left.
     GONE = auto()
 
 
@@ -72,7 +72,7 @@ class RegistrationState:
     Attributes:
         must_overwrite: the key is to be put once, even over that of another program. Afterwards the other program's key
             is left alone, so that two programs do not take it from each other for ever.
-        revision: as of which the keys are known; 0 if they have to be compared again.
+        revision: the revision as of which the keys are known; 0 if they have to be compared again.
     """
 
     def __init__(
@@ -84,9 +84,9 @@ class RegistrationState:
         self.revision = 0
         self._what = repr(spec.key.decode(errors="replace"))
         self.health = HealthAggregator(reactor, self._what, in_task, lambda: changed(self))
-        self._known: dict[bytes, KeyValue] = {}  # the keys that exist
+        self._known: dict[bytes, KeyValue] = {}  # The keys that are known to exist.
         self._was_taken = False
-        self._put: KeyValue | None = None  # our last put of the key; None if its outcome is not known
+        self._put: KeyValue | None = None  # Our last put of the key; None if its outcome is not known.
 
     @property
     def is_wanted(self) -> bool:
@@ -113,7 +113,7 @@ class RegistrationState:
         self.health.run(self.spec.checks, is_trusted=False)
 
     def change(self, spec: RegistrationSpec) -> None:
-        """Go on with another spec for the same key. An instance keeps its age."""
+        """Switch to another spec for the same key. An instance keeps its ``since``."""
         before = self.spec
         if spec.instance == before.instance:
             spec = replace(before, checks=spec.checks)
@@ -135,7 +135,7 @@ class RegistrationState:
             self._known.pop(key, None)
 
     def log_if_taken(self, own_leases: Container[int]) -> None:
-        """Say once that another program has the key."""
+        """Log once that another program has registered the key."""
         is_taken = self.lease_of_key is not None and self.lease_of_key not in own_leases
         if is_taken and not self._was_taken and self.phase is RegistrationPhase.ACTIVE:
             _log.info("another program has registered {what}; its key is left as it is", what=self._what)
@@ -160,7 +160,7 @@ class RegistrationState:
         if is_taken or (self.phase is RegistrationPhase.GONE and found is None):
             if is_own:
                 operations.append(Key(report_key(instance)).delete())
-        elif report is None or is_own or self.is_wanted:  # a report goes with the key
+        elif report is None or is_own or self.is_wanted:  # The program that has the key also owns the report.
             value = HealthReport(instance, self.health.results, self.phase is not RegistrationPhase.ACTIVE).encoded()
             if report is None or report.value != value or report.lease != lease_id:
                 operations.append(_put(report_key(instance), value, lease_id))
@@ -170,7 +170,7 @@ class RegistrationState:
         """The transaction for these operations. Pass its response to :meth:`answered`."""
         if any(operation.request_put.key == self.spec.key for operation in operations):
             self._put = None
-        self.revision = 0  # the response may get lost
+        self.revision = 0  # The response may get lost.
         keys = [Key(name) for name in (self.spec.key, *(self.spec.status_keys if has_status else ()))]
         return TxnRequest(
             compare=[key.mod_revision == self._known.get(key.name, KeyValue()).mod_revision for key in keys],
@@ -186,7 +186,7 @@ class RegistrationState:
                 self._carried_out(operation, revision)
             return
         was_disabled = self._is_disabled
-        # Copies, because a part of a message keeps the whole message in memory.
+        # The pairs are copied, because a part of a message keeps the whole message in memory.
         found = (pair for result in response.responses for pair in result.response_range.kvs)
         self._known = {pair.key: KeyValue.FromString(pair.SerializeToString()) for pair in found}
         if self._is_disabled and not was_disabled:

@@ -18,7 +18,8 @@ from twistedkv.client.transport.retry import LASTING
 from twistedkv.errors import Code, KVError, PermissionDeniedError, QuotaExceededError
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 
-_MAX_SEPARATE: Final = 8  # more services share a watch, which also gets the changes of all services between them
+# With more services than this, all share one watch, which also gets the changes of the services between them.
+_MAX_SEPARATE: Final = 8
 _PAUSE_S: Final = 0.5
 _REFUSED_PAUSE_S: Final = 10.0
 
@@ -43,12 +44,12 @@ class RegistrationWatches:
         self._changed = changed
         self._missed = missed
         self._groups: Sequence[Collection[bytes]] = ()
-        self._may_share = True  # until the user turns out to have permissions only for single services
+        self._may_share = True  # This becomes False if the user turns out to have permissions only for single services.
         self._keys: dict[KeyRange, Collection[bytes]] = {}
         self._running: dict[KeyRange, Deferred[None]] = {}
 
     def follow(self, groups: Sequence[Collection[bytes]]) -> None:
-        """Watch these keys from now on; each group has those of one service."""
+        """Watch these keys from now on. Each group holds the keys of one service."""
         self._groups = groups
         if self._is_shared:
             groups = [[key for group in groups for key in group]]
@@ -76,13 +77,13 @@ class RegistrationWatches:
                     self.follow(self._groups)
                     return
                 if error.code in LASTING or isinstance(error, QuotaExceededError):
-                    self._missed(self._keys[key_range])  # comparing the keys shows what is refused
+                    self._missed(self._keys[key_range])  # Comparing the keys shows what is refused.
                     pause_s = _REFUSED_PAUSE_S
             await deferLater(self._channel.reactor, pause_s)
 
     async def _watch(self, key_range: KeyRange) -> None:
         request = WatchCreateRequest(key=key_range.start, range_end=key_range.end)
-        is_quiet = key_range != next(iter(self._keys), key_range)  # one watch is enough to log an outage
+        is_quiet = key_range != next(iter(self._keys), key_range)  # One watch is enough to log an outage.
         with Watcher(self._channel, request, is_quiet=is_quiet) as watcher:
             async for response in watcher:
                 if response.canceled:

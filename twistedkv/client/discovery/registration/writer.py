@@ -26,8 +26,10 @@ from twistedkv.errors import (
 from twistedkv.pb.methods import LEASE_REVOKE, TXN
 from twistedkv.pb.rpc_pb2 import LeaseRevokeRequest, RequestOp, TxnRequest
 
-_MAX_BATCH: Final = 100  # registrations in a transaction; with the three operations of each, below --max-txn-ops of 128
-_ANY_REVISION: Final = 1 << 63  # later than all that is known
+# The most registrations in one transaction. With three operations for each, this stays below the default --max-txn-ops
+# of 128.
+_MAX_BATCH: Final = 100
+_ANY_REVISION: Final = 1 << 63  # This is later than any known revision.
 
 
 class _SharedLease(Lease):
@@ -54,9 +56,9 @@ class RegistrationWriter:
     def __init__(self, channel: Channel, ttl_s: int) -> None:
         self._channel = channel
         self._lock = DeferredLock()
-        self._due: dict[RegistrationState, None] = {}  # in order
-        self._heard: dict[RegistrationState, int] = {}  # the revision of the last change that a watch has reported
-        self._own_leases: set[int] = set()  # all that may have keys, even if this client has given them up
+        self._due: dict[RegistrationState, None] = {}  # The dictionary serves as an ordered set.
+        self._heard: dict[RegistrationState, int] = {}  # The revision of the last change that a watch has reported.
+        self._own_leases: set[int] = set()  # All leases that may have keys, even those that this client has given up.
         self.states: dict[bytes, RegistrationState] = {}
         self.permissions = RegistrationPermissions(channel)
         self.lease = _SharedLease(channel, ttl_s)
@@ -82,7 +84,7 @@ class RegistrationWriter:
 
     def mark(self, state: RegistrationState, revision: int = 0) -> None:
         """Include a registration in the next :meth:`flush`. Its keys have changed at ``revision``, if that is given."""
-        if self.states.get(state.spec.key) is not state:  # a watch may still report one that is gone
+        if self.states.get(state.spec.key) is not state:  # A watch may still report a registration that is gone.
             return
         self._due[state] = None
         if revision:
@@ -145,7 +147,7 @@ class RegistrationWriter:
         return self.permissions.of(state.spec.service)
 
     async def _next_batch(self) -> list[_Write]:
-        """The next writes. They are chosen only when there is a lease, so that they have the checks' latest results."""
+        """Return the next writes. They are chosen after the lease is granted, so they have the latest check results."""
         if not self.lease.is_alive and any(self._access(state) is not ServiceAccess.NONE for state in self._due):
             await self._replace_lease()
         batch: list[_Write] = []
@@ -184,7 +186,7 @@ class RegistrationWriter:
     async def _write(self, batch: Sequence[_Write]) -> None:
         try:
             await self._send(batch)
-        except LeaseNotFoundError:  # somebody has revoked it, or a backup was restored
+        except LeaseNotFoundError:  # Somebody has revoked the lease, or a backup was restored.
             self.lease.abandon()
         except PermissionDeniedError:
             if not await self._probe_permissions({write.state.spec.service for write in batch}):
@@ -200,9 +202,9 @@ class RegistrationWriter:
         request = TxnRequest(success=[RequestOp(request_txn=write.request) for write in batch])
         try:
             response = await self._channel.unary(TXN, request)
-        except (TooManyOpsError, RequestTooLargeError):  # the server has lower limits than usual
+        except (TooManyOpsError, RequestTooLargeError):  # The server has lower limits than usual.
             if len(batch) == 1:
-                self._due[batch[0].state] = self._due.pop(batch[0].state)  # the others go first next time
+                self._due[batch[0].state] = self._due.pop(batch[0].state)  # The others go first next time.
                 raise
             middle = len(batch) // 2
             await self._send(batch[:middle])
@@ -212,7 +214,7 @@ class RegistrationWriter:
             write.state.answered(write.request, answer.response_txn, response.header.revision)
 
     async def _delete_only(self) -> None:
-        """Write only deletions. A full database or prefix takes no report, but a failed instance must still leave."""
+        """Write only deletions. A full database or prefix rejects reports, but a failed instance must still leave."""
         writes = []
         for state in self._due:
             if self._access(state) is not ServiceAccess.NONE and not state.is_wanted:
@@ -227,7 +229,7 @@ class RegistrationWriter:
         if not services:
             return False
         specs = self.specs_by_service()
-        if not self.permissions.limits:  # all services at once, so that one line names them
+        if not self.permissions.limits:  # Probe all services at once, so that one line of the log names them.
             services = specs
         changed = await self.permissions.probe({name: specs[name] for name in services if name in specs})
         for state in self.states.values():
@@ -235,7 +237,7 @@ class RegistrationWriter:
                 continue
             self.invalidate(state)
             if self._access(state) is not ServiceAccess.ALL and self.lease.id in state.leases:
-                self.lease.abandon()  # it would keep keys alive that can no longer be corrected
+                self.lease.abandon()  # The lease would keep keys alive that can no longer be corrected.
             if self._access(state) is ServiceAccess.NO_STATUS:
                 state.forget_status()
         if not self.lease.is_alive:
