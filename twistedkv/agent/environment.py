@@ -32,7 +32,7 @@ _PROTECTED: Final = re.compile(
     r"|EDITOR|VISUAL|PAGER|BROWSER|HOSTALIASES|RES_OPTIONS|LOCALDOMAIN|SSLKEYLOGFILE|\w+_CA_BUNDLE"
     r"|(HTTPS?|ALL|NO)_PROXY|\w+_ASKPASS|LESS(OPEN|CLOSE)|KUBECONFIG"
 )
-_MAX_VARIABLE_BYTES: Final = 131_071  # of NAME=VALUE; execve(2), MAX_ARG_STRLEN
+_MAX_VARIABLE_BYTES: Final = 131_071  # The longest NAME=VALUE that a program can get; see MAX_ARG_STRLEN in execve(2).
 
 
 def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[str]) -> dict[str, str]:
@@ -44,7 +44,7 @@ def variables_of(pairs: Mapping[bytes, bytes], prefix: bytes, allowed: Sequence[
     variables: dict[str, str] = {}
     sources: dict[str, str] = {}
     for key, value in pairs.items():
-        if key.endswith(b"/") and not value:  # a folder, as Consul has them
+        if key.endswith(b"/") and not value:  # Consul stores a folder as such a key.
             continue
         name = re.sub(rb"[/. -]", b"_", key.removeprefix(prefix).lstrip(b"/")).upper().decode("latin-1")
         shown = printable(key)
@@ -77,10 +77,12 @@ class ProgramEnvironment:
         self._reads = TrackedReads(self.channel)
         variables: dict[str, str] = {}
         for prefix in map(os.fsencode, self.prefixes):
-            folder = prefix + b"/" if prefix[-1:].isalnum() else prefix  # settings/shop is not settings/shopping
+            # The prefix settings/shop must not match settings/shopping.
+            folder = prefix + b"/" if prefix[-1:].isalnum() else prefix
             variables |= variables_of(await self._reads.read(folder, True), folder, self.allowed)
         size = sum(len(os.fsencode(name + value)) + 10 for name, value in {**os.environ, **variables}.items())
-        if size > os.sysconf("SC_ARG_MAX") - _MAX_VARIABLE_BYTES:  # with =, NUL, a pointer, and room for arguments
+        # The size includes "=", NUL and a pointer for each variable. The limit leaves room for the arguments.
+        if size > os.sysconf("SC_ARG_MAX") - _MAX_VARIABLE_BYTES:
             raise CommandError(f"the variables have {size >> 10} KiB together, which is too much for a program")
         return variables
 
@@ -129,7 +131,8 @@ async def supervise(
 
 def exec_program(path: str, arguments: Sequence[str], variables: Mapping[str, str]) -> NoReturn:
     """Replace this process by a program, with these variables added to its environment."""
-    for ignored in (signal.SIGPIPE, signal.SIGXFSZ):  # by Python, which the program would inherit
+    # Python ignores these signals, and the program would inherit that.
+    for ignored in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(ignored, signal.SIG_DFL)
     added = {name.encode(): value.encode() for name, value in variables.items()}
     os.execve(path, list(arguments), {**os.environb, **added})

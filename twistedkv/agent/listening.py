@@ -23,8 +23,8 @@ from twistedkv.scheduling.reactor import Reactor
 MAX_HTTP_CONNECTIONS: Final = 10_000
 MAX_DNS_CONNECTIONS: Final = 1000
 
-_BACKLOG: Final = 1024  # all clients come back at once after a restart
-_OWN_DESCRIPTORS: Final = 64  # for the cluster, certificates, and lookups of host names
+_BACKLOG: Final = 1024  # The backlog is large, because all clients come back at once after a restart.
+_OWN_DESCRIPTORS: Final = 64  # These descriptors are reserved for the cluster, certificates, and lookups of host names.
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ def reserve_descriptors() -> ConnectionLimits:
     usable, allowed = (needed if limit == resource.RLIM_INFINITY else min(limit, needed) for limit in limits)
     if usable < allowed:
         _, hard = limits
-        with suppress(OSError, ValueError):  # macOS has a further limit
+        with suppress(OSError, ValueError):  # This can fail on macOS, which has a further limit.
             resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
             usable = allowed
     spare = usable - _OWN_DESCRIPTORS
@@ -83,7 +83,7 @@ class ListeningService(Service):
 
     def __init__(self, reactor: Reactor, address: tuple[str, int], max_connections: int, factory: Factory[Any]) -> None:
         self.address = address
-        self._reactor: Any = reactor  # Twisted's annotations of ports and factories are too narrow
+        self._reactor: Any = reactor  # Twisted's annotations of ports and factories are too narrow.
         self._factory = LimitedFactory(factory, max_connections, str(self.name))
         self._ports: list[Any] = []
 

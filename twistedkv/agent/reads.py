@@ -20,7 +20,8 @@ from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.rpc_pb2 import WatchCreateRequest
 from twistedkv.scheduling.deferreds import first_of
 
-MAX_SETTLE_S: Final = 5.0  # keys that keep changing are used after this time, or four times --settle if that is longer
+# Keys that keep changing are used after this time, or after four times --settle if that is longer.
+MAX_SETTLE_S: Final = 5.0
 
 
 def text_of(key: bytes, value: bytes) -> str:
@@ -65,7 +66,7 @@ class TrackedReads:
         return await self._fetch(_Keys(prefix, True, ending))
 
     def known(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes] | None:
-        """Like :meth:`read`, if that needs no request."""
+        """Return the result of :meth:`read` if earlier reads cover it, and otherwise None."""
         if _Keys(name, is_prefix) in self._read:
             return self._read[_Keys(name, is_prefix)]
         for length in range(len(name) + 1):
@@ -77,7 +78,7 @@ class TrackedReads:
         return None
 
     async def until_changed(self, settle_s: float) -> None:
-        """Wait until a key that was read, or was missing, has changed, and then none for ``settle_s``."""
+        """Wait until a key that was read or was missing changes, and then until ``settle_s`` pass without a change."""
         clock, settled = self._channel.reactor, Deferred[None]()
         timer: Any = None
         latest_s = 0.0
@@ -107,7 +108,10 @@ class TrackedReads:
         return found
 
     async def _watch(self, keys: _Keys, changed: Callable[[], None]) -> None:
-        """Returns if the watch cannot go on, for example after a compaction. Reading again shows the reason."""
+        """Call ``changed`` for each change of these keys.
+
+        Returns if the watch cannot go on, for example after a compaction. Reading again shows the reason.
+        """
         start, end = prefix_range(keys.name) if keys.is_prefix else (keys.name, b"")
         request = WatchCreateRequest(key=start, range_end=end, start_revision=self.revision + 1)
         with suppress(KVError), Watcher(self._channel, request, is_quiet=bool(keys.ending)) as watcher:

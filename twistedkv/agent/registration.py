@@ -29,7 +29,7 @@ async def keep_registered(
     await registrations.check_permission()
     async with AsyncExitStack() as stack:
         signals = stack.enter_context(SignalForwarder(reactor))
-        stack.push_async_callback(registrations.__aexit__)  # the reports stay until the program has ended
+        stack.push_async_callback(registrations.__aexit__)  # The reports stay until the program has ended.
         environment = stack.enter_context(withholding_readiness(reactor))
         running = Program(reactor, program, environment, signals_group=signals_group) if program else None
         stopping = Deferred.fromCoroutine(signals.until_stop(running, on_hangup=source.reload if source else None))

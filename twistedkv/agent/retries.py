@@ -8,7 +8,7 @@ from twistedkv.agent.messages import say
 from twistedkv.errors import KVError
 from twistedkv.scheduling.repeatederror import RepeatedError
 
-PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # before each further attempt
+PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0)  # The pauses before successive retries. The last one is repeated.
 
 
 class RetryReporter:
@@ -24,7 +24,7 @@ class RetryReporter:
             say(f"{error}; {consequence}")
         self._failures += 1
         if isinstance(error, KVError):
-            return PAUSES_S[0]  # such an attempt only reads keys, and runs no program, so it is repeated soon
+            return PAUSES_S[0]  # Such an attempt only reads keys, and runs no program, so it is repeated soon.
         return PAUSES_S[min(self._failures, len(PAUSES_S)) - 1]
 
     def succeeded(self) -> None:

@@ -34,15 +34,18 @@ from twistedkv.scheduling.reactor import Reactor
 from twistedkv.scheduling.repeatederror import RepeatedError
 
 MAX_FILE_BYTES: Final = 4 << 20
-MAX_CHECKS: Final = 32  # of an instance
+MAX_CHECKS: Final = 32  # The most checks that one instance can have.
 MAX_TAGS: Final = 256
 
-_MAX_DEPTH: Final = 32  # of nested lists and mappings, and of merges
-_POLL_S: Final = 0.5  # a change counts when two reads in a row agree, because editors write in several steps
-_REST_S: Final = 3.0  # of a file that is written in place, perhaps by a slow script
-_RETRY_S: Final = 5.0  # an invalid file may become valid without a change, when a CA file that it names appears
+_MAX_DEPTH: Final = 32  # The deepest nesting of lists and mappings, and the most merges in one mapping.
+# The interval between reads. A change counts when two reads in a row agree, because editors write in several steps.
+_POLL_S: Final = 0.5
+_REST_S: Final = 3.0  # A file that is written in place, perhaps by a slow script, must be unchanged for this long.
+# An invalid file is tried again at this interval. It may become valid without a change, when a CA file that it names
+# appears.
+_RETRY_S: Final = 5.0
 
-_ENCODINGS: Final = {  # UTF-32 first, because its mark begins with that of UTF-16
+_ENCODINGS: Final = {  # UTF-32 comes first, because its byte order mark begins with that of UTF-16.
     codecs.BOM_UTF32_LE: "utf-32",
     codecs.BOM_UTF32_BE: "utf-32",
     codecs.BOM_UTF16_LE: "utf-16",
@@ -54,7 +57,7 @@ _MERGE: Final = "tag:yaml.org,2002:merge"
 
 _INSTANCE_FIELDS: Final = ("name", "address", "tags", "meta", "weight", "checks")
 _CHECK_FIELDS: Final = ("url", "command", "name", "interval", "timeout", "failures", "headers", "cacert", "insecure")
-_HINTS: Final = {  # for the fields of Consul's service definitions, in lower case and without underscores
+_HINTS: Final = {  # Advice for the fields of Consul's service definitions, named in lower case and without underscores.
     "service": "write a list, such as services: [{name: web, address: 10.0.0.5:8080}]",
     "id": "remove it, because the name and the address identify an instance",
     "checkid": "use name",
@@ -99,24 +102,25 @@ class _Version:
     @property
     def has_ending(self) -> bool:
         """Whether the content ends with a whole line, or as JSON does."""
-        return self.content.rstrip(b"\0").endswith((b"\n", b"}", b"]"))  # UTF-16 and UTF-32 add zeros
+        return self.content.rstrip(b"\0").endswith((b"\n", b"}", b"]"))  # UTF-16 and UTF-32 add zero bytes.
 
 
 class ServiceFile:
     """A file with instances. It is always opened by its name, so it may be replaced, or be a link that changes.
 
-    The first part of a YAML file is often valid, but lacks instances or checks. So a file that is written in place has
-    to rest for longer than one that is replaced, and must not stop in the middle of a line.
+    The first part of a YAML file is often valid, but lacks instances or checks. So a file that is written in place must
+    stay unchanged for longer than one that is replaced, and must not stop in the middle of a line.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._is_pipe = False
-        self._in_use = _Version(b"", 0)  # the last one that was accepted
-        self._last_read: _Version | str | None = None  # or why there is none
-        self._is_in_place = False  # the last change was not an atomic replacement
-        self._is_asked = False  # to reload
-        self._due_s = 0.0  # when to try what was last read
+        self._in_use = _Version(b"", 0)  # The last version that was accepted.
+        # The last version that was read, or the reason why the read failed.
+        self._last_read: _Version | str | None = None
+        self._is_in_place = False  # Whether the last change was made in place, and not by an atomic replacement.
+        self._is_asked = False  # Whether a reload has been requested.
+        self._due_s = 0.0  # When to try to use the version that was last read.
         self._last_error = RepeatedError()
 
     def load(self) -> list[RegistrationSpec]:
@@ -128,7 +132,7 @@ class ServiceFile:
         return specs
 
     def reload(self) -> None:
-        """Let :meth:`follow` take the file for complete, and report the outcome even if the file has not changed."""
+        """Make :meth:`follow` treat the file as complete, and report the outcome even if the file has not changed."""
         if self._is_pipe:
             say(f"the instances stay as they are: {self._path} is not a regular file, so it cannot be read again")
         self._is_asked = True
@@ -146,7 +150,7 @@ class ServiceFile:
                 specs = await self._changed_specs(reactor)
             except CancelledError:
                 raise
-            except Exception as error:  # also if no thread can be started: that must not end the registrations
+            except Exception as error:  # No error may end the registrations, not even a failure to start a thread.
                 self._due_s = reactor.seconds() + _RETRY_S
                 if self._last_error.is_new(error):
                     say(f"the instances stay as they are: {error}")
@@ -156,7 +160,10 @@ class ServiceFile:
                 say(f"{self._path} now has {counted(len(specs), 'instance')}")
 
     async def _changed_specs(self, reactor: Reactor) -> list[RegistrationSpec] | None:
-        """The instances; None unless there is a reason to use the file, and it is the same as at the last call."""
+        """Return the file's instances if they are due to be applied, and otherwise None.
+
+        The file must be the same as at the last call.
+        """
         found = await in_thread(reactor, self._version_or_cause)
         if found != self._last_read:
             self._note_change(found, reactor.seconds())
@@ -208,7 +215,7 @@ class ServiceFile:
 def instance_with_port(name: str, address: str, **fields: Any) -> Instance:
     """An instance that can be registered. Raises ValueError."""
     instance = Instance(name, address, **fields)
-    _ = instance.key  # checks the name
+    _ = instance.key  # This validates the name.
     if instance.port is None:
         raise ValueError(f"{instance.address} has no port; write it as in {instance.address}:8080")
     return instance
@@ -241,7 +248,7 @@ def _document(text: str) -> Node:
 
 
 def _syntax_hint(lines: Sequence[str]) -> str:
-    """The parser may notice a mistake only in the next line."""
+    """Return a hint for a syntax error in these lines. The parser may notice a mistake only in the next line."""
     if any(re.match(r" *\t", line) for line in lines):
         return "; indent with spaces, not tabs"
     if any("\N{NO-BREAK SPACE}" in line for line in lines):
@@ -250,9 +257,9 @@ def _syntax_hint(lines: Sequence[str]) -> str:
 
 
 def _check_nodes(nodes: Iterable[YAMLNode], depth: int = 1) -> None:
-    """Find what cannot be left until PyYAML has resolved the aliases and tags."""
+    """Reject deep nesting, and text that looks like a tag, before PyYAML resolves the aliases and tags."""
     for node in nodes:
-        if depth > _MAX_DEPTH and node.kind in ("sequence", "mapping"):  # libyaml would overflow the stack
+        if depth > _MAX_DEPTH and node.kind in ("sequence", "mapping"):  # libyaml would overflow the stack.
             raise _LineError(node.line, "lists and mappings are nested too deeply")
         if node.kind == "scalar" and node.tag.startswith("!"):
             # YAML would drop the ! of "! grep -q down state", which reverses the check.
@@ -290,7 +297,7 @@ def _spec(node: Node, directory: Path) -> RegistrationSpec:
     options = {}
     for field in filter(fields.__contains__, readers):
         options[field] = readers[field](fields[field], field)
-        with _at(fields[field]):  # one more field each time, so that an error has the line of its field
+        with _at(fields[field]):  # Add one field at a time, so that an error has the line of its field.
             instance = instance_with_port(name, address, **options)
     return RegistrationSpec.of(instance, _checks(fields["checks"], directory) if "checks" in fields else ())
 
@@ -310,7 +317,7 @@ def _checks(node: Node, directory: Path) -> list[Check]:
 
 
 def _check(node: Node, directory: Path) -> Check:
-    if isinstance(node, ScalarNode):  # as after --check
+    if isinstance(node, ScalarNode):  # A plain string is a target, as after --check.
         with _at(node):
             return Check(_text(node, "a check"))
     fields = _fields(node, "a check", _CHECK_FIELDS)

@@ -27,7 +27,7 @@ from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import Status, passing
 
-MAX_NESTED_NAMES: Final = 16  # in the domain, that one answer follows
+MAX_NESTED_NAMES: Final = 16  # One answer follows at most this many host names that are themselves in the domain.
 MAX_INDEXED_SERVICES: Final = 1000
 
 _SOA_NUMBERS: Final = struct.pack("!5I", 1, 3600, 600, 86_400, wire.TTL_S)
@@ -88,7 +88,7 @@ class _Service:
 
     @cached_property
     def tag_endings(self) -> set[bytes]:
-        """What follows any dot in a tag."""
+        """The suffixes of tags: whatever follows any dot in a tag."""
         labels_of_tags = (tag.split(b".") for tag in self.by_tag)
         return {b".".join(labels[start:]) for labels in labels_of_tags for start in range(1, len(labels))}
 
@@ -104,7 +104,7 @@ class ServiceZone:
         self._catalog = catalog
         self._domain = domain.encode()
         self._hosts = hosts
-        self._services: dict[str, _Service] = {}  # oldest first
+        self._services: dict[str, _Service] = {}  # The oldest entry comes first.
 
     def parse(self, text: bytes) -> ServiceName | None:
         """The parts of a name in lower case; None if it is outside of the domain."""
@@ -143,7 +143,7 @@ class ServiceZone:
         if service is None or service.statuses is not statuses:
             self._services.pop(name.service, None)
             service = _Service(statuses)
-            if statuses:  # clients choose the names
+            if statuses:  # Unknown services are not cached, because clients choose the names.
                 self._services[name.service] = service
             if len(self._services) > MAX_INDEXED_SERVICES:
                 del self._services[next(iter(self._services))]
@@ -154,7 +154,9 @@ class ServiceZone:
         return service.by_tag.get(name.prefix, ()) if name.prefix else service.instances
 
     def _with_label(self, name: ServiceName) -> Sequence[Instance]:
-        """An instance keeps its own name while unhealthy or leaving, for clients that have just got its SRV record.
+        """Return the instance whose address is the label in ``name``, if there is one.
+
+        An instance keeps its own name while unhealthy or leaving, for clients that have just got its SRV record.
 
         A service without a passing instance is NXDOMAIN, however, and then no name may be below it (RFC 8020).
         """
@@ -164,11 +166,15 @@ class ServiceZone:
         return [instance] if instance else ()
 
     def _has_names_below(self, name: ServiceName) -> bool:
-        """A resolver that asks label by label stops at NXDOMAIN (RFC 8020, RFC 9156)."""
+        """Whether other names exist below this one.
+
+        If so, it must not be NXDOMAIN, where a resolver that asks label by label would stop (RFC 8020, RFC 9156).
+        """
         if name.is_srv_style:
             return False
         if not name.prefix:
-            return name.text == self._domain or name.service.startswith("_")  # `_tcp`, or any tag
+            # A label with an underscore is `_tcp`, or may be any tag.
+            return name.text == self._domain or name.service.startswith("_")
         return name.prefix in self._service(name).tag_endings
 
     def _add_addresses(
@@ -211,7 +217,8 @@ class ServiceZone:
         label = _label(instance.host)
         host = b".".join([label, instance.service.encode(), self._domain]) if label else instance.host.encode()
         addresses = self._addresses(instance.host, dependencies)
-        preferred = [ip for ip in addresses if ip.version == 4] or addresses  # HAProxy takes any one of them
+        # Prefer IPv4, because HAProxy takes any one of the addresses.
+        preferred = [ip for ip in addresses if ip.version == 4] or addresses
         return SRVTarget.of(host, port, instance.weight, preferred)
 
     def _addresses(self, host: str, dependencies: HostDependencies) -> Sequence[Address]:
@@ -223,19 +230,20 @@ class ServiceZone:
             dependencies.outside.add(host)
             return self._hosts.addresses(host)
         if host not in dependencies.inside and len(dependencies.inside) < MAX_NESTED_NAMES:
-            dependencies.inside[host] = ()  # ends a loop
+            dependencies.inside[host] = ()  # This placeholder ends a loop of names.
             instances = self._with_label(name) or self._with_tag(name)
             found = [address for instance in instances for address in self._addresses(instance.host, dependencies)]
             dependencies.inside[host] = list(dict.fromkeys(found))
         return dependencies.inside.get(host, ())
 
     def _soa(self, name: ServiceName) -> bytes:
-        domain = wire.pointer(wire.HEADER.size + len(name.text) - len(self._domain))  # the end of the question's name
+        # The pointer refers to the end of the question's name.
+        domain = wire.pointer(wire.HEADER.size + len(name.text) - len(self._domain))
         return domain + wire.nameless(dns.SOA, domain + domain + _SOA_NUMBERS)
 
 
 def _rank(instance: Instance) -> bytes:
-    """Orders the instances, and so decides which ones a truncated response has.
+    """Return an instance's sort key, which decides which instances a truncated response contains.
 
     They are the same in each response and from each server, and one that comes or goes does not reshuffle the others.
     The order of the addresses would do that, too, but would leave out whole subnets.

@@ -15,14 +15,15 @@ from twisted.internet.interfaces import IReactorTime
 from twistedkv.agent.messages import say
 from twistedkv.client.discovery.hostcache import Addresses, CachedHost, LookUp
 
-MAX_WAIT_S: Final = 2.0  # glibc gives up on a server after five seconds
+# A query waits at most this long for a lookup; glibc would give up on a server only after five seconds.
+MAX_WAIT_S: Final = 2.0
 MAX_LOOK_UPS: Final = 16
 MAX_NAMES: Final = 10_000
 MAX_WAITING_QUERIES: Final = 1000
 
 
 class _Host(CachedHost):
-    is_slow = False  # its last lookup took too long, so that queries do not wait for the next one
+    is_slow = False  # Whether the last lookup took too long. If so, queries do not wait for the next one.
 
 
 class HostResolver:
@@ -32,7 +33,7 @@ class HostResolver:
         self._clock = clock
         self._look_up = look_up
         self._slots = DeferredSemaphore(MAX_LOOK_UPS)
-        self._hosts: dict[str, _Host] = {}  # the one that was looked up longest ago is first
+        self._hosts: dict[str, _Host] = {}  # The host that was looked up longest ago comes first.
         self._waiting_queries = 0
 
     def addresses(self, name: str) -> Addresses:
@@ -61,7 +62,7 @@ class HostResolver:
         self._hosts.pop(name, None)
         if len(self._hosts) >= MAX_NAMES:
             oldest = next(iter(self._hosts))
-            if self._hosts[oldest].is_looking_up:  # forgetting it would let the queue of lookups grow
+            if self._hosts[oldest].is_looking_up:  # Forgetting this host would let the queue of lookups grow.
                 return False
             del self._hosts[oldest]
         return True

@@ -22,16 +22,16 @@ from twistedkv.agent.dns.wire import HEADER, TTL_S, DNSAnswer, DNSQuery, encoded
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.hostcache import LookUp
 
-MAX_PUBLIC_BYTES: Final = 1232  # fits into one packet on any IPv6 path
-MAX_UDP_BYTES: Final = 65_507  # the largest datagram in IPv4
+MAX_PUBLIC_BYTES: Final = 1232  # A response of this size fits into one packet on any IPv6 path.
+MAX_UDP_BYTES: Final = 65_507  # The largest datagram in IPv4.
 MAX_TCP_BYTES: Final = 65_535
-MAX_CACHED_RECORDS: Final = 200_000  # about 20 MB
+MAX_CACHED_RECORDS: Final = 200_000  # This many records take about 20 MB.
 
 _PLAIN_BYTES: Final = 512  # RFC 1035 §4.2.1
-_RESOLVER_BYTES: Final = 4096  # the most that resolvers offer (RFC 6891 §6.2.5)
-_OPT: Final = struct.Struct("!xHHBxH2x")  # type, size, upper bits of the response code, and flags
+_RESOLVER_BYTES: Final = 4096  # The most that resolvers offer (RFC 6891 §6.2.5).
+_OPT: Final = struct.Struct("!xHHBxH2x")  # The OPT record: type, size, upper bits of the response code, and flags.
 _IDLE_S: Final = 10  # RFC 7766 §6.2.3
-_DNSSEC_OK: Final = 0x8000  # a flag of EDNS that is echoed (RFC 3225 §3)
+_DNSSEC_OK: Final = 0x8000  # This EDNS flag is echoed in the response (RFC 3225 §3).
 
 Send = Callable[[bytes], None]
 
@@ -41,8 +41,9 @@ class _Cached:
     """A cached DNS answer.
 
     Attributes:
-        index: of its service, when it was made.
-        made_s: None unless it has the addresses of host names, which change without the service.
+        index: the index of the service when the answer was built.
+        made_s: when the answer was built, if it has the addresses of host names, which change without a change of the
+            service; otherwise None.
     """
 
     answer: DNSAnswer
@@ -78,7 +79,8 @@ class DNSResponder:
         Args:
             udp_client: the IP address that the datagram claims to come from; None for TCP.
         """
-        if not HEADER.size <= len(data) <= MAX_PUBLIC_BYTES or data[2] & 0x80:  # answering a response could loop
+        # Responses are ignored too, because answering one could cause a loop.
+        if not HEADER.size <= len(data) <= MAX_PUBLIC_BYTES or data[2] & 0x80:
             return False
         message, question, edns = dns.Message(), b"", None
         with suppress(EOFError, ValueError, struct.error, IndexError, TypeError):
@@ -148,7 +150,7 @@ def _question(message: dns.Message, data: bytes) -> bytes:
         raise ValueError
     is_ordinary = len(name) <= 253 and (not name or all(0 < len(label) < 64 for label in name.split(b".")))
     if message.opCode != dns.OP_QUERY or not is_ordinary or not data.startswith(encoded, HEADER.size):
-        raise ValueError  # twisted.names cannot tell a dot in a label from one between labels
+        raise ValueError  # twisted.names cannot tell a dot in a label from one between labels.
     return encoded
 
 
@@ -197,12 +199,13 @@ class TCPResponder(Int16StringReceiver, TimeoutMixin):
         return Factory.forProtocol(lambda: cls(responder, clock))
 
     def callLater(self, period: float, func: Callable[[], object]) -> Any:
-        """The timers of the global reactor, which TimeoutMixin would use, move when the system clock is set."""
+        """Use the given clock. TimeoutMixin would use the global reactor, whose timers move with the system clock."""
         return self._clock.callLater(period, func)
 
     def connectionMade(self) -> None:
         self.setTimeout(_IDLE_S)
-        self.transport.registerProducer(self, True)  # reads no more queries while the client reads no responses
+        # As a producer, this protocol reads no more queries while the client reads no responses.
+        self.transport.registerProducer(self, True)
 
     def timeoutConnection(self) -> None:
         self.transport.abortConnection()

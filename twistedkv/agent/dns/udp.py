@@ -21,11 +21,11 @@ from twisted.logger import Logger
 from twistedkv.agent.dns.responder import DNSResponder
 from twistedkv.scheduling.reactor import Reactor
 
-MAX_QUERIES: Final = 256  # in one reactor turn
+MAX_QUERIES: Final = 256  # At most this many queries are read in one reactor turn.
 
-_IP_PKTINFO: Final = 8  # on Linux; the socket module has it only from Python 3.12
-_IPV4_INFO: Final = Struct("=I4s4s")  # the interface, the local address, and the destination in the header
-_IPV6_INFO: Final = Struct("=16sI")  # the local address and the interface
+_IP_PKTINFO: Final = 8  # This is the value on Linux. The socket module has the constant only from Python 3.12.
+_IPV4_INFO: Final = Struct("=I4s4s")  # The interface, the local address, and the destination in the header.
+_IPV6_INFO: Final = Struct("=16sI")  # The local address and the interface.
 
 _ControlMessage = tuple[int, int, bytes]
 
@@ -43,7 +43,7 @@ class UDPResponder(Port):
     def createInternetSocket(self) -> socket.socket:
         created: socket.socket = super().createInternetSocket()
         if sys.platform == "linux":
-            if created.family == socket.AF_INET6:  # this also covers IPv4 clients, which have mapped addresses
+            if created.family == socket.AF_INET6:  # This also covers IPv4 clients, which have mapped addresses.
                 created.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
             else:
                 created.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
@@ -56,11 +56,11 @@ class UDPResponder(Port):
                 query, destination, _flags, client = bound.recvmsg(
                     self.maxPacketSize, socket.CMSG_SPACE(_IPV6_INFO.size)
                 )
-            except OSError:  # no more queries, or an error report about an earlier response
+            except OSError:  # There are no more queries, or this is an error report about an earlier response.
                 return
             try:
                 self._responder.respond(query, partial(_send, bound, client, destination), udp_client=client[0])
-            except Exception:  # the reactor would close the port
+            except Exception:  # The reactor would close the port after an exception.
                 _log.failure("cannot answer a DNS query")
 
 

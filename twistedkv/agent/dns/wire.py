@@ -20,14 +20,16 @@ TTL_S: Final = 1
 
 HEADER: Final = struct.Struct("!6H")  # RFC 1035 §4.1.1
 AUTHORITATIVE: Final = 0x400
-ASKED_NAME: Final = b"\xc0\x0c"  # points to the question, so an answer has the case in which it was asked
+# This pointer refers to the question, so an answer has the letter case in which the name was asked.
+ASKED_NAME: Final = b"\xc0\x0c"
 
-_RESPONSE, _TRUNCATED, _ECHOED = 0x8000, 0x200, 0x7900  # the opcode and RD are echoed
-_FIELDS: Final = struct.Struct("!HHIH")  # between the name and the data of a record: type, class, TTL and length
-_SRV: Final = struct.Struct("!3H")  # before the target: priority, weight and port
+_RESPONSE, _TRUNCATED, _ECHOED = 0x8000, 0x200, 0x7900  # The opcode and RD are echoed.
+# The fields between the name and the data of a record: type, class, TTL and length.
+_FIELDS: Final = struct.Struct("!HHIH")
+_SRV: Final = struct.Struct("!3H")  # The fields before the target of an SRV record: priority, weight and port.
 _POINTER_BYTES: Final = 2
 _POINTER_REACH: Final = 0x4000  # RFC 1035 §4.1.4
-_DATA_AT: Final = _POINTER_BYTES + _FIELDS.size  # in a record whose name is a pointer
+_DATA_AT: Final = _POINTER_BYTES + _FIELDS.size  # The offset of the data in a record whose name is a pointer.
 _TARGET_AT: Final = _DATA_AT + _SRV.size
 
 Address = IPv4Address | IPv6Address
@@ -57,7 +59,7 @@ class SRVTarget:
     """An SRV record.
 
     Attributes:
-        name: of the host, encoded.
+        name: the encoded name of the host.
         record: the whole record, with that name in full.
         addresses: the additional records for that name, without the name. They are repeated for each port of a host,
             because HAProxy uses an additional record for one server only.
@@ -81,7 +83,7 @@ class DNSAnswer:
 
     Attributes:
         alias: a CNAME record, which comes first.
-        records: encoded. They do not point to each other, so their order is free.
+        records: the encoded records. They do not point to each other, so they can be in any order.
         weight_sums: for each record, the sum of the weights up to and including its own.
         authority: the SOA record of a negative answer.
     """
@@ -102,7 +104,7 @@ class _Sections:
 
 
 def encoded_name(name: bytes) -> bytes:
-    """A name without a final dot as labels, not compressed."""
+    """Encode a name, given without a final dot, as uncompressed labels."""
     return b"".join([bytes([len(label)]) + label for label in name.split(b".") if label]) + b"\0"
 
 
@@ -148,7 +150,8 @@ def response(query: DNSQuery, answer: DNSAnswer) -> bytes:
             sections.is_truncated = False
     number, flags = struct.unpack_from("!HH", query.message)
     flags = flags & _ECHOED | _RESPONSE | answer.flags
-    if sections.is_truncated and not query.over_tcp:  # over TCP, a client has no better way to ask
+    # TCP responses are never marked as truncated, because the client has no better way to ask.
+    if sections.is_truncated and not query.over_tcp:
         flags |= _TRUNCATED
     counts = (len(sections.answers), bool(answer.authority), len(sections.additional) + bool(query.options))
     header = HEADER.pack(number, flags, bool(query.question), *counts)
@@ -165,7 +168,10 @@ def _fitting(records: Sequence[bytes], room: int) -> int:
 
 
 def _with_records(answer: DNSAnswer, room: int) -> _Sections:
-    """Most clients use only the first address, so that one is chosen at random, by weight."""
+    """Build the sections for an answer without SRV targets.
+
+    Most clients use only the first address, so that one is chosen at random, by weight.
+    """
     if len(answer.alias) > room:
         return _Sections(is_truncated=True)
     records = answer.records
@@ -178,7 +184,9 @@ def _with_records(answer: DNSAnswer, room: int) -> _Sections:
 
 
 def _with_targets(targets: Sequence[SRVTarget], start: int, room: int, over_tcp: bool) -> _Sections:
-    """Targets are compressed only in a response that is marked as truncated, even if all of them then fit.
+    """Build the sections for an answer with SRV targets.
+
+    Targets are compressed only in a response that is marked as truncated, even if all of them then fit.
 
     RFC 2782 forbids their compression, and many releases of Go refuse such a response. But those clients ask again by
     TCP. HAProxy does not: it uses what the truncated response has, and accepts compression.
@@ -210,7 +218,10 @@ def _with_targets(targets: Sequence[SRVTarget], start: int, room: int, over_tcp:
 
 
 def _with_all_targets(targets: Sequence[SRVTarget], start: int, additional_room: int) -> _Sections:
-    """The usual case. The records begin with a random one, but the same ones have their addresses each time."""
+    """Build the sections for the usual case, in which all SRV records fit.
+
+    The list begins with a random record, but the same records get their additional addresses each time.
+    """
     first = randrange(len(targets))
     records = [target.record for target in targets]
     sections = _Sections(records[first:] + records[:first])
@@ -229,7 +240,7 @@ def _with_all_targets(targets: Sequence[SRVTarget], start: int, additional_room:
 
 
 class _Names:
-    """Where names are in a message, as a whole and without their first label."""
+    """The offsets of names in a message, for compression. Each name is also recorded without its first label."""
 
     def __init__(self) -> None:
         self._offsets: dict[bytes, int] = {}

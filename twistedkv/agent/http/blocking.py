@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.scheduling.deferreds import DeferredGroup
 
-MAX_WAIT_S: Final = 600.0  # as in Consul
+MAX_WAIT_S: Final = 600.0  # Consul has the same limit.
 
 
 class _List(Hashable, Protocol):

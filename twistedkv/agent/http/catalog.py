@@ -70,7 +70,7 @@ class _GuardedRequest(Request):
     _room_bytes = 0
 
     def render(self, resrc: Any) -> None:
-        self.setHeader(b"X-Content-Type-Options", b"nosniff")  # tags and the output of checks may look like HTML
+        self.setHeader(b"X-Content-Type-Options", b"nosniff")  # Tags and the output of checks may look like HTML.
         if _may_be_rebound(self):
             self.write(_json(self, {"error": "in a browser, use localhost or an IP address as the host"}, 421))
             self.finish()
@@ -95,7 +95,7 @@ def _may_be_rebound(request: Request) -> bool:
     Other clients may use any name, such as an alias in ``/etc/hosts``.
     """
     is_browser = (request.getHeader(b"User-Agent") or b"").startswith(b"Mozilla/")
-    has_language = request.getHeader(b"Accept-Language") not in (None, b"*")  # a script may replace User-Agent
+    has_language = request.getHeader(b"Accept-Language") not in (None, b"*")  # A script may replace User-Agent.
     if not (is_browser or has_language):
         return False
     local: Any = request.getHost()
@@ -137,7 +137,7 @@ class _Query:
     """The parameters of a request.
 
     Attributes:
-        index: what the client has; -1 if it does not want to wait.
+        index: the index of the list that the client has; -1 if it does not want to wait.
     """
 
     selection: _Selection
@@ -146,9 +146,10 @@ class _Query:
 
     @classmethod
     def parse(cls, uri: bytes) -> _Query:
-        """Raises ValueError with a message for the client."""
+        """Parse the parameters in a URI. Raises ValueError with a message for the client."""
         _, _, text = uri.decode(errors="replace").partition("?")
-        values = parse_qs(text.replace(";", "&"), keep_blank_values=True)  # Twisted's own drops `?all`
+        # Twisted's own parser drops a bare flag such as `?all`.
+        values = parse_qs(text.replace(";", "&"), keep_blank_values=True)
         last = {name: given[-1] for name, given in values.items()}
         try:
             states = frozenset(State(state) for state in values.get("state", ()) if state)
@@ -169,8 +170,9 @@ class _Encoded:
     """The encoded response for one state of a selection.
 
     Attributes:
-        instances: their JSON. A change that leaves it as it is, such as new output of a check, ends no long poll.
-        body: the same with the index.
+        instances: the JSON of the instances. A change that does not alter it, such as new output of a check, ends no
+            long poll.
+        body: the response body, which has the instances and the index.
     """
 
     instances: bytes
@@ -193,7 +195,7 @@ class _Routes(Resource):
     async def _body(self, request: Request) -> bytes:
         path = [segment.decode(errors="replace") for segment in request.postpath or () if segment]
         catalog = self._catalog
-        if not catalog.is_loaded:  # an empty list would make Prometheus forget its targets
+        if not catalog.is_loaded:  # An empty list would make Prometheus forget its targets.
             return _json(request, {"error": "the services have not been read yet"}, 503)
         try:
             query = _Query.parse(request.uri)
@@ -253,7 +255,10 @@ def _target(status: Status) -> dict[str, Any]:
 
 
 def _metadata_labels(meta: Mapping[str, str]) -> dict[str, str]:
-    """The name of a label cannot have a dash. Of ``a-b`` and ``a_b``, the latter sorts last, and so keeps its label."""
+    """Convert metadata to Prometheus labels.
+
+    A label's name cannot have a dash. If both ``a-b`` and ``a_b`` exist, ``a_b`` sorts last, and so gets the label.
+    """
     return {f"{_LABEL}metadata_{name.replace('-', '_')}": meta[name] for name in sorted(meta)}
 
 

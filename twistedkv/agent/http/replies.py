@@ -18,7 +18,7 @@ from zope.interface import implementer
 
 from twistedkv.scheduling.deferreds import DeferredGroup
 
-IDLE_S: Final = 120  # longer than the time between two questions of Prometheus
+IDLE_S: Final = 120  # The idle timeout, which is longer than the time between two requests of Prometheus.
 PIECE_BYTES: Final = 64 << 10
 
 
@@ -36,7 +36,7 @@ def reply(request: Request, clock: IReactorTime, body_of: Callable[[Request], Aw
 
     def failed(failure: Failure) -> None:
         if is_open:
-            request.processingFailed(failure)  # which logs it
+            request.processingFailed(failure)  # This also logs the failure.
 
     closed = request.notifyFinish()
     responding = Deferred.fromCoroutine(respond()).addErrback(failed)
@@ -50,10 +50,10 @@ async def _send(request: Any, body: bytes, clock: IReactorTime) -> None:
     request.registerProducer(flow, True)
     for start in range(0, len(body), PIECE_BYTES):
         request.write(body[start : start + PIECE_BYTES])
-        if flow.is_paused:  # also after the last piece, or the responses to pipelined requests would pile up
+        if flow.is_paused:  # Wait after the last piece too, or the responses to pipelined requests would pile up.
             try:
                 await flow.resumed.add().addTimeout(IDLE_S, clock)
-            except defer.TimeoutError:  # twisted.web has no time limit while a request is open
+            except defer.TimeoutError:  # twisted.web has no timeout while a request is open.
                 request.transport.abortConnection()
                 return
     request.unregisterProducer()

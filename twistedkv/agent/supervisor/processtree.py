@@ -19,7 +19,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-WITNESS_NAME: Final = "signal-witness"  # without "tkv", so that pkill -f tkv does not signal it
+# The name does not contain "tkv", so that `pkill -f tkv` does not signal the witness.
+WITNESS_NAME: Final = "signal-witness"
 
 _POLL_S: Final = 0.05
 # The positions in /proc/PID/stat after the command's name. Source: proc_pid_stat(5).
@@ -28,7 +29,7 @@ _STATE, _PARENT, _GROUP, _THREADS, _STARTED, _IGNORED = 0, 1, 2, 17, 19, 30
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A running process. Its start tells it from a later one with the same ID; without /proc, the start is 0."""
+    """A running process. Its start time, which is 0 without /proc, tells it from a later one with the same ID."""
 
     pid: int
     started_ticks: int = 0
@@ -60,7 +61,7 @@ class ProcessTree:
         is_awaited: whether this process has started a child itself, so that the child is not an orphan.
 
     Attributes:
-        members: those that were running at the last :meth:`refresh`.
+        members: the processes that were running at the last :meth:`refresh`.
     """
 
     def __init__(self, main: Process, has_group: bool, is_awaited: Callable[[int], bool]) -> None:
@@ -71,7 +72,8 @@ class ProcessTree:
 
     def refresh(self) -> None:
         """Find out which processes of the tree are running."""
-        self.members = self._find() or self._find()  # one scan misses the child of a process that forks and ends
+        # A single scan can miss the child of a process that forks and ends.
+        self.members = self._find() or self._find()
 
     def roots(self) -> set[Process]:
         """The processes of the tree whose parent is not in it."""
@@ -98,10 +100,10 @@ class ProcessTree:
         if not self._has_group:
             roots = [root for root in self.roots() if root == self.main or root.group == os.getpgrp()]
             return send({member for root in roots for member in self.group_of(root)}, number)
-        if self.in_group(self.main.pid):  # the number of an empty group can be reused
+        if self.in_group(self.main.pid):  # The number of an empty group can be reused.
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(self.main.pid, number)
-        self.refresh()  # a process that was forked meanwhile has the signal, too
+        self.refresh()  # Refresh again, because a process that was forked meanwhile has received the signal too.
         return self.in_group(self.main.pid)
 
     def in_group(self, group: int) -> set[Process]:
@@ -127,7 +129,10 @@ class ProcessTree:
         return is_younger and process.parent == os.getpid() and not self._is_awaited(process.pid)
 
     def _guess(self) -> set[Process]:
-        """Without a list of processes, one member stands for the whole group: kill(2) takes a negative ID for it."""
+        """Probe for the program if the system does not list its processes.
+
+        One member then stands for the whole group, with the negative ID that kill(2) takes for a group.
+        """
         pid = -self.main.pid if self._has_group else self.main.pid
         try:
             os.kill(pid, 0)
@@ -169,9 +174,10 @@ def listed_by_ps() -> Iterable[Process]:
 
 def _listed_in_proc() -> Iterable[Process]:
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        with suppress(OSError, IndexError):  # it has just ended
+        with suppress(OSError, IndexError):  # The process has just ended.
             stat = _stat(pid)
-            if stat[_STATE] != b"Z" or int(stat[_THREADS]) > 1:  # the first thread can end before the others
+            # A zombie with threads is still running, because the first thread can end before the others.
+            if stat[_STATE] != b"Z" or int(stat[_THREADS]) > 1:
                 yield Process(pid, int(stat[_STARTED]), int(stat[_PARENT]), int(stat[_GROUP]), int(stat[_IGNORED]))
 
 
@@ -216,7 +222,7 @@ def _stop_abandoned(tree: ProcessTree, timeout_s: float) -> None:
         time.sleep(_POLL_S)  # noqa: TID251 - this script has no reactor
         tree.refresh()
     send(tree.members, signal.SIGKILL)
-    tree.signal_group(signal.SIGKILL)  # for those that were forked meanwhile
+    tree.signal_group(signal.SIGKILL)  # This reaches the processes that were forked meanwhile.
 
 
 if __name__ == "__main__":

@@ -34,20 +34,19 @@ from twistedkv.scheduling.reactor import Reactor
 KILL_AFTER_S: Final = 5
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 
-# Other signals are for the main process, which manages its workers: SIGTERM would end the tasks of Celery's workers,
-# and SIGTTIN, which gives gunicorn another worker, would suspend them.
+# These signals go to the whole group. Others are for the main process, which manages its workers: SIGTERM would end the
+# tasks of Celery's workers, and SIGTTIN, which gives gunicorn another worker, would suspend them.
 _JOB_CONTROL: Final = (signal.SIGTSTP, signal.SIGCONT)
 # What a terminal sends to whole process groups.
 _TO_THE_FOREGROUND: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH, signal.SIGTSTP)
 _TO_THE_BACKGROUND: Final = (signal.SIGTTIN, signal.SIGTTOU)
 # A script's background commands ignore SIGINT. This is read before run_reactor() installs its handler in any case.
 _INHERITS_IGNORED_SIGINT: Final = signal.getsignal(signal.SIGINT) is signal.SIG_IGN
-_GIVE_UP_AFTER_S: Final = (
-    30  # after SIGKILL, which ends neither another user's process nor one that hangs in the kernel
-)
+# How long to wait after SIGKILL, which ends neither another user's process nor one that hangs in the kernel.
+_GIVE_UP_AFTER_S: Final = 30
 _FIRST_POLL_S: Final = 0.01
 _MAX_POLL_S: Final = 0.5
-_NOT_EXECUTABLE_STATUS: Final = 126  # as in a shell
+_NOT_EXECUTABLE_STATUS: Final = 126  # A shell uses the same two statuses.
 _NOT_FOUND_STATUS: Final = 127
 
 
@@ -62,7 +61,10 @@ def find_program(name: str) -> str:
 
 
 def _inherited_variables() -> dict[str, str]:
-    """If WATCHDOG_PID names tkv, the program takes systemd's watchdog for another's; see sd_watchdog_enabled(3)."""
+    """Return our environment for the program, without a WATCHDOG_PID that names tkv.
+
+    With that variable, the program would assume that the watchdog is for another process; see sd_watchdog_enabled(3).
+    """
     variables = dict(os.environ)
     if variables.get("WATCHDOG_PID") == str(os.getpid()):
         del variables["WATCHDOG_PID"]
@@ -74,8 +76,8 @@ class _Stop:
     """The progress of stopping a program.
 
     Attributes:
-        limit_s: when all that are left get SIGTERM, unless they have had it. SIGKILL follows ``KILL_AFTER_S`` later.
-        give_up_s: from when only the main process is waited for.
+        limit_s: when the remaining processes get SIGTERM, if they have not yet. SIGKILL follows ``KILL_AFTER_S`` later.
+        give_up_s: the time from which only the main process is waited for.
         asked: the processes that have had a signal to stop, which they do not ignore.
         terminated: the processes that have had SIGTERM.
     """
@@ -126,7 +128,8 @@ class Program:
         self._main_status: int | None = None
         self._stop = _Stop()
         self._is_stopping = False
-        self._interrupted_timeout_s: float | None = None  # after SIGINT or SIGQUIT, which a program may survive
+        # The stop timeout, saved after SIGINT or SIGQUIT, which a program may survive.
+        self._interrupted_timeout_s: float | None = None
         self._is_group_interrupted = False
         self._waiting = DeferredGroup[int]()
         self._poll: IDelayedCall | None = None
@@ -153,7 +156,8 @@ class Program:
         witnessed = self._sentinels.group_signals()
         if witnessed is not None:
             return witnessed
-        return set(_TO_THE_FOREGROUND if foreground_group() == os.getpgrp() else _TO_THE_BACKGROUND)  # a good guess
+        # Without the witness, guess from whether our group is in the terminal's foreground.
+        return set(_TO_THE_FOREGROUND if foreground_group() == os.getpgrp() else _TO_THE_BACKGROUND)
 
     def signal(self, number: int) -> None:
         """Send a signal to the main process, or to those that it has left behind. Some signals go to the group."""
@@ -184,24 +188,24 @@ class Program:
         """
         if self.status is not None:
             if self._is_stopping:
-                return  # nothing is left
+                return  # Nothing is left.
             self._tree.refresh()
             if not self._tree.members:
                 return
             say(f"{self._name} has ended; stopping what it has left running ({_listed(self._tree.members)})")
         ended = self._waiting.add()
-        if not self._stop.terminated:  # many programs take a second signal as the order to end at once
+        if not self._stop.terminated:  # Many programs take a second signal as the order to end at once.
             self._signal_stop(number, is_delivered=False)
         self._begin_stop(timeout_s)
         await ended
 
     def _start(self, path: str, arguments: Sequence[str], variables: Mapping[str, str]) -> subprocess.Popen[bytes]:
-        """Unlike Twisted's spawnProcess, Popen can start a process group, and leaves ignored signals ignored."""
+        """Start the program with Popen, which unlike spawnProcess can start a group, and keeps signals ignored."""
         options = {
             "executable": path,
             "env": variables,
             "process_group": 0 if self._has_group else None,
-            "close_fds": False,  # for arguments such as <(command); our own descriptors are not inheritable
+            "close_fds": False,  # Arguments such as <(command) need inherited descriptors. Our own are not inheritable.
         }
         try:
             with _inherited_sigint():
@@ -210,7 +214,8 @@ class Program:
         except OSError as error:
             self._sentinels.close()
             status = _NOT_FOUND_STATUS if error.errno == errno.ENOENT else _NOT_EXECUTABLE_STATUS
-            is_script = error.errno in (errno.ENOENT, errno.ENOEXEC)  # the file itself has been found
+            # The file itself has been found, so these errors are about its interpreter.
+            is_script = error.errno in (errno.ENOENT, errno.ENOEXEC)
             hint = "the first line of a script must name its interpreter, as in #!/bin/sh" if is_script else ""
             raise CommandError(f"cannot start {self._name}: {error.strerror}", status, hint) from None
 
@@ -244,7 +249,8 @@ class Program:
         if self._main_status is not None:
             return self._tree.roots()
         main = self._tree.main
-        return {member for member in self._tree.members if member == main} or {main}  # a member knows what it ignores
+        # Prefer the tree's entry for the main process, which records the signals that it ignores.
+        return {member for member in self._tree.members if member == main} or {main}
 
     def _signal_stop(self, number: int, is_delivered: bool) -> None:
         if is_delivered:
@@ -256,7 +262,7 @@ class Program:
 
     def _note_stop(self, receivers: set[Process], number: int) -> None:
         if number == signal.SIGTERM:
-            send(receivers, signal.SIGCONT)  # a suspended process cannot handle the signal; see systemd.kill(5)
+            send(receivers, signal.SIGCONT)  # A suspended process cannot handle the signal; see systemd.kill(5).
             self._stop.terminated |= receivers
         self._stop.asked |= {
             process for process in receivers if number == signal.SIGTERM or not process.ignores(number)
@@ -271,7 +277,7 @@ class Program:
         self._check(_FIRST_POLL_S)
 
     def _check(self, pause_s: float) -> None:
-        """Check what is left of the program, again after ever longer pauses. Only the main process reports its end."""
+        """Poll what is left of the program, with growing pauses, because only the main process reports its end."""
         if self._poll is not None and self._poll.active():
             self._poll.cancel()
         if self._is_stopping:
@@ -288,7 +294,8 @@ class Program:
     def _enforce_stop(self) -> None:
         stop, tree, now_s = self._stop, self._tree, self._reactor.seconds()
         if now_s >= stop.kill_s:
-            send(tree.members, signal.SIGKILL)  # first, because a full pipe for the log blocks the message
+            # Send the signal before the message, because a full pipe for the log would block.
+            send(tree.members, signal.SIGKILL)
             if tree.members and stop.give_up_s == math.inf:
                 stop.give_up_s = now_s + _GIVE_UP_AFTER_S
                 say(f"{self._name} has not ended in time; sending SIGKILL ({_listed(tree.members)})")

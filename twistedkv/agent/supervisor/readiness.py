@@ -22,10 +22,11 @@ from twistedkv.scheduling.deferreds import DeferredGroup
 from twistedkv.scheduling.reactor import Reactor
 
 _READY: Final = b"READY=1"
-# Not STOPPING and MAINPID: the supervisor would apply them to this process, which outlives each of its programs.
+# STOPPING and MAINPID are not passed on: the supervisor would apply them to this process, which outlives each of its
+# programs.
 _PASSED_ON: Final = (_READY, b"STATUS=", b"RELOADING=", b"MONOTONIC_USEC=", b"WATCHDOG=", b"EXTEND_TIMEOUT_USEC=")
-_MAX_MESSAGE_BYTES: Final = 4096  # as in systemd
-_CREDENTIALS: Final = struct.Struct("iII")  # process, user and group; unix(7), struct ucred
+_MAX_MESSAGE_BYTES: Final = 4096  # systemd has the same limit.
+_CREDENTIALS: Final = struct.Struct("iII")  # The process, user and group IDs of struct ucred; see unix(7).
 
 
 def notify_ready() -> None:
@@ -96,7 +97,7 @@ class ReadinessListener:
         self.close()
 
     def doRead(self) -> None:
-        if sys.platform != "linux":  # tells mypy that SCM_CREDENTIALS exists below
+        if sys.platform != "linux":  # This tells mypy that SCM_CREDENTIALS exists below.
             return
         assert self._socket is not None
         try:
@@ -121,12 +122,12 @@ class ReadinessListener:
 
 
 def _notify(message: bytes) -> None:
-    with suppress(OSError):  # a supervisor that has gone, or does not read, must not end this process
+    with suppress(OSError):  # A supervisor that has gone, or does not read, must not end this process.
         notify(os.environ.get(NOTIFY_SOCKET), message)
 
 
 def _is_descendant(pid: int) -> bool:
-    with suppress(OSError):  # it has ended
+    with suppress(OSError):  # The process may have ended.
         while pid:
             _state, parent, *_ = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()  # proc_pid_stat(5)
             pid = int(parent)

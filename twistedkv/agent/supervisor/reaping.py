@@ -48,15 +48,16 @@ class _Reaper:
         self._is_stopped = False
 
     def reap(self) -> None:
-        if sys.platform != "linux":  # tells mypy that os.waitid exists below
+        if sys.platform != "linux":  # This tells mypy that os.waitid exists below.
             return
         self._cancel_retry()
-        with suppress(ChildProcessError):  # there are no children
+        with suppress(ChildProcessError):  # There are no children.
             while not self._is_stopped:
                 ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
                 if ended is None:
                     return
-                if not AWAITED.reap(ended.si_pid):  # until then, it hides the others
+                # Until its own waiter has collected this child, waitid reports no other, so try again soon.
+                if not AWAITED.reap(ended.si_pid):
                     self._retry = self._reactor.callLater(_RETRY_S, self.reap)
                     return
 
@@ -70,7 +71,10 @@ class _Reaper:
 
 
 def _set_subreaper(is_on: bool) -> None:
-    """If this fails, orphans go to process 1, and only those in the program's process group are found."""
+    """Turn the adoption of orphaned descendants on or off.
+
+    If this fails, orphans go to process 1, and only those in the program's process group are found.
+    """
     with suppress(ImportError, OSError, AttributeError):
         import ctypes  # noqa: TID251 - the call takes only integers; some builds of Python lack the module
 

@@ -35,17 +35,19 @@ from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.scheduling.reactor import Reactor
 
 RESTARTS: Final = "service-restarts/"
-TURN_TTL_S: Final = 10  # how long the others wait for a tkv that was killed during its turn
-SPREAD_PAUSES: Final = 6  # without a lock, restarts are spread over this many times --restart-pause
-MAX_OUTAGE_S: Final = 300  # after this time without a cluster, an instance restarts without the lock
-MAX_TRIES: Final = 3  # different settings in one turn; ones that keep changing must not hold up the other instances
-_QUIET_WAIT_S: Final = 1.0  # a shorter wait for the turn is not reported
+TURN_TTL_S: Final = 10  # The other instances wait this long for a tkv that was killed while it held the lock.
+SPREAD_PAUSES: Final = 6  # Without a lock, restarts are spread over this many times --restart-pause.
+MAX_OUTAGE_S: Final = 300  # After this time without a cluster, an instance restarts without the lock.
+# An instance tries at most this many different settings while it holds the lock, so that settings that keep changing do
+# not hold up the other instances.
+MAX_TRIES: Final = 3
+_QUIET_WAIT_S: Final = 1.0  # A shorter wait for the lock is not reported.
 
 Environment = dict[str, str]
 
 
 def group_of(name: str) -> str:
-    """A prefix or a group's name without slashes. The lock ``a`` would otherwise include the keys of ``a/b``."""
+    """Return the lock name for a prefix or group, without slashes, or the lock ``a`` would include ``a/b``'s keys."""
     return name.strip("/").replace("/", ".") or "."
 
 
@@ -75,18 +77,21 @@ class RestartLock:
         self._channel = channel
         self._name = RESTARTS + group
         self._spread_s = spread_s
-        self._lease: Lease | None = None  # while we have the lock, or wait for it
+        self._lease: Lease | None = None  # This is set while we hold the lock or wait for it.
         self._revoking: Deferred[None] = succeed(None)
-        self._refusal = ""  # the last one that was reported
+        self._refusal = ""  # The reason for the last refusal that was reported.
         self._outage_began_s: float | None = None
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether the cluster was out of reach before this turn, or the lock was lost during it."""
+        """Whether an outage prevented taking the lock, or the lock was lost afterwards."""
         return self._outage_began_s is not None or (self._lease is not None and not self._lease.is_alive)
 
     async def take(self) -> None:
-        """Wait for the lock, or at random. Call :meth:`give_up` afterwards, also if this was cancelled."""
+        """Wait for the lock, or for a random time if the cluster refuses it or stays out of reach.
+
+        Call :meth:`give_up` afterwards, also if this was cancelled.
+        """
         clock, attempts = self._channel.reactor, RetryReporter()
         self._outage_began_s = None
         while True:
@@ -140,7 +145,7 @@ class RestartLock:
         return now_s - self._outage_began_s < MAX_OUTAGE_S
 
     async def _wait_at_random(self, error: KVError) -> None:
-        """Without a lock, only a random delay keeps the instances from restarting together."""
+        """Wait for a random time. Without the lock, only that keeps the instances from restarting together."""
         reason = str(error)
         if isinstance(error, PermissionDeniedError):
             reason = f"grant this user readwrite for the prefix {self._name}/"
@@ -159,8 +164,8 @@ class _Result(Enum):
 
     WORKS = auto()
     ENDED = auto()
-    LATE = auto()  # it has not sent READY=1 in time
-    OUTDATED = auto()  # it has not sent that yet, and there are newer variables, which may be the remedy
+    LATE = auto()  # The program has not sent READY=1 in time.
+    OUTDATED = auto()  # The program has not sent READY=1 yet, and there are newer variables, which may fix that.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -175,7 +180,7 @@ class Supervisor:
 
     Args:
         other_than: waits for valid variables that differ from its argument, and returns them.
-        on_change: the turn for restarts, or the signal to send instead.
+        on_change: the lock for restarts, or the signal to send instead.
         signals_group: see :class:`Program`.
     """
 
@@ -199,7 +204,7 @@ class Supervisor:
         self._signals_group = signals_group
         self._latest: Environment = {}
         self._changes = DeferredGroup[None]()
-        self._reports_readiness = False  # an earlier program has sent READY=1
+        self._reports_readiness = False  # Whether an earlier program has sent READY=1.
 
     async def run(self, variables: Environment) -> int:
         """Run the program until it ends by itself or by a signal from outside, and return its status."""
@@ -216,7 +221,7 @@ class Supervisor:
         return self._started.program.status or 0
 
     async def _follow(self) -> None:
-        """Keep the latest variables at hand, so that changes during the wait for a turn need no second restart."""
+        """Track the latest variables, so that changes during the wait for the lock need no second restart."""
         while True:
             self._latest = await self._other_than(self._latest)
             self._changes.fire(None)
@@ -233,10 +238,13 @@ class Supervisor:
                 tried = await self._restart_in_turn(self._on_change)
 
     async def _restart_in_turn(self, turn: RestartLock) -> Environment:
-        """Returns the variables that were tried last. If they have failed, the program has the previous ones."""
+        """Restart the program while holding the lock, and return the variables that were tried last.
+
+        If they have failed, the program runs with the previous ones.
+        """
         previous = self._started.variables
         await self._check_not_asked_to_end()
-        if self._latest == previous:  # settings that had failed were undone
+        if self._latest == previous:  # Settings that had failed were undone.
             return previous
         await self._while_running(Deferred.fromCoroutine(turn.take()), self._when_latest(partial(eq, previous)))
         await self._check_not_asked_to_end()
@@ -245,7 +253,7 @@ class Supervisor:
         return tried
 
     async def _restart(self, turn: RestartLock, previous: Environment) -> Environment:
-        """Start the program with the latest variables, or else with the previous ones. Returns the former."""
+        """Restart with the latest variables, and fall back to ``previous``. Returns the variables that were tried."""
         tries, result = 0, _Result.OUTDATED
         while result is _Result.OUTDATED:
             tries += 1
@@ -256,7 +264,7 @@ class Supervisor:
             result = await self._until_working(tried, is_last_try=tries == MAX_TRIES)
             problem = self._problem(result, turn)
             if problem:
-                self._check_no_stop_signal()  # which may be what has ended the program
+                self._check_no_stop_signal()  # A stop signal may be what has ended the program.
                 say(f"with the new settings, the program {problem}; it gets the previous ones until the next change")
                 await self._stop(turn)
                 self._started = self._start(previous)
@@ -280,11 +288,12 @@ class Supervisor:
         return _Result.WORKS if started.program.status is None else _Result.ENDED
 
     def _problem(self, result: _Result, turn: RestartLock) -> str:
-        """What speaks against the new program's settings, or ""."""
+        """Describe how the program has failed with the new settings, or return "" if it has not."""
         status = self._started.program.status
         if result is _Result.ENDED and status != 0:
             return f"ended with status {status}"
-        if result is _Result.LATE and not turn.is_cut_off:  # the program may be waiting for the cluster, too
+        # During an outage, the program may be late only because it is waiting for the cluster too.
+        if result is _Result.LATE and not turn.is_cut_off:
             return "was not ready within --ready-timeout"
         return ""
 
@@ -325,7 +334,7 @@ class Supervisor:
     async def _check_not_asked_to_end(self) -> None:
         """If the program has got a stop signal, give it time to end, because it must not be restarted then."""
         if not self._signals.received.isdisjoint(STOP_SIGNALS):
-            self._signals.received -= {signal.SIGINT, signal.SIGQUIT}  # some programs go on after these
+            self._signals.received -= {signal.SIGINT, signal.SIGQUIT}  # Some programs keep running after these signals.
             await self._while_running(deferLater(self._reactor, self._timing.stop_timeout_s))
         self._check_running()
         self._check_no_stop_signal()

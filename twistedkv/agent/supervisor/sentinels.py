@@ -29,9 +29,10 @@ _OURS: Final = ("KILL", "STOP", "CHLD", "SEGV", "BUS", "FPE", "ILL", "TRAP", "SY
 CAUGHT_SIGNALS: Final = frozenset(map(int, signal.valid_signals())) - {signal.Signals[f"SIG{name}"] for name in _OURS}
 
 _SHELL: Final = "/bin/sh"
-_ANSWER_S: Final = 5  # the witness takes longer only if it was suspended
+_ANSWER_S: Final = 5  # The witness takes longer only if it was suspended.
 
-# Answers each empty line with the signals since the last one. A trap makes read fail, as the end of the input does.
+# The witness answers each empty line with the signals that it has received since the previous line. A trap makes read
+# fail, as the end of the input does.
 _WITNESS: Final = """
 seen=
 for number do trap "seen=\\"\\$seen $number\\" trapped=1" "$number" 2>/dev/null; done
@@ -69,7 +70,7 @@ class SentinelProcesses:
             calls_off = self._guard.stdin if self._guard and abandoned_s is None else subprocess.DEVNULL
             numbers = [str(number) for number in CAUGHT_SIGNALS]
             self._witness = _start_shell(processtree.WITNESS_NAME, _WITNESS, numbers, stderr=calls_off)
-        self.group_signals()  # waits until the traps are set
+        self.group_signals()  # This waits until the witness has set its traps.
 
     def guard(self, main: processtree.Process) -> None:
         """Tell the guard which program has been started."""
@@ -115,5 +116,6 @@ def _start_shell(name: str, script: str, arguments: list[str], **options: Any) -
     # BusyBox is a shell only under the name sh, so the name that ps shows is at the beginning of the script.
     command = ["sh", "-c", f": {name}{script}", name, *arguments]
     # Other variables change how bash works: with TMOUT, the guard would stop waiting and end the program.
-    variables = {key: value for key, value in os.environ.items() if key == "LD_LIBRARY_PATH"}  # for Python
+    # The guard may need this variable to start Python.
+    variables = {key: value for key, value in os.environ.items() if key == "LD_LIBRARY_PATH"}
     return AWAITED.start(command, executable=_SHELL, env=variables, bufsize=0, **(streams | options))

@@ -31,7 +31,7 @@ _LATE_HANDLER_S: Final = 2
 @dataclass(frozen=True, slots=True)
 class _Arrival:
     number: int
-    is_delivered: bool  # the program has received the signal together with tkv, as after Ctrl-C
+    is_delivered: bool  # Whether the program has received the signal together with tkv, as after Ctrl-C.
 
 
 class SignalForwarder:
@@ -43,7 +43,7 @@ class SignalForwarder:
         stop_timeout_s: the time limit of a program to which :meth:`pass_on` has passed a signal to stop.
 
     Attributes:
-        received: all that have arrived.
+        received: all signals that have arrived.
 
     Raises:
         CommandError: at the end of the block, if :meth:`until_stop` has returned for a signal that does not mean
@@ -59,9 +59,11 @@ class SignalForwarder:
         self._queue = DeferredQueue[_Arrival]()
         self._undo = ExitStack()
         self._program: Program | None = None
-        self._unsorted: list[int] = []  # signals of which we do not know yet whether the program has them, too
+        # The signals for which it is not yet known whether the program has received them too.
+        self._unsorted: list[int] = []
         self._is_sorting = False
-        self._witnessed_s: dict[int, float] = {}  # signals to the whole group for which our handler has yet to run
+        # When the witness reported each signal to the whole group for which our handler has yet to run.
+        self._witnessed_s: dict[int, float] = {}
         self._stop_signal: int = signal.SIGTERM
         self._fatal_signal: int | None = None
         self._had_terminal = False
@@ -93,7 +95,9 @@ class SignalForwarder:
         return await program.when_ended()
 
     async def until_stop(self, program: Program | None, on_hangup: Callable[[], object] | None = None) -> None:
-        """Wait for a signal that asks to stop. Others go to the program; without one, all count that end a process.
+        """Wait for a signal that asks to stop, and pass other signals on to the program.
+
+        Without a program, every signal that would end a process ends the wait.
 
         Args:
             on_hangup: is called for SIGHUP, which then ends nothing, unless our terminal was closed.
@@ -104,7 +108,8 @@ class SignalForwarder:
             arrival = await self._queue.get()
             if arrival.number in STOP_SIGNALS:
                 if arrival.number != signal.SIGTERM and not arrival.is_delivered:
-                    self._stop_signal = arrival.number  # nginx, for example, finishes its requests only after SIGQUIT
+                    # Keep the signal for the program: nginx, for example, finishes its requests only after SIGQUIT.
+                    self._stop_signal = arrival.number
                 return
             reloads = arrival.number == signal.SIGHUP and on_hangup is not None and not self._has_lost_terminal()
             if reloads and on_hangup is not None:
@@ -116,7 +121,7 @@ class SignalForwarder:
                 return
 
     async def stop(self, program: Program, timeout_s: float) -> None:
-        """Stop the program, which gets the signals meanwhile. They would end its successor while that is starting.
+        """Stop the program, and pass signals on to it meanwhile. If kept, they would end its successor at the start.
 
         If the program has ended by itself, this stops what it has left running.
         """
@@ -125,7 +130,8 @@ class SignalForwarder:
 
     def _catch(self, numbers: Iterable[int]) -> None:
         for number in numbers:
-            if signal.getsignal(number) not in (signal.SIG_IGN, None):  # None is a handler of a library in C
+            # None stands for a handler that a C library has installed.
+            if signal.getsignal(number) not in (signal.SIG_IGN, None):
                 self._undo.callback(signal.signal, number, signal.signal(number, self._arrived))
 
     def _attend(self, program: Program) -> None:
@@ -148,9 +154,9 @@ class SignalForwarder:
         self.received.add(number)
         self._unsorted.append(number)
         is_attending = self._program is not None and self._program.status is None
-        if is_attending or number in _SUSPENDING:  # after SIGTTOU, the reactor repeats its write until we suspend
+        if is_attending or number in _SUSPENDING:  # After SIGTTOU, the reactor repeats its write until we suspend.
             self._sort_all()
-        else:  # a program may be starting right now
+        else:  # A program may be starting right now.
             self._reactor.callFromThread(self._sort_all)
 
     def _sort_all(self) -> None:
@@ -166,7 +172,7 @@ class SignalForwarder:
         oldest_s = time.monotonic() - _LATE_HANDLER_S
         witnessed_s = {number: at_s for number, at_s in self._witnessed_s.items() if at_s > oldest_s}
         numbers: list[int] = []
-        while self._unsorted:  # the answer can include signals that arrive while we ask
+        while self._unsorted:  # The answer can include signals that arrive while we ask.
             arrived, self._unsorted = self._unsorted, []
             numbers += arrived
             if self._program is not None:
@@ -176,7 +182,8 @@ class SignalForwarder:
         for number in numbers:
             self._reactor.callFromThread(self._queue.put, _Arrival(number, number in delivered))
         if delivered & _SUSPENDING:
-            suspend(min(delivered & _SUSPENDING))  # the shell waits for us, and not for the program
+            # Suspend this process too, because the shell waits for us, and not for the program.
+            suspend(min(delivered & _SUSPENDING))
 
 
 async def run_program(
@@ -196,8 +203,8 @@ async def run_program(
 
 async def run_until(work: Deferred[Any], *events: Deferred[Any]) -> None:
     """Cancel ``work`` at the first event, and wait until it has cleaned up. If it fails before, so does this."""
-    watching: Deferred[Any] = Deferred()  # ignores the result once it is cancelled
-    ended: Deferred[None] = Deferred()  # work itself cannot be awaited from within its own callback
+    watching: Deferred[Any] = Deferred()  # This Deferred ignores the result once it is cancelled.
+    ended: Deferred[None] = Deferred()  # This is needed because `work` cannot be awaited from within its own callback.
 
     def end(result: object) -> None:
         ended.callback(None)
@@ -214,5 +221,5 @@ async def run_until(work: Deferred[Any], *events: Deferred[Any]) -> None:
 def _name(number: int) -> str:
     try:
         return signal.Signals(number).name
-    except ValueError:  # most real-time signals have no name
+    except ValueError:  # Most real-time signals have no name.
         return f"signal {number}"

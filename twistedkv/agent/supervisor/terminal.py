@@ -22,7 +22,8 @@ def take_back_terminal() -> None:
     group = foreground_group()
     if not group or _exists(group):
         return
-    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})  # or the call would suspend us
+    # Otherwise tcsetpgrp would suspend this process.
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})
     with suppress(OSError), open(_TERMINAL, "rb", buffering=0) as terminal:
         os.tcsetpgrp(terminal.fileno(), os.getpgrp())
     signal.pthread_sigmask(signal.SIG_SETMASK, blocked)

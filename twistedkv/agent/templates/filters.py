@@ -59,7 +59,10 @@ def encoded(text: str) -> bytes:
 
 
 def written(value: object) -> object:
-    """Refuse what Jinja2 would write as ``<… at 0x7f…>``, such as ``keys("a/").items`` for the key ``a/items``."""
+    """Check a value that a template writes, and return it.
+
+    Rejects what Jinja2 would write as ``<… at 0x7f…>``, such as ``keys("a/").items`` for the key ``a/items``.
+    """
     if isinstance(value, Iterator):
         raise TypeError("a sequence cannot be written as it is; add a filter such as join or json")
     if callable(value) and not isinstance(value, Undefined):
@@ -70,9 +73,10 @@ def written(value: object) -> object:
 def _plain(value: object) -> Any:
     if isinstance(value, Instance):
         return described(value)
-    if isinstance(value, Iterable) and not isinstance(value, Undefined):  # such as the result of the filter map
+    # The result of the filter map is such an iterable.
+    if isinstance(value, Iterable) and not isinstance(value, Undefined):
         return list(value)
-    str(value)  # an undefined variable raises its own error here
+    str(value)  # An undefined variable raises its own error here.
     raise TypeError(f"{type(value).__name__} cannot be written as JSON")
 
 
@@ -84,7 +88,10 @@ def _as_json(value: object) -> str:
 
 
 def _as_yaml(value: object) -> str:
-    """One line, so that it fits at any indentation. All text is quoted, so that ``no`` and ``1.10`` stay text."""
+    """Encode a value as one line of YAML, which fits at any indentation.
+
+    All text is quoted, so that ``no`` and ``1.10`` stay text.
+    """
     plain = json.loads(_as_json(value))
     if isinstance(plain, dict):
         return "{" + ", ".join(f"{_as_yaml(name)}: {_as_yaml(member)}" for name, member in plain.items()) + "}"
@@ -117,12 +124,13 @@ def _from_json(value: object) -> object:
     try:
         return json.loads(_text(value, "from_json"))
     except json.JSONDecodeError as error:
-        raise CommandError(f"the value for from_json is not JSON: {error}") from None  # it has only the position
+        # The error contains only the position, and not the value.
+        raise CommandError(f"the value for from_json is not JSON: {error}") from None
 
 
 def _text(value: object, name: str) -> str:
-    text = str(value)  # an undefined variable or a binary value raises its own error here
-    if isinstance(value, bytes):  # from the method encode
+    text = str(value)  # An undefined variable or a binary value raises its own error here.
+    if isinstance(value, bytes):  # A template gets bytes from the method encode.
         return value.decode(errors="surrogateescape")
     if not isinstance(value, str | int | float):
         raise TypeError(f"the filter {name} needs text, not {type(value).__name__}")

@@ -15,8 +15,9 @@ from twistedkv.commanderrors import CommandError
 from twistedkv.keyspace.prefixes import PrefixOverlap, slash_advice
 from twistedkv.keyspace.printable import printable
 
-Read = Callable[[bytes, bool], dict[bytes, bytes]]  # see TrackedReads.read; blocks
-Find = Callable[[str], Sequence[Instance]]  # the passing instances of a service, or of all if it is empty; blocks
+Read = Callable[[bytes, bool], dict[bytes, bytes]]  # A blocking version of TrackedReads.read.
+# Returns the passing instances of a service, or of all services for an empty name. It blocks.
+Find = Callable[[str], Sequence[Instance]]
 
 _REQUIRED: Final = object()
 
@@ -24,10 +25,10 @@ _REQUIRED: Final = object()
 class TemplateFunctions:
     """The functions that a template can call. The sandbox hides attributes that begin with an underscore.
 
-    The message of a CommandError is shown as it is. That of another error loses what it quotes from values.
+    The message of a CommandError is shown as it is. From the message of any other error, quoted values are removed.
 
     Attributes:
-        values: those of the keys that the template has read, as far as they are text.
+        values: the text values of the keys that the template has read.
     """
 
     def __init__(self, read: Read, find: Find) -> None:
@@ -71,7 +72,7 @@ class TemplateFunctions:
         if tag and not isinstance(tag, str):
             raise ValueError(f"{tag!r} cannot be a tag; give one tag, as text")
         found = self._find(service) if self._all is None else self._all.get(service, [])
-        if "." in service and not found:  # such a name cannot be registered, but keys that were put by hand count
+        if "." in service and not found:  # Such a name cannot be registered, but its keys may have been put by hand.
             raise ValueError(f"there is no service {given!r}; for a tag, write service(NAME, tag=TAG), not TAG.NAME")
         return [instance for instance in found if not tag or tag in instance.tags]
 
@@ -104,7 +105,7 @@ def _warn_once(text: str) -> None:
 
 
 def _name(name: object) -> str:
-    text = str(name)  # an undefined variable raises its error here
+    text = str(name)  # An undefined variable raises its error here.
     if not text:
         raise CommandError("the name of a key, service or variable is empty")
     return text

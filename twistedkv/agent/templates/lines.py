@@ -13,11 +13,11 @@ from typing import Final
 
 from jinja2 import Environment
 
-END_LINE: Final = "_end_line"  # the name under which the environment must have the filter end_line
+END_LINE: Final = "_end_line"  # The name under which the Jinja2 environment must have the filter end_line.
 
 _BEGINS: Final = ("block_begin", "comment_begin", "raw_begin", "raw_end")
 _ENDS: Final = ("block_end", "comment_end", "raw_begin", "raw_end")
-_DELIMITER_LENGTH: Final = 2  # of {% and %}, and of {# and #}
+_DELIMITER_LENGTH: Final = 2  # The length of {% and %}, and of {# and #}.
 
 
 @dataclass(slots=True)
@@ -58,7 +58,8 @@ class _Line:
 
 def with_whole_lines(source: str, filename: str) -> str:
     """The source to compile with ``trim_blocks`` and ``lstrip_blocks``. Raises TemplateSyntaxError."""
-    source = re.sub(r"\r\n?", "\n", source)  # as Jinja2 does; it writes the environment's line ends
+    # Normalize line ends as Jinja2 does. It writes the line ends that its environment specifies.
+    source = re.sub(r"\r\n?", "\n", source)
     insertions = _Insertions(source)
     for part in _parts(source, filename):
         if isinstance(part, _Tag):
@@ -78,7 +79,7 @@ def _parts(source: str, filename: str) -> Iterator[_Tag | str]:
     position = 0
     tag: _Tag | None = None
     for _, kind, token in Environment(keep_trailing_newline=True).lex(source, filename, filename):
-        start = source.index(token, position)  # the lexer skips the white space before {%-
+        start = source.index(token, position)  # The lexer skips the white space before {%-.
         position = start + len(token)
         if kind in _BEGINS:
             tag = _Tag(start)
@@ -103,12 +104,12 @@ class _Insertions:
 
     def __init__(self, source: str) -> None:
         self._source = source
-        self._texts: dict[int, str] = {}  # by position
+        self._texts: dict[int, str] = {}  # The texts to insert, by position.
         self._line = _Line()
-        self._interrupted: list[_Line] = []  # by a tag that captures
-        self._branches: list[_Tag] = []  # the open tags if, for and else
+        self._interrupted: list[_Line] = []  # The lines that a capturing tag has interrupted.
+        self._branches: list[_Tag] = []  # The `if`, `for` and `else` tags that are open.
         self._blocks: list[_Tag] = []
-        self._extends = False  # then the outermost blocks are written by another file
+        self._extends = False  # Whether the template extends another one, which then writes the outermost blocks.
 
     def add_text(self, text: str) -> None:
         _, line_end, rest = text.rpartition("\n")
@@ -147,7 +148,7 @@ class _Insertions:
         return "".join(pieces) + self._source[start:]
 
     def _separate_rounds(self, first: _Tag, last: _Tag) -> None:
-        """If a loop ends within a line, only the line end after its first tag is between two rounds."""
+        """Keep the line end after a ``for`` tag if the loop ends within a line: nothing else separates its rounds."""
         is_joined_on_purpose = self._sign_before(last) == "-" and self._sign_before(first) != "-"
         if first.name == "for" and self._line.has_text and not is_joined_on_purpose:
             self._keep_line_end(first)
@@ -157,7 +158,8 @@ class _Insertions:
             self._keep_line_end(last)
             self._keep_indentation(self._line.tags[0])
             return
-        tags, self._line = self._line.tags, _Line()  # now, because a {%- may hide the line end from add_text
+        # Start the next line now, because a {%- may hide the line end from add_text.
+        tags, self._line = self._line.tags, _Line()
         for tag in reversed(tags):
             first = tag if tag.name == "include" else tag.opening
             if first is not None:
@@ -165,7 +167,10 @@ class _Insertions:
                 return
 
     def _complete_lines(self, first: _Tag, last: _Tag) -> None:
-        """What these tags take from another file stands for whole lines, but may lack the last line end."""
+        """Wrap an ``include`` or a ``block`` in the filter :func:`end_line`.
+
+        The tags are on lines of their own, so their output must end with a line end, which the included text may lack.
+        """
         opening = self._source.index(first.name, first.start)
         self._texts[opening] = self._texts.get(opening, "") + f"filter {END_LINE} %}}{{% "
         closing = last.end - _DELIMITER_LENGTH

@@ -30,7 +30,8 @@ from twistedkv.files.private import OTHERS, creating, overwrite_file, sync_direc
 from twistedkv.scheduling.deferreds import first_of
 from twistedkv.scheduling.reactor import Reactor
 
-_TEMPORARY_DIRECTORIES: Final = ("/tmp", "/dev/shm")  # after $TMPDIR; a read-only container can still write the last
+# These are tried after $TMPDIR. A read-only container can still write to the last one.
+_TEMPORARY_DIRECTORIES: Final = ("/tmp", "/dev/shm")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +57,7 @@ class OutputFile:
     """The output file of a template, with the commands that check it and make a program read it.
 
     Attributes:
-        mode: None keeps that of the old file. A first file then gets the usual one, by the umask.
+        mode: the file's mode. With None, the old file's mode is kept, and a first file's mode follows the umask.
     """
 
     path: Path
@@ -81,9 +82,9 @@ class OutputFile:
         return True
 
     def _set_mode(self) -> bool:
-        """Returns False if the file needs another mode, and only its owner could set that."""
+        """Give the file the requested mode. Returns False if that is not permitted, or the file is a symbolic link."""
         if self.mode is not None and self.mode != _mode_of(self.path):
-            if self.path.is_symlink():  # put here since the start; root must not follow it
+            if self.path.is_symlink():  # The link was put here since the start, and root must not follow it.
                 return False
             try:
                 self.path.chmod(self.mode)
@@ -94,8 +95,10 @@ class OutputFile:
     async def _change(self, hidden: _Hidden, before: bytes | None, content: bytes) -> None:
         access = None if before is None else FilePermissions.of(self.path)
         is_pending = hidden.pending.exists()
-        may_stay = False  # a first file does once it is checked: the program may need it in order to start
-        if not is_pending or _is_same_file(hidden.old, self.path):  # left by a kill before the replacement
+        # A first file stays once it has passed the check, because the program may need it in order to start.
+        may_stay = False
+        # Such a file was left by a process that was killed before the replacement.
+        if not is_pending or _is_same_file(hidden.old, self.path):
             hidden.old.unlink(missing_ok=True)
         try:
             self._prepare(hidden.new, content, access)
@@ -116,7 +119,7 @@ class OutputFile:
         except BaseException:
             hidden.new.unlink(missing_ok=True)
             if hidden.old.exists():
-                self._restore(hidden.old, access)  # if this fails too, the old file is kept for the next attempt
+                self._restore(hidden.old, access)  # If this fails too, the old file is kept for the next attempt.
             elif before is None and not may_stay:
                 self.path.unlink(missing_ok=True)
             if not is_pending:
@@ -134,7 +137,7 @@ class OutputFile:
         with creating(new, 0o666 if self.mode is None else self.mode) as file:
             file.write(content)
             if self.mode is not None:
-                os.fchmod(file.fileno(), self.mode)  # whatever the umask
+                os.fchmod(file.fileno(), self.mode)  # Set the exact mode, regardless of the umask.
 
     def _prefers_in_place(self, source: Path) -> bool:
         """Whether to copy ``source`` into the file, instead of renaming it."""
@@ -149,10 +152,11 @@ class OutputFile:
 
     def _keep_old(self, old: Path, access: FilePermissions, in_place: bool) -> None:
         if not in_place:
-            with suppress(OSError):  # the file is another user's or a mount point, or there are no hard links
+            # This fails if the file is another user's or a mount point, or if there are no hard links.
+            with suppress(OSError):
                 os.link(self.path, old)
                 return
-        partial = old.with_suffix(".part")  # after a kill, half a copy must not be taken for the old file
+        partial = old.with_suffix(".part")  # After a kill, half a copy must not be taken for the old file.
         _create(partial, self.path.read_bytes(), access)
         partial.replace(old)
         sync_directory(old.parent)
@@ -163,7 +167,7 @@ class OutputFile:
             try:
                 source.replace(self.path)
             except OSError as error:
-                if error.errno != errno.EBUSY:  # the only sure sign of a bind mount
+                if error.errno != errno.EBUSY:  # EBUSY is the only sure sign of a bind mount.
                     raise
             else:
                 sync_directory(self.path.parent)
@@ -213,7 +217,7 @@ def _hidden_files(path: Path) -> Iterator[_Hidden]:
     try:
         yield _Hidden.inside(directory, path.name)
     finally:
-        with suppress(OSError):  # a reload is pending
+        with suppress(OSError):  # The directory is not empty while a reload is pending.
             directory.rmdir()
 
 
@@ -224,7 +228,7 @@ def _private_directory(path: Path) -> Path:
         directory = Path(parent, name).absolute()
         with suppress(OSError):
             directory.mkdir(0o700, exist_ok=True)
-            found = directory.lstat()  # another user may have taken the name
+            found = directory.lstat()  # Another user may have taken the name.
             if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & OTHERS:
                 return directory
     raise CommandError(f"there is no place for a copy of {path}; set TMPDIR to a writable directory", ExitStatus.IO)

@@ -30,8 +30,9 @@ from twistedkv.scheduling.deferreds import first_of
 
 T = TypeVar("T")
 
-MIN_INTERVAL_S: Final = 0.75  # between the starts of two attempts; well below the drain of 2 s
-_DEPARTURE_SETTLE_S: Final = 0.1  # instances that are stopped together cause one reload
+# The shortest time between the starts of two attempts. It is well below the drain time of 2 s.
+MIN_INTERVAL_S: Final = 0.75
+_DEPARTURE_SETTLE_S: Final = 0.1  # With this delay, instances that are stopped together cause only one reload.
 
 
 async def render_once(channel: Channel, template: Template) -> bytes:
@@ -54,7 +55,7 @@ async def follow(
     """Keep the file current. An instance that leaves waits neither for ``settle_s`` nor for the pause after a failure.
 
     Args:
-        requests: for another attempt, which does not wait either.
+        requests: each item asks for another attempt, which does not wait either.
 
     Raises:
         KVError: the first attempt was refused.
@@ -64,7 +65,7 @@ async def follow(
     try:
         while True:
             began_s, rendering = clock.seconds(), _Rendering(channel, catalogs)
-            requests.pending.clear()  # this attempt serves all that have arrived so far
+            requests.pending.clear()  # This attempt serves all requests that have arrived so far.
             waits: list[Deferred[Any]] = []
             try:
                 content = await rendering.render(template)
@@ -93,8 +94,8 @@ async def follow(
 class _Catalogs:
     """A catalog for each name that the template asks for, because the user may lack the permission for the others.
 
-    They tell when an instance leaves, and which instances an outage must not remove. The template gets its instances
-    from its own reading, so that they have the revision of its other keys.
+    The catalogs show when an instance leaves, and which instances an outage must not remove. The template gets its
+    instances from its own reads, so that they have the same revision as its other keys.
     """
 
     def __init__(self, channel: Channel) -> None:
@@ -120,7 +121,7 @@ class _Catalogs:
         addresses: dict[str, set[str]] = {}
         for instance in found:
             addresses.setdefault(instance.service, set()).add(instance.address)
-        checked: dict[str, int] = {}  # the index of each service
+        checked: dict[str, int] = {}  # The index at which each service was last checked.
 
         def has_lost_any(service: str) -> bool:
             if checked.get(service) == catalog.index(service):
@@ -133,7 +134,7 @@ class _Catalogs:
         await deferLater(self._channel.reactor, _DEPARTURE_SETTLE_S)
 
     async def close(self, except_for: set[str]) -> None:
-        """Stop following the other names."""
+        """Close the catalogs of all names except these."""
         for name in self._by_name.keys() - except_for:
             await self._by_name.pop(name).__aexit__()
 
@@ -151,13 +152,13 @@ class _Rendering:
     def __init__(self, channel: Channel, catalogs: _Catalogs | None) -> None:
         self._reactor = channel.reactor
         self._catalogs = catalogs
-        self._denied: list[bytes] = []  # prefixes of statuses
+        self._denied: list[bytes] = []  # The status prefixes that the user may not read.
         self.reading = TrackedReads(channel)
         self.found: dict[str, list[Instance]] = {}
 
     async def render(self, template: Template) -> bytes:
         content = await in_thread(self._reactor, partial(template.render, TemplateFunctions(self._read, self._find)))
-        if self._denied and self._catalogs is None:  # a catalog says it itself
+        if self._denied and self._catalogs is None:  # If there are catalogs, they log this advice themselves.
             prefixes = ", ".join(prefix.decode() for prefix in self._denied)
             say(f"to leave out disabled instances, grant the permission to read {prefixes}")
         return content
@@ -173,14 +174,17 @@ class _Rendering:
             catalog = None if self._catalogs is None else self._wait_for(partial(self._catalogs.open, name))
             if catalog is None or catalog.has_statuses:
                 pairs = pairs | self._maintenance(folder)
-            # Only after the keys were read, because an outage may have begun while we waited for them.
+            # Ask for these only after the keys were read, because an outage may have begun while we waited for them.
             spared = {} if catalog is None else self._wait_for(partial(_spared_by, catalog, self.reading.revision))
             on_malformed: OnMalformed = log_malformed if catalog is None else _already_named
             self.found[name] = passing(statuses_of({**spared, **entries_in(pairs.items(), on_malformed)}))
         return self.found[name]
 
     def _maintenance(self, folder: bytes) -> dict[bytes, bytes]:
-        """The reports are left out. They change no file, but each one would put off the end of ``--settle``."""
+        """Read the maintenance keys below a folder.
+
+        Health reports are left out. They change no file, but each one would put off the end of ``--settle``.
+        """
         try:
             return self._wait_for(partial(self.reading.read_ending, STATUSES + folder, b"/maintenance"))
         except PermissionDeniedError:
@@ -200,4 +204,4 @@ async def _spared_by(catalog: Catalog, read_at: int) -> dict[bytes, Instance]:
 
 
 def _already_named(key: bytes, error: ValueError) -> None:
-    """The catalog has logged the key."""
+    """Do nothing, because the catalog has already logged the malformed key."""

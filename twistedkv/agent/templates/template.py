@@ -25,9 +25,10 @@ from twistedkv.files.lines import undecodable_line
 from twistedkv.keyspace.printable import printable
 from twistedkv.scheduling.reactor import Reactor
 
-_EDIT_CHECK_S: Final = 1.0  # how often the files are checked for changes
-_INSTANCE: Final = f"'{Instance.__module__}.{Instance.__name__} object'"  # as Jinja2 names the type
-_MIN_SECRET_LENGTH: Final = 4  # a shorter value would be found in any message
+_EDIT_CHECK_S: Final = 1.0  # How often the files are checked for changes.
+# This is how Jinja2 names the type in its errors.
+_INSTANCE: Final = f"'{Instance.__module__}.{Instance.__name__} object'"
+_MIN_SECRET_LENGTH: Final = 4  # A shorter value would be found in any message.
 _FUNCTIONS: Final = ("key", "keys", "service", "services", "env")
 
 # The repr of a string or of bytes, which Python may have cut off. The apostrophe of "can't" begins none.
@@ -40,7 +41,7 @@ class Template:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self._files = _Files(path)  # of the last render
+        self._files = _Files(path)  # The files of the last render.
 
     def render(self, functions: TemplateFunctions) -> bytes:
         """Read the files, and return the text, with the line ends of the template. Blocks.
@@ -73,7 +74,7 @@ class Template:
         except TemplateSyntaxError as error:
             # For a comment or a raw block without an end, Jinja2 gives the file as the name.
             raise CommandError(f"{error.filename or error.name}:{error.lineno}: {error.message}") from None
-        except Exception as error:  # whatever the template has caused
+        except Exception as error:  # A template can cause any exception.
             reason = _reason(error, "\n".join(files.sources.values()), functions.values)
             raise CommandError(f"{files.location_of(error)}: {reason}") from None
 
@@ -119,8 +120,8 @@ class _Files(BaseLoader):
 
     def __init__(self, first: Path) -> None:
         self._directory = first.parent
-        self.sources: dict[str, str] = {}  # by path
-        self.stamps: dict[Path, _Stamp | None] = {}  # None if the file was missing
+        self.sources: dict[str, str] = {}  # The text of each file, by path.
+        self.stamps: dict[Path, _Stamp | None] = {}  # The stamp is None if the file was missing.
 
     def get_source(self, environment: Environment, template: str) -> tuple[str, str, None]:
         # A name may come from a key, whose writer must not get to read every file of this machine.
@@ -132,7 +133,7 @@ class _Files(BaseLoader):
     def read(self, path: Path) -> str:
         """Read a file. Raises TemplateNotFound, which a template can ignore, or CommandError."""
         if str(path) not in self.sources:
-            self.stamps.setdefault(path, _Stamp.of(path))  # before reading, so that no edit is missed
+            self.stamps.setdefault(path, _Stamp.of(path))  # Take the stamp before reading, so that no edit is missed.
             try:
                 content = path.read_bytes()
                 is_utf16 = content.startswith((b"\xff\xfe", b"\xfe\xff"))

@@ -105,7 +105,7 @@ class AgentRoutes:
         await self._registry.register_check(service_id, check)
 
     async def _deregister_check(self, check_id: str) -> None:
-        """As in Consul, removing the check of a maintenance ends that."""
+        """Remove a check. As in Consul, removing the check that stands for a maintenance ends the maintenance."""
         service_id = check_id.removeprefix(SERVICE_MAINTENANCE)
         if check_id == NODE_MAINTENANCE:
             await self._registry.set_node_maintenance(None)

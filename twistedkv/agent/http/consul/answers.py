@@ -19,22 +19,23 @@ from twistedkv.agent.http.consul.records import EncodedElement, InstanceRecord, 
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.statuses import Status
 
-MAX_SELECTIONS: Final = 16  # of one list
+MAX_SELECTIONS: Final = 16  # At most this many filtered bodies are cached for one list.
 
-_CHECKSUMS: Final = 1 << 20  # JavaScript's numbers hold such an index for eight billion revisions
+# The number of distinct checksums. With it, an index fits JavaScript's numbers for eight billion revisions.
+_CHECKSUMS: Final = 1 << 20
 
 
 class ListKind(Enum):
     """The kinds of lists that Consul's API returns."""
 
     SERVICES = auto()
-    CATALOG = auto()  # this and the next two are about one service
+    CATALOG = auto()  # This kind and the next two are about one service.
     HEALTH = auto()
     SERVICE_CHECKS = auto()
     ALL_CHECKS = auto()
     PASSING_CHECKS = auto()
     CRITICAL_CHECKS = auto()
-    NO_CHECKS = auto()  # of states that no check has here, such as "warning"
+    NO_CHECKS = auto()  # The empty list for states that no check has here, such as "warning".
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +93,7 @@ class _Service:
 
     def __init__(self, name: str, statuses: Sequence[Status], records: dict[str, InstanceRecord]) -> None:
         self.statuses = statuses
-        self.records = records  # by address
+        self.records = records  # The key is the instance's address.
         tags = sorted({tag for record in records.values() for tag in record.status.instance.tags})
         name = next((record.name for record in records.values()), name)
         self.in_services = EncodedElement(orjson.dumps(name) + b":" + orjson.dumps(tags))
@@ -112,26 +113,28 @@ class _Service:
 @dataclass(slots=True)
 class _Kept:
     answer: ListState
-    checked_count: int  # the count at which the answer was last known to be current
+    checked_count: int  # The catalog's index at which the state was last known to be current.
 
 
 class ListCache:
-    """Keeps the current state of each list. It does no work for a change until somebody asks."""
+    """Keeps the current state of each list. A list is only updated when it is requested."""
 
     def __init__(self, catalog: Catalog, datacenter: str) -> None:
         self._catalog = catalog
         self._datacenter = datacenter
-        self._count = 0  # the latest index of the catalog that was seen
-        self._first_count = 0  # for unknown services, so that a restart does not lower the index of one that has gone
+        self._count = 0  # The latest index of the catalog that was seen.
+        # The lowest count for unknown services, so that a restart does not lower the index of a service that has gone.
+        self._first_count = 0
         self._names: Sequence[str] = ()
         self._services: dict[str, _Service] = {}
-        self._nodes: dict[str, EncodedElement] = {}  # by host
+        self._nodes: dict[str, EncodedElement] = {}  # The key is the host.
         self._kept: dict[ListKey, _Kept] = {}
 
     def get(self, topic: ListKey) -> ListState:
         """The current state of a list. Its index is above 0, and grows when the list changes."""
         self._catch_up()
-        if topic.service and not self._catalog.statuses(topic.service):  # clients choose the names, so keep nothing
+        # Clients choose the names, so nothing is cached for an unknown service.
+        if topic.service and not self._catalog.statuses(topic.service):
             return ListState(topic.kind, (), max(self._catalog.index(topic.service), self._first_count))
         kept = self._kept.get(topic)
         if kept is None:

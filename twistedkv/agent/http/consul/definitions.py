@@ -19,8 +19,8 @@ from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.config.urls import is_address
 
-MAX_CHECKS: Final = 32  # of one service
-MAX_DEFINITION_BYTES: Final = 128 << 10  # of one service with its checks, as JSON
+MAX_CHECKS: Final = 32  # The most checks that one service can have.
+MAX_DEFINITION_BYTES: Final = 128 << 10  # The largest size of one service with its checks, as JSON.
 MAX_ID_LENGTH: Final = 512
 
 PASSING: Final = "passing"
@@ -105,7 +105,7 @@ class ServiceDefinition:
     """An instance of a service, with its checks.
 
     Attributes:
-        address: as the client has given it; empty if the instance has the agent's.
+        address: the address as the client has given it; empty if the instance uses the agent's address.
     """
 
     details: ServiceDetails
@@ -132,7 +132,7 @@ class ServiceDefinition:
         if "/" in host or instance.port != (port or None):
             raise ValueError("Address must be only an IP address or a host name; put the port into Port")
         given = [check for check in (fields.object("Check"), *fields.objects("Checks")) if check]
-        _check_count(given)  # before they are parsed, because a check with TLS loads certificates
+        _check_count(given)  # Count the checks before they are parsed, because a check with TLS loads certificates.
         checks = []
         for number, check in enumerate(given, 1):
             check_id = check.text("CheckID") or f"service:{details.id}" + (f":{number}" if len(given) > 1 else "")
@@ -145,7 +145,7 @@ class ServiceDefinition:
         return self.details.id
 
     def with_checks(self, checks: Sequence[CheckDefinition]) -> ServiceDefinition:
-        """The same service with these checks, of which the last one with an ID counts. Raises ValueError."""
+        """Return a copy with these checks. If several have the same ID, the last one is used. Raises ValueError."""
         by_id = {check.id: check for check in checks}
         _check_count(list(by_id))
         details = replace(self.details, checks={check.id: check.label for check in by_id.values()})

@@ -10,8 +10,9 @@ from typing import Any, Final
 from twistedkv.agent.http.consul.jsonobject import JSONObject
 from twistedkv.client.discovery.instances import Instance
 
-NODE_MAINTENANCE: Final = "_node_maintenance"  # the ID of a check that fails while the whole agent is in maintenance
-SERVICE_MAINTENANCE: Final = "_service_maintenance:"  # followed by the ID of a disabled service
+NODE_MAINTENANCE: Final = "_node_maintenance"  # The ID of a check that fails while the whole agent is in maintenance.
+# The ID of a disabled service's check is this prefix followed by the ID of the service.
+SERVICE_MAINTENANCE: Final = "_service_maintenance:"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +34,7 @@ class ServiceDetails:
 
     Attributes:
         name: the name of the service, with the capitals that the client has used.
-        checks: by ID. In a health report, that ID is the name of the check.
+        checks: the label of each check, by ID. In a health report, that ID is the name of the check.
     """
 
     id: str
@@ -45,7 +46,10 @@ class ServiceDetails:
 
     @classmethod
     def of(cls, instance: Instance) -> ServiceDetails:
-        """The details of any instance. Without valid ones, its ID is unique, and fit for a server's name in HAProxy."""
+        """Return the details of any instance.
+
+        An instance without valid details gets an ID that is unique, and usable as a server name in HAProxy.
+        """
         if instance.consul:
             with suppress(ValueError):
                 details = cls.parse(JSONObject(instance.consul, "Consul"))

@@ -41,7 +41,7 @@ class KeyOrPrefix(NamedTuple):
 
 
 class KeyEntry(NamedTuple):
-    """The state of a key. A :class:`KeyValue` would keep the whole response in memory that it came in."""
+    """The state of a key. Unlike a :class:`KeyValue`, it does not keep the whole response in memory."""
 
     value: bytes
     create_revision: int
@@ -141,7 +141,7 @@ class ExposedKeys:
     """The keys with any of some prefixes. Its methods raise ConsulRequestError for a selection outside of them.
 
     Attributes:
-        mirrors: their owner runs each in an ``async with`` block.
+        mirrors: one mirror for each prefix. The owner of this object runs each in an ``async with`` block.
     """
 
     def __init__(self, channel: Channel, prefixes: Sequence[bytes]) -> None:

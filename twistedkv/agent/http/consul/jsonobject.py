@@ -87,7 +87,8 @@ def text_list(value: object, what: str) -> list[str]:
 
 
 def _text(value: object, what: str) -> str:
-    return (_checked(value, str, what, "a string") or "").encode(errors="replace").decode()  # without lone surrogates
+    # Encoding and decoding replaces lone surrogates.
+    return (_checked(value, str, what, "a string") or "").encode(errors="replace").decode()
 
 
 def _checked(value: Any, kind: type[T], what: str, expected: str) -> T | None:

@@ -40,7 +40,7 @@ class _EncodedKeys:
 
 
 class KeyRoutes:
-    """Its methods get the path after ``/v1/kv/``, and raise ConsulRequestError or the cluster's KVError."""
+    """Serves ``/v1/kv/``. The methods get the rest of the path, and raise ConsulRequestError or a KVError."""
 
     def __init__(self, keys: ExposedKeys) -> None:
         self._keys = keys

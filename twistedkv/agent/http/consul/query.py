@@ -15,10 +15,11 @@ from urllib.parse import parse_qs
 from twistedkv.agent.http.blocking import MAX_WAIT_S
 from twistedkv.gocompat.durations import parse_duration_s
 
-DEFAULT_WAIT_S: Final = 300.0  # as in Consul
+DEFAULT_WAIT_S: Final = 300.0  # Consul has the same default.
 NO_SESSIONS: Final = "there are no sessions, so use `tkv lock`, `tkv elect`, or the leases and locks of an etcd client"
 
-_TRUE: Final = ("", "1", "t", "T", "true", "TRUE", "True")  # a bare flag, and those of Go's strconv.ParseBool
+# A bare flag is true, as are the spellings that Go's strconv.ParseBool accepts.
+_TRUE: Final = ("", "1", "t", "T", "true", "TRUE", "True")
 _FALSE: Final = ("0", "f", "F", "false", "FALSE", "False")
 _MAX_NUMBER: Final = (1 << 63) - 1  # No revision is higher.
 
@@ -28,7 +29,7 @@ _Parameters = Mapping[str, Sequence[str]]
 @dataclass(frozen=True, slots=True)
 class _Unsupported:
     advice: str
-    harmless: Sequence[str] = ("",)  # values that select nothing else than no value does
+    harmless: Sequence[str] = ("",)  # The values that have the same effect as omitting the parameter.
 
 
 _UNSUPPORTED: Final = {
@@ -47,7 +48,7 @@ _UNSUPPORTED: Final = {
 
 
 class ConsulRequestError(Exception):
-    """An error for the client. Consul's clients take 404 for an empty result, so that means only an unknown ID."""
+    """An error to send to the client. Consul's clients take 404 for an empty result, so only an unknown ID gets it."""
 
     def __init__(self, message: str, status: HTTPStatus = HTTPStatus.BAD_REQUEST) -> None:
         super().__init__(message)
@@ -59,7 +60,7 @@ class ConsulQuery:
     """The parameters of a request to Consul's API.
 
     Attributes:
-        index: that of the answer which the client has; 0 if it has none.
+        index: the index of the response that the client already has; 0 if it has none.
         tags: in lower case, because Consul ignores their case. An instance must have all.
         near: the name of a node, ``_agent`` or ``_ip``.
         max_age_s: how long the cluster may have been out of reach; None if any answer is better than an error.
@@ -79,7 +80,7 @@ class ConsulQuery:
     @classmethod
     def parse(cls, text: str, cache_control: str) -> ConsulQuery:
         """Parse what follows the ``?`` of a URL, and the header field ``Cache-Control``. Raises ConsulRequestError."""
-        parameters = parse_qs(text, keep_blank_values=True)  # Twisted's request.args lacks bare flags such as ?passing
+        parameters = parse_qs(text, keep_blank_values=True)  # Twisted's request.args lacks bare flags such as ?passing.
         for name, unsupported in _UNSUPPORTED.items():
             if any(value not in unsupported.harmless for value in parameters.get(name, ())):
                 raise ConsulRequestError(f"twistedkv does not support the parameter {name}: {unsupported.advice}")

@@ -16,21 +16,21 @@ from twistedkv.agent.http.consul.details import NODE_MAINTENANCE, SERVICE_MAINTE
 from twistedkv.client.discovery.instances import Instance
 from twistedkv.client.discovery.statuses import CheckResult, State, Status
 
-_API_VERSION: Final = "1.7.3"  # the release of Consul that the tests compare with
+_API_VERSION: Final = "1.7.3"  # The release of Consul that the tests compare with.
 _OWN_CHECK: Final = "Registration"
 _NO_REASON: Final = "Maintenance mode is enabled for this {}."
-_NODE_INDEXES: Final = {"CreateIndex": 1, "ModifyIndex": 1}  # a node never changes
+_NODE_INDEXES: Final = {"CreateIndex": 1, "ModifyIndex": 1}  # A node never changes.
 
 Fields = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class EncodedElement:
-    """One encoded element of an answer, with the facts by which a query selects and sorts it."""
+    """One encoded element of a list, with the facts by which a query selects and sorts it."""
 
     encoded: bytes
     host: str = ""
-    tags: frozenset[str] = frozenset()  # in lower case
+    tags: frozenset[str] = frozenset()  # The tags, in lower case.
     is_passing: bool = True
 
 
@@ -60,18 +60,18 @@ class ServiceRecord:
         }
 
     def check(self, check_id: str, result: CheckResult) -> Fields:
-        """One of its checks."""
+        """Return the fields of one of the instance's checks."""
         label = self.details.checks.get(check_id) or CheckLabel(result.name)
         check = _check(self.instance.host, check_id, label.name, result.is_passing)
         return check | {"Notes": label.notes, "Output": result.output, "Type": label.kind} | self.owner()
 
     def maintenance_check(self, reason: str) -> Fields:
-        """The check that it has while it is disabled."""
+        """Return the fields of the check that the instance has while it is disabled."""
         check = _check(self.instance.host, f"{SERVICE_MAINTENANCE}{self.details.id}", "Service Maintenance Mode", False)
         return check | {"Notes": reason or _NO_REASON.format("service"), "Type": "maintenance"} | self.owner()
 
     def owner(self) -> Fields:
-        """The fields that assign a check to it."""
+        """Return the fields that assign a check to the instance."""
         return {"ServiceID": self.details.id, "ServiceName": self.details.name, "ServiceTags": self.instance.tags}
 
 
@@ -79,7 +79,7 @@ class InstanceRecord:
     """One state of one instance. Each of its forms is encoded when it is first needed.
 
     Args:
-        index: of the change that has led to this state.
+        index: the index of the change that has led to this state.
         before: the previous state of the instance.
     """
 
@@ -181,7 +181,9 @@ def agent(name: str, datacenter: str) -> bytes:
 
 
 def _results(status: Status) -> Sequence[CheckResult]:
-    """At least one check, because Fabio and Traefik's watch notice an instance only by its checks.
+    """Return the check results to show for an instance.
+
+    There is always at least one, because Fabio and Traefik's watch notice an instance only by its checks.
 
     Clients derive the health from the checks. So these must agree with the state, also while the report lags behind it.
     """

@@ -53,7 +53,7 @@ _UPKEEP_INTERVAL_S: Final = 1.0
 
 T = TypeVar("T")
 
-_Changes = Mapping[str, ServiceDefinition | None]  # by the ID of the service; None removes it
+_Changes = Mapping[str, ServiceDefinition | None]  # The new definitions by service ID. None removes a service.
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class LocalService:
 
 
 class _LastingRegistrations(RegistrationSet):
-    """Leaves its keys to expire, because the applications keep running while the agent restarts."""
+    """A set of registrations that leaves its keys to expire, as applications keep running while the agent restarts."""
 
     async def inherit_lease_of(self, instance: Instance) -> None:
         """Take over the keys that an earlier process has left, which all have the lease of this instance's report."""
@@ -84,14 +84,14 @@ class _LastingRegistrations(RegistrationSet):
 
 
 class AgentRegistry(PersistentTask):
-    """Keeps the services of one node registered, from the start of its block, at which the catalog must be loaded.
+    """Keeps the services of one node registered during its block. The catalog must be loaded when the block begins.
 
     A change raises KVError, and has no effect, if the cluster rejects it. As in Consul, the call returns when this
     agent's catalog shows the change, or at once during an outage.
 
     Attributes:
-        address: of the services that are registered without one.
-        services: by ID.
+        address: the address of the services that are registered without one.
+        services: the registered services, by ID.
         node_maintenance: the reason; None unless the node is in maintenance.
     """
 
@@ -103,7 +103,7 @@ class AgentRegistry(PersistentTask):
         self.services: dict[str, LocalService] = {}
         self.node_maintenance: str | None = None
         self._catalog = catalog
-        self._owners: dict[str, LocalService] = {}  # by the IDs of their checks
+        self._owners: dict[str, LocalService] = {}  # The service to which each check belongs, by check ID.
         self._registrations = _LastingRegistrations(channel, "register the services", (), LEASE_TTL_S, drain_s=0)
         self._writes = PendingWrites(channel, catalog)
         self._lock = DeferredLock()
@@ -217,7 +217,10 @@ class AgentRegistry(PersistentTask):
                     await self.deregister(service_id)
 
     def _is_abandoned(self, service: LocalService) -> bool:
-        """A service that the catalog shows as passing is not: a second agent may have the same node name."""
+        """Whether a service has been critical for so long that it is to be deregistered.
+
+        A service that the catalog shows as passing never is, because a second agent may have the same node name.
+        """
         if not any(check.is_abandoned for check in service.checks):
             return False
         status = self.status(service.definition.instance)
@@ -248,7 +251,10 @@ class AgentRegistry(PersistentTask):
         self._publish()
 
     def _resumed_checks(self, definition: ServiceDefinition) -> Iterator[AgentCheck]:
-        """The checks after a restart. Those that the catalog still shows as passing are so, which avoids a gap."""
+        """Yield the checks after a restart.
+
+        To avoid a gap, those that the catalog shows as passing start as passing.
+        """
         status = self.status(definition.instance)
         results = {result.name: result for result in (status.checks if status else ()) if result.is_passing}
         for each in definition.checks:

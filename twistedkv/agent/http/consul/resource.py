@@ -38,7 +38,8 @@ from twistedkv.errors import Code, KVError
 DEFAULT_DATACENTER: Final = "dc1"
 MAX_BODY_BYTES: Final = 512 << 10
 
-_JITTER: Final = 1 / 16  # as in Consul, so that clients that began together do not come back together
+# As in Consul, a wait is extended by up to this share, so that clients that began together do not return together.
+_JITTER: Final = 1 / 16
 _REPORT_INTERVAL_S: Final = 1.0  # Callers must not be able to fill the log.
 _LOGGED_LENGTH: Final = 300
 _READS, _WRITES = (b"GET", b"HEAD"), (b"PUT", b"DELETE")
@@ -52,7 +53,7 @@ _STATES: Final = {
     "passing": ListKind.PASSING_CHECKS,
     "critical": ListKind.CRITICAL_CHECKS,
     "warning": ListKind.NO_CHECKS,
-    "maintenance": ListKind.NO_CHECKS,  # in Consul, too, the check of a maintenance is critical
+    "maintenance": ListKind.NO_CHECKS,  # In Consul, too, the check of a maintenance is critical.
     "unknown": ListKind.NO_CHECKS,
 }
 _AGENT, _LEADER, _PEERS = ["agent", "self"], ["status", "leader"], ["status", "peers"]
@@ -197,7 +198,10 @@ class ConsulAPI(Resource):
         return query, body
 
     def _status(self, request: Request, path: Sequence[str], query: ConsulQuery) -> bytes:
-        """This process is the only server that the client knows. As in Consul, the leader is "" during an outage."""
+        """Answer ``/v1/status/leader`` or ``/v1/status/peers``.
+
+        This process is the only server that the client knows. As in Consul, the leader is "" during an outage.
+        """
         self._check_datacenter(query)
         own: Any = request.getHost()
         address = f"[{own.host}]:{own.port}" if ":" in own.host else f"{own.host}:{own.port}"
@@ -212,7 +216,7 @@ class ConsulAPI(Resource):
 
     async def _list(self, request: Request, topic: ListKey, query: ConsulQuery) -> bytes:
         self._check_datacenter(query)
-        if not self._catalog.is_loaded:  # an empty list would make the client forget what it knows
+        if not self._catalog.is_loaded:  # An empty list would make the client forget what it knows.
             raise ConsulRequestError(
                 "No cluster leader: the services have not been read yet", HTTPStatus.SERVICE_UNAVAILABLE
             )
@@ -253,7 +257,7 @@ class ConsulAPI(Resource):
         return age_s
 
     def _selection(self, topic: ListKey, query: ConsulQuery) -> ListFilter:
-        """As in Consul, each parameter applies only to some lists."""
+        """Build the filter for a query. As in Consul, each parameter applies only to some lists."""
         return ListFilter(
             tags=query.tags if topic.kind in _SERVICE_LISTS.values() else frozenset(),
             only_passing=query.only_passing and topic.kind is ListKind.HEALTH,
@@ -262,7 +266,7 @@ class ConsulAPI(Resource):
         )
 
     def _hosts_near(self, node: str) -> frozenset[str]:
-        """No round-trip times are known, so only the node itself is nearer than others."""
+        """Return the hosts to list first for ``?near``: only the node itself, as no round-trip times are known."""
         if node in ("_agent", "_ip", self._node_name):
             return self._own_hosts
         return frozenset([node] if node else [])
@@ -270,7 +274,7 @@ class ConsulAPI(Resource):
     @cached_property
     def _own_hosts(self) -> frozenset[str]:
         hosts = {self._node_name, "localhost"}
-        with suppress(OSError):  # a sandbox may forbid the question
+        with suppress(OSError):  # A sandbox may forbid listing the network adapters.
             for adapter in ifaddr.get_adapters():
                 for ip in adapter.ips:
                     address, *_scope = (ip.ip,) if isinstance(ip.ip, str) else ip.ip
