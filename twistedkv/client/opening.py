@@ -135,29 +135,29 @@ def _find_servers(
     given = {"cacert": files.trusted_ca_file, "cert": files.cert_file, "key": files.key_file}
     if redirection is not None:  # The environment variables are not enough, because the application may load its own.
         given = {name: given.get(name) or value for name, value in asdict(redirection).items()}
-    chosen = from_environment(**given, user=user, password=password)
-    if chosen.discovery_srv:
+    options = from_environment(**given, user=user, password=password)
+    if options.discovery_srv:
         raise SetupError("only tkv finds servers by DISCOVERY_SRV; unset that variable, or give the client URLs")
-    chosen.insecure_transport &= context is None
+    options.insecure_transport &= context is None
     if auto_sync is not None:
-        chosen.auto_sync = auto_sync
-    found = ConnectionTarget.find(chosen, _lacks_password)
-    may_be_starting = context is None and lacks_certificates(chosen)
+        options.auto_sync = auto_sync
+    target = ConnectionTarget.find(options, _lacks_password)
+    may_be_starting = context is None and lacks_certificates(options)
     kind: Callable[..., Channel] = _DefaultChannel
     return partial(
         kind,
-        found.endpoints,
+        target.endpoints,
         redirection=redirection,
         timeout_s=timeout_s,
         context=context,
-        tls=found.tls if context is None else files,
-        verify=found.verify,
-        user=found.user,
-        password=found.password,
-        token=found.token,
-        members=found.members,
-        find_certificates=partial(own_certificates_now, chosen) if may_be_starting else None,
-        advice="" if chosen.endpoints else _NOTHING_FOUND,
+        tls=target.tls if context is None else files,
+        verify=target.verify,
+        user=target.user,
+        password=target.password,
+        token=target.token,
+        members=target.members,
+        find_certificates=partial(own_certificates_now, options) if may_be_starting else None,
+        advice="" if options.endpoints else _NOTHING_FOUND,
     )
 
 

@@ -46,22 +46,22 @@ class ConnectionOptions:
     given: set[str] = field(default_factory=set)  # The names of the options that the user has set.
 
 
-def from_environment(**options: str) -> ConnectionOptions:
+def from_environment(**overrides: str) -> ConnectionOptions:
     """Read the connection options from the environment variables of ``tkv``. Non-empty arguments override them."""
-    chosen = ConnectionOptions()
+    options = ConnectionOptions()
     for name in {option.name for option in fields(ConnectionOptions)} - {"is_complete", "given"}:
         variables = (os.environ.get(prefix + name.upper()) for prefix in PREFIXES)
-        if not (text := options.get(name) or next(filter(None, variables), "")):
+        if not (text := overrides.get(name) or next(filter(None, variables), "")):
             continue
         value: object = text
         if name == "endpoints":
             value = tuple(filter(None, map(str.strip, text.split(","))))
         elif name in ("cacert", "cert", "key"):
             value = expand_home(text)
-        elif name == "auto_sync" or isinstance(getattr(chosen, name), bool):
+        elif name == "auto_sync" or isinstance(getattr(options, name), bool):
             if (word := text.strip().lower()) not in _YES + _NO:
                 raise SetupError(f"the variable for {name.upper()} must be true or false, not {text!r}")
             value = word in _YES
-        setattr(chosen, name, value)
-        chosen.given.add(name)
-    return chosen
+        setattr(options, name, value)
+        options.given.add(name)
+    return options

@@ -97,8 +97,8 @@ def load_profiles() -> ProfileStore:
         known = {field.name for field in fields(Profile)}  # Fields from later versions are ignored.
         saved = {}
         for name, values in read["profiles"].items():
-            chosen = {key: value for key, value in values.items() if key in known}
-            saved[name] = Profile(**chosen | {"endpoints": tuple(values.get("endpoints", ()))})
+            known_values = {key: value for key, value in values.items() if key in known}
+            saved[name] = Profile(**known_values | {"endpoints": tuple(values.get("endpoints", ()))})
         return ProfileStore(saved, str(read["current"]))
     except FileNotFoundError:
         return ProfileStore()

@@ -44,76 +44,76 @@ class ConnectionTarget:
         return (API_VERSION, ("token", self.token)) if self.token else (API_VERSION,)
 
     @classmethod
-    def find(cls, chosen: ConnectionOptions, ask_password: Callable[[], str]) -> Self:
+    def find(cls, options: ConnectionOptions, ask_password: Callable[[], str]) -> Self:
         """The target that the options specify, or else the profile, or else the member on this machine."""
-        if "endpoints" in chosen.given and not (chosen.endpoints or chosen.discovery_srv):
+        if "endpoints" in options.given and not (options.endpoints or options.discovery_srv):
             # A variable in the user's script is not set. Do not fall back to the member on this machine.
             raise SetupError("--endpoints is empty: no available endpoints", "endpoints")
-        fill_in(chosen)
-        secure = bool(chosen.cert or chosen.key or chosen.cacert or not chosen.insecure_transport)
+        fill_in(options)
+        secure = bool(options.cert or options.key or options.cacert or not options.insecure_transport)
         try:
-            endpoints = [Endpoint.parse(text, secure) for text in chosen.endpoints or (DEFAULT_ENDPOINT,)]
+            endpoints = [Endpoint.parse(text, secure) for text in options.endpoints or (DEFAULT_ENDPOINT,)]
         except ValueError as error:
             raise SetupError(str(error)) from None
-        user, colon, password = chosen.user.partition(":")
-        if chosen.password is not None:
-            password = chosen.password
+        user, colon, password = options.user.partition(":")
+        if options.password is not None:
+            password = options.password
         elif user and not colon:
-            password = chosen.password = ask_password()
+            password = options.password = ask_password()
         if any(endpoint.secure for endpoint in endpoints):
-            _check_certificate_options(chosen)
-        tls = TLSConfig(chosen.cert, chosen.key, chosen.cacert)
-        verify = not chosen.insecure_skip_tls_verify
-        return cls(tuple(endpoints), tls, verify, user, password, chosen.auth_jwt_token, _known_members(chosen))
+            _check_certificate_options(options)
+        tls = TLSConfig(options.cert, options.key, options.cacert)
+        verify = not options.insecure_skip_tls_verify
+        return cls(tuple(endpoints), tls, verify, user, password, options.auth_jwt_token, _known_members(options))
 
 
-def _known_members(chosen: ConnectionOptions) -> KnownMembers | None:
+def _known_members(options: ConnectionOptions) -> KnownMembers | None:
     """Return the member list for auto-sync, or None if auto-sync is off.
 
     The list is not saved for a member on this machine, because another cluster may later use the same port.
     """
-    is_given = "endpoints" in chosen.given
-    if chosen.auto_sync is False or (chosen.auto_sync is None and is_given):
+    is_given = "endpoints" in options.given
+    if options.auto_sync is False or (options.auto_sync is None and is_given):
         return None
-    is_saved = chosen.endpoints and (is_given or profile_name(chosen))
-    return KnownMembers(members_file(chosen.endpoints, chosen.cacert) if is_saved else None)
+    is_saved = options.endpoints and (is_given or profile_name(options))
+    return KnownMembers(members_file(options.endpoints, options.cacert) if is_saved else None)
 
 
-def _check_certificate_options(chosen: ConnectionOptions) -> None:
+def _check_certificate_options(options: ConnectionOptions) -> None:
     """Reject certificate options that cannot work for any server."""
-    if bool(chosen.cert) != bool(chosen.key):
-        text = f"KeyFile and CertFile must both be present[key: {chosen.key}, cert: {chosen.cert}]"
+    if bool(options.cert) != bool(options.key):
+        text = f"KeyFile and CertFile must both be present[key: {options.key}, cert: {options.cert}]"
         raise SetupError(text)
-    for name in filter(None, (chosen.cacert, chosen.cert, chosen.key)):
+    for name in filter(None, (options.cacert, options.cert, options.key)):
         try:
             os.close(os.open(name, os.O_RDONLY))
         except OSError as error:
             raise SetupError(f"open {name}: {str(error.strerror).lower()}") from None
 
 
-def profile_name(settings: ConnectionOptions) -> str:
+def profile_name(options: ConnectionOptions) -> str:
     """The name of the profile that :func:`fill_in` uses; empty for the local profile or no profile."""
-    name = settings.profile or (load_profiles().current if settings.given.isdisjoint(_SERVER_OPTIONS) else "")
+    name = options.profile or (load_profiles().current if options.given.isdisjoint(_SERVER_OPTIONS) else "")
     return "" if name == LOCAL else name
 
 
-def fill_in(settings: ConnectionOptions) -> None:
+def fill_in(options: ConnectionOptions) -> None:
     """Complete the connection options that the user has left open.
 
     Options override the profile that --profile names, or else the one selected by ``login`` or ``profile use``. The
     selected profile is ignored if options specify a server or certificates. For a member on this machine, use its
     certificates.
     """
-    if settings.is_complete:
+    if options.is_complete:
         return
-    settings.is_complete = True
-    if settings.profile:
-        _apply(load_profiles().get(settings.profile), settings)
-    elif settings.given.isdisjoint(_SERVER_OPTIONS):
+    options.is_complete = True
+    if options.profile:
+        _apply(load_profiles().get(options.profile), options)
+    elif options.given.isdisjoint(_SERVER_OPTIONS):
         profiles = load_profiles()
-        _apply(profiles.get(profiles.current), settings)
-    if lacks_certificates(settings):
-        use_own_certificates(settings)
+        _apply(profiles.get(profiles.current), options)
+    if lacks_certificates(options):
+        use_own_certificates(options)
 
 
 def overriding_variables() -> list[str]:
@@ -122,25 +122,25 @@ def overriding_variables() -> list[str]:
     return [name for name in names if os.environ.get(name)]
 
 
-def lacks_certificates(settings: ConnectionOptions) -> bool:
+def lacks_certificates(options: ConnectionOptions) -> bool:
     """Whether the options specify neither certificates nor SRV discovery, so a local member's files may be used."""
-    return not (settings.cacert or settings.cert or settings.key or settings.discovery_srv)
+    return not (options.cacert or options.cert or options.key or options.discovery_srv)
 
 
-def _apply(profile: Profile, settings: ConnectionOptions) -> None:
-    given = settings.given
+def _apply(profile: Profile, options: ConnectionOptions) -> None:
+    given = options.given
     for name, value in asdict(profile).items():
         if value and name not in given and name not in ("password", "password_command", "auto_sync"):
-            setattr(settings, name, value)
-    if settings.auto_sync is None and not profile.auto_sync:
-        settings.auto_sync = False
+            setattr(options, name, value)
+    if options.auto_sync is None and not profile.auto_sync:
+        options.auto_sync = False
     if "user" not in given and "password" not in given and profile.user:
-        settings.password = profile.password or ask_password_command(profile.password_command)
+        options.password = profile.password or ask_password_command(profile.password_command)
 
 
-def use_own_certificates(settings: ConnectionOptions) -> None:
+def use_own_certificates(options: ConnectionOptions) -> None:
     """Use the certificates of a member on this machine, if all endpoints are local and none is an ``http://`` URL."""
-    texts = settings.endpoints or (DEFAULT_ENDPOINT,)
+    texts = options.endpoints or (DEFAULT_ENDPOINT,)
     try:
         endpoints = [Endpoint.parse(text, secure=True) for text in texts]
     except ValueError:
@@ -149,21 +149,21 @@ def use_own_certificates(settings: ConnectionOptions) -> None:
         # Some of the members may be down.
         found = next(filter(None, (certificates_for(server.port) for server in endpoints)), None)
         if found is not None:
-            settings.endpoints = texts
-            settings.cacert, settings.cert, settings.key = found
+            options.endpoints = texts
+            options.cacert, options.cert, options.key = found
 
 
 def own_certificates_now(
-    settings: ConnectionOptions, endpoints: Sequence[Endpoint]
+    options: ConnectionOptions, endpoints: Sequence[Endpoint]
 ) -> tuple[Sequence[Endpoint], TLSConfig] | None:
     """The certificates of a member on this machine that was still starting when the command began, if any.
 
     Args:
         endpoints: they are returned with the certificates, and use TLS unless they specify another scheme.
     """
-    if lacks_certificates(settings):
-        use_own_certificates(settings)
-    if lacks_certificates(settings):
+    if lacks_certificates(options):
+        use_own_certificates(options)
+    if lacks_certificates(options):
         return None
     secured = [Endpoint.parse(endpoint.text, secure=True) for endpoint in endpoints]
-    return secured, TLSConfig(settings.cert, settings.key, settings.cacert)
+    return secured, TLSConfig(options.cert, options.key, options.cacert)
