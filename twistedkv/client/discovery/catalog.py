@@ -213,9 +213,9 @@ class Catalog(PersistentTask):
 
     async def _probe_server(self, watch: MergedWatch) -> None:
         while True:
-            answer = await self._probe.next_answer(self._listed)
+            reply = await self._probe.next_reply(self._listed)
             if watch.is_connected:
-                self._outages.confirm(answer)
+                self._outages.confirm(reply)
                 self._entries.expire()
                 self._log_grace()
                 self._publish_soon()

@@ -59,17 +59,17 @@ class ServerProbe:
         self._waiting = DeferredGroup[ProbeReply]()
         self._asking: Deferred[None] | None = None
 
-    async def next_answer(self, key: bytes) -> ProbeReply:
+    async def next_reply(self, key: bytes) -> ProbeReply:
         """Wait for the next reply, through any outage. The caller must be allowed to read ``key``.
 
         Raises:
             KVError: the server refuses the request.
         """
-        answer = self._waiting.add()
+        reply = self._waiting.add()
         if self._asking is None:
             self._asking = Deferred.fromCoroutine(self._ask(key)).addBoth(self._ended)
         try:
-            return await answer
+            return await reply
         finally:
             if self._asking is not None and not self._waiting:
                 self._asking.cancel()
@@ -138,18 +138,18 @@ class OutageDetector:
             return self._next
         return self._ended if self.connected_s < self._ended.grace_ends_s else None
 
-    def confirm(self, answer: ProbeReply) -> None:
+    def confirm(self, reply: ProbeReply) -> None:
         """Record that a server has answered, and that the reader's watches work."""
         if self.is_lost:
             # Time must advance even on a network that only ever passes single requests.
             self.connected_s += PROBE_INTERVAL_S
             grace_s = min(_GRACE_PER_OUTAGE * self._silence_s(), GRACE_S)
             self._next.grace_ends_s = max(self.connected_s + grace_s, self._ended.grace_ends_s)
-            self._next.last_revision = answer.revision
+            self._next.last_revision = reply.revision
             self._ended, self._next = self._next, Outage()
         elif self._confirmed_s is not None:
-            self.connected_s += max(0.0, answer.asked_s - self._confirmed_s)
-        self._confirmed_s = self.answered_s = answer.asked_s
+            self.connected_s += max(0.0, reply.asked_s - self._confirmed_s)
+        self._confirmed_s = self.answered_s = reply.asked_s
 
     def interrupt(self) -> None:
         """Record an outage that gets the full grace period, however short the interruption was."""

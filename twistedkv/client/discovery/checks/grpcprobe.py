@@ -57,7 +57,7 @@ class _HealthCall(Protocol):
     def __init__(self, target: CheckTarget) -> None:
         self.reply: Deferred[tuple[Code, str, bytes]] = Deferred()
         self._received_bytes = 0
-        self._grpc = GrpcClientConnection(target.authority, "https" if target.trust else "http")
+        self._grpc = GrpcClientConnection(target.authority, "https" if target.tls_contexts else "http")
         self._grpc.start()
         request = HealthCheckRequest(service=unquote(target.path.removeprefix("/"))).SerializeToString()
         self._grpc.call(_PATH, request, self._take_reply, [*target.headers.items()])

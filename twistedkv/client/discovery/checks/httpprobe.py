@@ -153,7 +153,7 @@ class HttpProbe(TcpProbe):
 
     def __init__(self, target: CheckTarget) -> None:
         super().__init__(target)
-        self._redirected_trust: TLSContextCache | None = None
+        self._redirect_contexts: TLSContextCache | None = None
         self._exchange: HttpExchange | None = None  # The latest exchange of the check in progress.
 
     async def run(self, reactor: Reactor, addresses: Addresses, timeout_s: float) -> str:
@@ -187,10 +187,10 @@ class HttpProbe(TcpProbe):
             target = redirect
         raise FailedError(f"more than {MAX_REDIRECTS} redirects; the server may redirect in a loop")
 
-    def _output(self, response: HttpExchange) -> str:
-        note = " (to another host, not followed)" if response.location else ""
-        output = self._sanitizer.of(response.status_line + note, bytes(response.body))
-        if not 200 <= response.status < 400:
+    def _output(self, exchange: HttpExchange) -> str:
+        note = " (to another host, not followed)" if exchange.location else ""
+        output = self._sanitizer.of(exchange.status_line + note, bytes(exchange.body))
+        if not 200 <= exchange.status < 400:
             raise FailedError(output)
         return output
 
@@ -201,7 +201,7 @@ class HttpProbe(TcpProbe):
         """
         if not location:
             return None
-        first, origin = self.target, f"{'https' if asked.trust else 'http'}://{asked.authority}"
+        first, origin = self.target, f"{'https' if asked.tls_contexts else 'http'}://{asked.authority}"
         try:
             url = urlsplit(urljoin(f"{origin}{asked.path}?{asked.query}", location))
             name = (url.hostname or "").removesuffix(".")
@@ -221,7 +221,7 @@ class HttpProbe(TcpProbe):
         except ValueError:
             raise FailedError("the response redirects to an invalid URL") from None
         # The headers may hold secrets. Another port may be another server, except in a change to TLS.
-        keeps_headers = port == asked.port if is_tls == bool(asked.trust) else is_tls
+        keeps_headers = port == asked.port if is_tls == bool(asked.tls_contexts) else is_tls
         return replace(
             asked,
             port=port,
@@ -230,17 +230,17 @@ class HttpProbe(TcpProbe):
             path=url.path,
             query=url.query,
             headers=asked.headers if keeps_headers else {},
-            trust=self._trust() if is_tls else None,
+            tls_contexts=self._contexts_for_redirect() if is_tls else None,
         )
 
-    def _trust(self) -> TLSContextCache:
+    def _contexts_for_redirect(self) -> TLSContextCache:
         """The TLS contexts for a redirect to TLS. They are created only then, because loading the CAs is slow."""
-        if self._redirected_trust is None:
+        if self._redirect_contexts is None:
             try:
-                self._redirected_trust = self.target.trust or TLSContextCache(self.target.verify, "http/1.1")
+                self._redirect_contexts = self.target.tls_contexts or TLSContextCache(self.target.verify, "http/1.1")
             except ValueError as error:
                 raise FailedError(str(error)) from None
-        return self._redirected_trust
+        return self._redirect_contexts
 
 
 def _request(target: CheckTarget) -> Request:

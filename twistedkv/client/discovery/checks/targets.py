@@ -47,7 +47,7 @@ class CheckTarget:
         authority: the value of ``Host``.
         server_name: the host of ``authority``, which is sent in the TLS handshake and must match the certificate.
         headers: the request headers, without ``Host``.
-        trust: provides the TLS context; None without TLS.
+        tls_contexts: provides the TLS context; None without TLS.
         verify: see :class:`Check`. It also applies after a redirect to ``https://``.
     """
 
@@ -59,7 +59,7 @@ class CheckTarget:
     path: str
     query: str = field(repr=False)
     headers: Mapping[str, str] = field(repr=False)
-    trust: TLSContextCache | None
+    tls_contexts: TLSContextCache | None
     verify: bool | str | os.PathLike[str]
 
     def secrets(self) -> Iterator[str]:
@@ -114,8 +114,10 @@ def parse_target(text: str, headers: Mapping[str, str], verify: bool | str | os.
             server_name = _host_of(authority)
         else:
             others[name] = value.strip()
-    trust = TLSContextCache(verify, scheme.tls_protocol) if scheme.tls_protocol else None
-    return CheckTarget(scheme.kind, host, port, authority, server_name, url.path, url.query, others, trust, verify)
+    tls_contexts = TLSContextCache(verify, scheme.tls_protocol) if scheme.tls_protocol else None
+    return CheckTarget(
+        scheme.kind, host, port, authority, server_name, url.path, url.query, others, tls_contexts, verify
+    )
 
 
 def _check_headers(headers: Mapping[str, str], kind: str) -> None:

@@ -63,7 +63,11 @@ class TcpProbe:
 
         The next check begins with the address that has worked, or after the one that has used up the time.
         """
-        wrap = partial(target.trust.context().wrap_bio, server_hostname=target.server_name) if target.trust else None
+        wrap = (
+            partial(target.tls_contexts.context().wrap_bio, server_hostname=target.server_name)
+            if target.tls_contexts
+            else None
+        )
         errors: list[OSError] = []
         for _ in addresses:
             endpoint = tcp_endpoint(reactor, str(addresses[self._first % len(addresses)]), target.port, LONGEST_S)

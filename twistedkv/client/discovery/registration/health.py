@@ -34,15 +34,15 @@ class _Running:
     """
 
     check: Check | Monitor
-    health: Monitor
+    monitor: Monitor
     following: Deferred[None] | None = None
     trial: IDelayedCall | None = None
 
     @property
     def result(self) -> CheckResult:
         if _is_active(self.trial):
-            return replace(self.health.result, is_passing=True, output="")
-        return self.health.result
+            return replace(self.monitor.result, is_passing=True, output="")
+        return self.monitor.result
 
     def stop(self) -> None:
         _cancel(self.trial)
@@ -79,7 +79,7 @@ class HealthAggregator:
     @property
     def has_results(self) -> bool:
         """Whether each check has run at least once."""
-        return all(running.health.has_result for running in self._running)
+        return all(running.monitor.has_result for running in self._running)
 
     def run(self, checks: Sequence[Check | Monitor], is_trusted: bool) -> None:
         """Run these checks from now on. Those that are already running go on undisturbed.
@@ -101,7 +101,7 @@ class HealthAggregator:
         self._publish(self._current())
         for running in self._running:
             if running.following is None:
-                running.following = Deferred.fromCoroutine(running.health.follow(self._update))
+                running.following = Deferred.fromCoroutine(running.monitor.follow(self._update))
                 running.following.addErrback(self._failed)
 
     def stop(self) -> None:
@@ -124,7 +124,7 @@ class HealthAggregator:
         if not self._running:  # A check that was cancelled may still finish.
             return
         for running in self._running:
-            if running.health.result.is_passing:
+            if running.monitor.result.is_passing:
                 _cancel(running.trial)
         results = self._current()
         if [result.is_passing for result in results] != [result.is_passing for result in self.results]:

@@ -286,25 +286,25 @@ class RegistrationSet(_Registrar):
     """
 
     def __init__(
-        self, channel: Channel, what: str, offers: Sequence[RegistrationSpec], ttl_s: int, drain_s: float
+        self, channel: Channel, what: str, specs: Sequence[RegistrationSpec], ttl_s: int, drain_s: float
     ) -> None:
-        super().__init__(channel, what, offers, ttl_s)
+        super().__init__(channel, what, specs, ttl_s)
         self._drain_s = drain_s
         self._draining: dict[RegistrationState, IDelayedCall] = {}
 
-    def change(self, offers: Sequence[RegistrationSpec]) -> None:
+    def change(self, specs: Sequence[RegistrationSpec]) -> None:
         """Register these instances from now on. Those that stay the same are not touched."""
-        self._specs = offers
+        self._specs = specs
         if not self._is_running:
             return
         states = self._writer.states
-        for key in states.keys() - {spec.key for spec in offers}:
+        for key in states.keys() - {spec.key for spec in specs}:
             state = states[key]
             if state.phase is RegistrationPhase.ACTIVE:
                 state.leave()
                 self._state_changed(state)
                 self._draining[state] = self._channel.reactor.callLater(self._drain_s, self._drained, state)
-        for spec in offers:
+        for spec in specs:
             if spec.key not in states:
                 self._add(spec)
                 continue
