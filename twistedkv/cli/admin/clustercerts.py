@@ -509,7 +509,7 @@ class RotationMonitor:
         newest = x509.load_der_x509_certificate(status.authority.certificates[-1])
         is_of_client = any(record.key == own_id and not record.member for record in status.issued)
         if is_of_client and own.issuer != newest.subject:
-            await self._channel.renewal.renew()
+            await self._channel.renewer.renew()
 
     def _print_news(self, lines: Iterable[str]) -> None:
         """Without a terminal, each line of the progress is printed once."""
@@ -550,5 +550,5 @@ async def renew_connection(channel: Channel, force: bool) -> None:
             "this connection has no certificate; specify --cert, --key and --cacert", ExitStatus.BAD_ARGUMENTS
         )
     with _explaining_etcd(), as_command_error(ValueError, status=ExitStatus.IO):
-        is_renewed = await channel.renewal.renew(force)
+        is_renewed = await channel.renewer.renew(force)
     click.echo(f"Renewed {files.cert_file}." if is_renewed else f"{files.cert_file} is not due yet.")

@@ -143,7 +143,7 @@ class Channel:
         self._selector = LinkSelector(self, self.known_endpoints)
         self._closed = False
         self._files = tls or TLSConfig()
-        self.renewal = CertificateRenewer(self, self._files, reactor)
+        self.renewer = CertificateRenewer(self, self._files, reactor)
         self.auto_sync = AutoSync(None if members is None else self._sync_endpoints, reactor)
 
     @property
@@ -171,7 +171,7 @@ class Channel:
         single.cleanup = CleanupQueue(self.reactor)
         single._pacer = RetryPacer(self.reactor)
         # This channel must renew the certificate too, because a nightly backup uses no other channel.
-        single.renewal = CertificateRenewer(single, self._files, self.reactor)
+        single.renewer = CertificateRenewer(single, self._files, self.reactor)
         return single
 
     async def unary(
@@ -255,7 +255,7 @@ class Channel:
         """Close all connections. Calls in progress and later ones fail with CANCELLED."""
         await self.cleanup.finish()
         await self.auto_sync.stop()
-        await self.renewal.stop()
+        await self.renewer.stop()
         self._closed = True
         self._pacer.release_all()
         for link in self._selector.links:

@@ -57,7 +57,7 @@ class LinkOwner(Protocol):
     pings_s: tuple[float, float]
     setting_names: SettingNames | None
     expected_cluster: Callable[[Endpoint], int]
-    renewal: CertificateRenewer
+    renewer: CertificateRenewer
     auto_sync: AutoSync
 
     @property
@@ -168,7 +168,7 @@ class ServerLink:
             raise explained from None
         self.login = SharedAttempt()
         client.keep_alive(*channel.pings_s)
-        channel.renewal.start()
+        channel.renewer.start()
         channel.auto_sync.start()
         _log.debug("connected to {endpoint}", endpoint=self.endpoint)
         return client

@@ -42,7 +42,7 @@ class RenewalTests(SynchronousTestCase):
         self.answer: Any = RenewResponse(certificate=b"new\n", authorities=self.new_ca)
         self.events: list[str] = []
         self.clock = Clock()
-        self.renewal = CertificateRenewer(self, self.files, self.clock)
+        self.renewer = CertificateRenewer(self, self.files, self.clock)
 
     async def unary(self, method: Any, request: Any) -> Any:
         self.events.append("ask")
@@ -56,12 +56,12 @@ class RenewalTests(SynchronousTestCase):
     def start(self) -> None:
         check_file(self.certificate).touch()
         os.utime(check_file(self.certificate), (0, 0))
-        self.renewal.start()
+        self.renewer.start()
         self.clock.advance(0)
 
     def test_only_marked_files(self) -> None:
         """A certificate that is not from ``login`` is left alone."""
-        self.renewal.start()
+        self.renewer.start()
         self.assertEqual((self.clock.getDelayedCalls(), is_check_due(self.files)), ([], False))
 
     def invited(self, age_days: int) -> None:
@@ -75,7 +75,7 @@ class RenewalTests(SynchronousTestCase):
     def test_copy_of_a_login(self) -> None:
         """Copies of a login's three files are renewed, too."""
         self.invited(0)
-        self.renewal.start()
+        self.renewer.start()
         self.clock.advance(0)
         self.assertEqual((self.certificate.read_bytes(), is_check_due(self.files)), (b"new\n", False))
 
@@ -87,7 +87,7 @@ class RenewalTests(SynchronousTestCase):
         self.invited(300)
         self.assertFalse(is_check_due(self.files))
         self.invited(360)
-        self.renewal.start()
+        self.renewer.start()
         self.clock.pump([0, LOOK_S, LOOK_S])
         self.assertEqual((self.events, len(warnings)), (["ask"], 1))
 
@@ -114,10 +114,10 @@ class RenewalTests(SynchronousTestCase):
         self.patch(Path, "replace", refuse)
         before = self.ca.read_bytes()
         number = errno.ENOSPC
-        self.failureResultOf(self.renewal.renew(), OSError)
+        self.failureResultOf(self.renewer.renew(), OSError)
         self.assertEqual(self.ca.read_bytes(), before)
         number = errno.EBUSY
-        self.successResultOf(self.renewal.renew())
+        self.successResultOf(self.renewer.renew())
         self.assertEqual((self.certificate.read_bytes(), self.ca.read_bytes()), (b"new\n", self.new_ca))
         self.assertEqual(list(self.ca.parent.glob("*.new")), [])
 
@@ -135,11 +135,11 @@ class RenewalTests(SynchronousTestCase):
         """The CAs of the cluster whose certificate had this path before are not taken for this cluster's."""
         old = self.ca.read_bytes()
         self.answer = RenewResponse(authorities=old + self.new_ca)
-        self.successResultOf(self.renewal.renew())
+        self.successResultOf(self.renewer.renew())
         other = ensure_certificates(self.home / "other")
         self.certificate.write_bytes(other.client.certificate.read_bytes())
         self.answer = RenewResponse(authorities=other.ca.certificate.read_bytes())
-        self.successResultOf(self.renewal.renew())
+        self.successResultOf(self.renewer.renew())
         self.assertEqual(self.ca.read_bytes(), self.answer.authorities + old + self.new_ca)
 
     def test_key_in_the_same_file(self) -> None:
@@ -166,7 +166,7 @@ class RenewalTests(SynchronousTestCase):
             raise OSError(errno.ENOLCK, "no locks available")
 
         self.patch(fcntl, "flock", flock)
-        self.successResultOf(self.renewal.renew())
+        self.successResultOf(self.renewer.renew())
         self.assertEqual((writable, self.certificate.read_bytes()), ([True], b"new\n"))
 
     def test_renewed_by_another_process(self) -> None:
@@ -194,7 +194,7 @@ class RenewalTests(SynchronousTestCase):
         """The end of a program waits for a renewal, but not for long, and leaves no timer."""
         self.answer = Deferred()
         self.start()
-        stopping = ensureDeferred(self.renewal.stop())
+        stopping = ensureDeferred(self.renewer.stop())
         self.assertNoResult(stopping)
         self.clock.advance(3)
         self.successResultOf(stopping)
