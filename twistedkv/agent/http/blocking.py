@@ -29,7 +29,7 @@ L = TypeVar("L", bound=_List)
 
 @dataclass(frozen=True, slots=True)
 class _Known(Generic[L]):
-    topic: L
+    list_key: L
     version: Hashable
 
 
@@ -52,9 +52,9 @@ class BlockingQueries(Generic[L]):
         self._version_of = version_of
         self._watches: dict[_Known[L], _Watch] = {}
 
-    async def until_changed(self, topic: L, wait_s: float) -> None:
+    async def until_changed(self, list_key: L, wait_s: float) -> None:
         """Wait until the list changes, or the time is over. May be cancelled."""
-        known = _Known(topic, self._version_of(topic))
+        known = _Known(list_key, self._version_of(list_key))
         watch = self._watches.get(known) or self._start(known)
         try:
             with suppress(defer.TimeoutError):
@@ -77,5 +77,5 @@ class BlockingQueries(Generic[L]):
         return watch
 
     async def _follow(self, known: _Known[L]) -> None:
-        while self._version_of(known.topic) == known.version:
-            await self._catalog.when_changed(known.topic.service)
+        while self._version_of(known.list_key) == known.version:
+            await self._catalog.when_changed(known.list_key.service)

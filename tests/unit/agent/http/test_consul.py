@@ -175,7 +175,7 @@ class ListTests(ConsulCase):
         self.change(registered(DB))
         self.assertIs(lists.get(web).body(selection), before.body(selection))
         self.change(registered(A, SICK))
-        self.assertEqual([a is b for a, b in zip(lists.get(web).parts, before.parts, strict=True)], [False, True])
+        self.assertEqual([a is b for a, b in zip(lists.get(web).elements, before.elements, strict=True)], [False, True])
 
 
 class BlockingTests(ConsulCase):

@@ -19,7 +19,7 @@ from twistedkv.agent.http.consul.records import EncodedElement, InstanceRecord, 
 from twistedkv.client.discovery.catalog import Catalog
 from twistedkv.client.discovery.statuses import Status
 
-MAX_SELECTIONS: Final = 16  # At most this many filtered bodies are cached for one list.
+MAX_FILTERS: Final = 16  # At most this many filtered bodies are cached for one list.
 
 # The number of distinct checksums. With it, an index fits JavaScript's numbers for eight billion revisions.
 _CHECKSUMS: Final = 1 << 20
@@ -59,28 +59,28 @@ class ListFilter:
 class ListState:
     """The content and the index of a list at one time."""
 
-    def __init__(self, kind: ListKind, parts: Sequence[EncodedElement], count: int) -> None:
-        self.parts = parts
+    def __init__(self, kind: ListKind, elements: Sequence[EncodedElement], count: int) -> None:
+        self.elements = elements
         self._frame = b"{%b}" if kind is ListKind.SERVICES else b"[%b]"
-        whole = self._encoded(parts)
+        whole = self._encoded(elements)
         self._bodies = {ListFilter(): whole}
         self.index = count * _CHECKSUMS + crc32(whole) % _CHECKSUMS
 
-    def body(self, selection: ListFilter) -> bytes:
+    def body(self, list_filter: ListFilter) -> bytes:
         """The JSON of the selected elements."""
-        if selection not in self._bodies:
-            if len(self._bodies) >= MAX_SELECTIONS:
+        if list_filter not in self._bodies:
+            if len(self._bodies) >= MAX_FILTERS:
                 del self._bodies[next(iter(self._bodies))]
-            parts = [part for part in self.parts if selection.tags <= part.tags]
-            if selection.only_passing:
-                parts = [part for part in parts if part.is_passing]
-            parts.sort(key=lambda part: part.host not in selection.first_hosts)
-            body = self._encoded(parts)
-            self._bodies[selection] = indented(body) if selection.is_pretty else body
-        return self._bodies[selection]
+            elements = [element for element in self.elements if list_filter.tags <= element.tags]
+            if list_filter.only_passing:
+                elements = [element for element in elements if element.is_passing]
+            elements.sort(key=lambda element: element.host not in list_filter.first_hosts)
+            body = self._encoded(elements)
+            self._bodies[list_filter] = indented(body) if list_filter.is_pretty else body
+        return self._bodies[list_filter]
 
-    def _encoded(self, parts: Sequence[EncodedElement]) -> bytes:
-        return self._frame % b",".join([part.encoded for part in parts])
+    def _encoded(self, elements: Sequence[EncodedElement]) -> bytes:
+        return self._frame % b",".join([element.encoded for element in elements])
 
 
 def indented(body: bytes) -> bytes:
@@ -112,7 +112,7 @@ class _Service:
 
 @dataclass(slots=True)
 class _Kept:
-    answer: ListState
+    state: ListState
     checked_count: int  # The catalog's index at which the state was last known to be current.
 
 
@@ -130,21 +130,23 @@ class ListCache:
         self._nodes: dict[str, EncodedElement] = {}  # The key is the host.
         self._kept: dict[ListKey, _Kept] = {}
 
-    def get(self, topic: ListKey) -> ListState:
+    def get(self, list_key: ListKey) -> ListState:
         """The current state of a list. Its index is above 0, and grows when the list changes."""
         self._catch_up()
         # Clients choose the names, so nothing is cached for an unknown service.
-        if topic.service and not self._catalog.statuses(topic.service):
-            return ListState(topic.kind, (), max(self._catalog.index(topic.service), self._first_count))
-        kept = self._kept.get(topic)
+        if list_key.service and not self._catalog.statuses(list_key.service):
+            return ListState(list_key.kind, (), max(self._catalog.index(list_key.service), self._first_count))
+        kept = self._kept.get(list_key)
         if kept is None:
-            kept = self._kept[topic] = _Kept(ListState(topic.kind, self._parts(topic), self._count), self._count)
+            kept = self._kept[list_key] = _Kept(
+                ListState(list_key.kind, self._elements(list_key), self._count), self._count
+            )
         elif kept.checked_count != self._count:
-            parts = self._parts(topic)
-            if parts != kept.answer.parts:
-                kept.answer = ListState(topic.kind, parts, self._count)
+            elements = self._elements(list_key)
+            if elements != kept.state.elements:
+                kept.state = ListState(list_key.kind, elements, self._count)
             kept.checked_count = self._count
-        return kept.answer
+        return kept.state
 
     def _catch_up(self) -> None:
         if self._count == self._catalog.latest_index:
@@ -157,24 +159,24 @@ class ListCache:
             for kind in (ListKind.CATALOG, ListKind.HEALTH, ListKind.SERVICE_CHECKS):
                 self._kept.pop(ListKey(kind, name), None)
 
-    def _parts(self, topic: ListKey) -> list[EncodedElement]:
-        match topic.kind:
+    def _elements(self, list_key: ListKey) -> list[EncodedElement]:
+        match list_key.kind:
             case ListKind.SERVICES:
                 return [service.in_services for service in map(self._service, self._names) if service.records]
             case ListKind.CATALOG:
-                return [record.in_catalog for record in self._service(topic.service).records.values()]
+                return [record.in_catalog for record in self._service(list_key.service).records.values()]
             case ListKind.HEALTH:
-                return [record.in_health for record in self._service(topic.service).records.values()]
+                return [record.in_health for record in self._service(list_key.service).records.values()]
             case ListKind.SERVICE_CHECKS:
-                return self._service(topic.service).checks(ListKind.ALL_CHECKS)
+                return self._service(list_key.service).checks(ListKind.ALL_CHECKS)
             case ListKind.ALL_CHECKS | ListKind.PASSING_CHECKS:
-                return self._node_checks() + self._checks(topic.kind)
+                return self._node_checks() + self._checks(list_key.kind)
             case ListKind.CRITICAL_CHECKS:
-                return self._checks(topic.kind)
+                return self._checks(list_key.kind)
             case ListKind.NO_CHECKS:
                 return []
             case _:
-                assert_never(topic.kind)
+                assert_never(list_key.kind)
 
     def _checks(self, kind: ListKind) -> list[EncodedElement]:
         return [check for name in self._names for check in self._service(name).checks(kind)]

@@ -102,25 +102,25 @@ class InstanceRecord:
         node = self._node() | {"Meta": {}} | _NODE_INDEXES
         service = self._service() | {"Service": self.name} | self._indexes(self._modified_index)
         checks = [_node_check(self._instance.host), *self._checks()]
-        return self._part({"Node": node, "Service": service, "Checks": checks}, self.status.state is State.PASSING)
+        return self._element({"Node": node, "Service": service, "Checks": checks}, self.status.state is State.PASSING)
 
     @cached_property
     def in_catalog(self) -> EncodedElement:
         """The instance's element of ``/v1/catalog/service/NAME``, which says nothing about its health."""
         service = self._service() | {"Name": self.name, "Kind": ""}
         prefixed = {f"Service{name}": value for name, value in service.items()}
-        return self._part(self._node() | {"NodeMeta": {}} | prefixed | self._indexes(self._modified_index), True)
+        return self._element(self._node() | {"NodeMeta": {}} | prefixed | self._indexes(self._modified_index), True)
 
     @cached_property
     def in_state(self) -> Sequence[EncodedElement]:
         """The instance's elements of ``/v1/health/state/any``."""
-        return [self._part(check, check["Status"] == "passing") for check in self._checks()]
+        return [self._element(check, check["Status"] == "passing") for check in self._checks()]
 
     @cached_property
     def _record(self) -> ServiceRecord:
         return ServiceRecord(self._instance, ServiceDetails.of(self._instance))
 
-    def _part(self, fields: Fields, is_passing: bool) -> EncodedElement:
+    def _element(self, fields: Fields, is_passing: bool) -> EncodedElement:
         tags = frozenset(tag.lower() for tag in self._instance.tags)
         return EncodedElement(orjson.dumps(fields), self._instance.host, tags, is_passing)
 

@@ -97,8 +97,8 @@ class ConsulAPI(Resource):
         self._token = settings.token
         self._agent = None if settings.registry is None else AgentRoutes(settings.registry, self._datacenter)
         self._keys = None if settings.keys is None else KeyRoutes(settings.keys)
-        self._answers = ListCache(catalog, self._datacenter)
-        self._queries = BlockingQueries[ListKey](catalog, clock, lambda topic: self._answers.get(topic).index)
+        self._lists = ListCache(catalog, self._datacenter)
+        self._queries = BlockingQueries[ListKey](catalog, clock, lambda list_key: self._lists.get(list_key).index)
         self._next_report_s = 0.0
         self._random = Random()
         self._node_name = default_node() if settings.registry is None else settings.registry.node
@@ -143,13 +143,13 @@ class ConsulAPI(Resource):
         path = [segment.decode(errors="replace") for segment in segments if segment]
         if is_agent_route(path):
             return await self._agent_route(request, path[1:])
-        topic = None if path in (_AGENT, _LEADER, _PEERS) else _topic(path)
+        list_key = None if path in (_AGENT, _LEADER, _PEERS) else _list_key(path)
         if request.method not in _READS:
             request.setHeader(b"Allow", b"GET, HEAD")
             raise ConsulRequestError(_ONLY_THESE, HTTPStatus.METHOD_NOT_ALLOWED)
         query = _query(request)
-        if topic is not None:
-            return await self._list(request, topic, query)
+        if list_key is not None:
+            return await self._list(request, list_key, query)
         body = agent(self._node_name, self._datacenter) if path == _AGENT else self._status(request, path, query)
         return indented(body) if query.is_pretty else body
 
@@ -214,7 +214,7 @@ class ConsulAPI(Resource):
             advice = f"this one is {self._datacenter}; to rename it, start tkv service serve with --datacenter"
             raise ConsulRequestError(f"No path to datacenter: {advice}", HTTPStatus.INTERNAL_SERVER_ERROR)
 
-    async def _list(self, request: Request, topic: ListKey, query: ConsulQuery) -> bytes:
+    async def _list(self, request: Request, list_key: ListKey, query: ConsulQuery) -> bytes:
         self._check_datacenter(query)
         if not self._catalog.is_loaded:  # An empty list would make the client forget what it knows.
             raise ConsulRequestError(
@@ -222,12 +222,12 @@ class ConsulAPI(Resource):
             )
         self._checked_age_s(query)
         # Unlike Consul, this does not wait for a higher index than the list has: that is from another process.
-        if query.index == self._answers.get(topic).index:
-            await self._queries.until_changed(topic, self._wait_s(query))
-        answer = self._answers.get(topic)
-        self._describe(request, query, answer.index)
+        if query.index == self._lists.get(list_key).index:
+            await self._queries.until_changed(list_key, self._wait_s(query))
+        state = self._lists.get(list_key)
+        self._describe(request, query, state.index)
         request.setHeader(b"X-Consul-Effective-Consistency", b"stale")  # No list is confirmed by the leader.
-        return answer.body(self._selection(topic, query))
+        return state.body(self._list_filter(list_key, query))
 
     def _wait_s(self, query: ConsulQuery) -> float:
         return query.wait_s * (1 + _JITTER * self._random.random())
@@ -256,11 +256,11 @@ class ConsulAPI(Resource):
             raise ConsulRequestError(f"No cluster leader: {reason}", HTTPStatus.INTERNAL_SERVER_ERROR)
         return age_s
 
-    def _selection(self, topic: ListKey, query: ConsulQuery) -> ListFilter:
+    def _list_filter(self, list_key: ListKey, query: ConsulQuery) -> ListFilter:
         """Build the filter for a query. As in Consul, each parameter applies only to some lists."""
         return ListFilter(
-            tags=query.tags if topic.kind in _SERVICE_LISTS.values() else frozenset(),
-            only_passing=query.only_passing and topic.kind is ListKind.HEALTH,
+            tags=query.tags if list_key.kind in _SERVICE_LISTS.values() else frozenset(),
+            only_passing=query.only_passing and list_key.kind is ListKind.HEALTH,
             first_hosts=self._hosts_near(query.near),
             is_pretty=query.is_pretty,
         )
@@ -298,7 +298,7 @@ def _query(request: Request) -> ConsulQuery:
     return ConsulQuery.parse(parameters, (request.getHeader(b"Cache-Control") or b"").decode("latin-1"))
 
 
-def _topic(path: Sequence[str]) -> ListKey:
+def _list_key(path: Sequence[str]) -> ListKey:
     """The list at a path below ``/v1/``. Raises ConsulRequestError."""
     match path:
         case ["catalog", "services"]:
