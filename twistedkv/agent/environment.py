@@ -94,20 +94,20 @@ class ProgramEnvironment:
 
     async def other_than(self, used: dict[str, str], settle_s: float) -> dict[str, str]:
         """Wait until the variables are different and valid."""
-        attempts, pauses = RetryReporter(), list[Deferred[None]]()
+        retries, pauses = RetryReporter(), list[Deferred[None]]()
         while True:
             await first_of(Deferred.fromCoroutine(self._reads.until_changed(settle_s)), *pauses)
             try:
                 if (variables := await self.read()) != used:
                     return variables
-                attempts.succeeded()
+                retries.succeeded()
                 pauses = []
             except (CommandError, KVError) as error:
-                pauses = [deferLater(self.channel.reactor, attempts.failed(error, "the program keeps running"))]
+                pauses = [deferLater(self.channel.reactor, retries.failed(error, "the program keeps running"))]
 
 
 async def supervise(
-    source: ProgramEnvironment,
+    environment: ProgramEnvironment,
     arguments: Sequence[str],
     on_change: RestartLock | signal.Signals,
     settle_s: float,
@@ -115,12 +115,12 @@ async def supervise(
     signals_group: bool,
 ) -> int:
     """Run the program until it ends by itself or by a signal from outside, and return its status."""
-    reactor, variables = source.channel.reactor, await source.first()
+    reactor, variables = environment.channel.reactor, await environment.first()
     with SignalForwarder(reactor, timing.stop_timeout_s) as signals:
         supervisor = Supervisor(
             reactor=reactor,
             arguments=arguments,
-            other_than=partial(source.other_than, settle_s=settle_s),
+            other_than=partial(environment.other_than, settle_s=settle_s),
             on_change=on_change,
             timing=timing,
             signals=signals,

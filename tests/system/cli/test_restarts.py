@@ -53,7 +53,7 @@ class RestartTests(ProgramCase):
         address = "@" + os.fsdecode(self.supervisor.getsockname()[1:])
         code = (
             f"import os; os.environ['NOTIFY_SOCKET'] = {address!r}\n"
-            "from twistedkv.agent.supervisor import restarts; restarts.TURN_TTL_S = 600\n"  # this machine may pause
+            "from twistedkv.agent.supervisor import restarts; restarts.LOCK_TTL_S = 600\n"  # this machine may pause
             f"{patch}\n"
             "from twistedkv.cli.main import run; run()"
         )

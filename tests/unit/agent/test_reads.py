@@ -9,21 +9,21 @@ from twistedkv.agent.reads import MAX_SETTLE_S, TrackedReads
 class ReadingTests(MemoryCommandCase):
     def setUp(self) -> None:
         super().setUp()
-        self.reading = TrackedReads(self.channel())
+        self.reads = TrackedReads(self.channel())
         self.put("b", "old")
-        self.run_now(self.reading.read(b"a/", True))
+        self.run_now(self.reads.read(b"a/", True))
 
     def test_one_revision(self) -> None:
         """A later read does not see a change since the first one, but the change is not missed."""
         self.put("b", "new")
-        self.assertEqual(self.run_now(self.reading.read(b"b", False)), {b"b": b"old"})
-        changed = self.begin(self.reading.until_changed(1))
+        self.assertEqual(self.run_now(self.reads.read(b"b", False)), {b"b": b"old"})
+        changed = self.begin(self.reads.until_changed(1))
         self.cluster.advance(1.2)
         self.successResultOf(changed)
 
     def test_settling(self) -> None:
         """Neither other keys nor an outage count, and changes that never rest count after a while."""
-        changed = self.begin(self.reading.until_changed(1))
+        changed = self.begin(self.reads.until_changed(1))
         self.put("b", "new")
         self.cluster.stop(1)
         self.cluster.advance(20)
@@ -39,6 +39,6 @@ class ReadingTests(MemoryCommandCase):
         """Changes that were compacted count."""
         self.put("a/1", "x")
         self.compact(self.put("b", "new"))
-        changed = self.begin(self.reading.until_changed(1))
+        changed = self.begin(self.reads.until_changed(1))
         self.cluster.advance(2)
         self.successResultOf(changed)

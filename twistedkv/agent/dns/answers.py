@@ -100,10 +100,10 @@ class ServiceZone:
         domain: in lower case, without a final dot.
     """
 
-    def __init__(self, catalog: Catalog, domain: str, hosts: HostResolver) -> None:
+    def __init__(self, catalog: Catalog, domain: str, resolver: HostResolver) -> None:
         self._catalog = catalog
         self._domain = domain.encode()
-        self._hosts = hosts
+        self._resolver = resolver
         self._services: dict[str, _Service] = {}  # The oldest entry comes first.
 
     def parse(self, text: bytes) -> ServiceName | None:
@@ -228,7 +228,7 @@ class ServiceZone:
         name = self.parse(host.encode())
         if name is None:
             dependencies.outside.add(host)
-            return self._hosts.addresses(host)
+            return self._resolver.addresses(host)
         if host not in dependencies.inside and len(dependencies.inside) < MAX_NESTED_NAMES:
             dependencies.inside[host] = ()  # This placeholder ends a loop of names.
             instances = self._with_label(name) or self._with_tag(name)

@@ -68,8 +68,8 @@ class DNSResponder:
     def __init__(self, catalog: Catalog, domain: str, clock: IReactorTime, look_up: LookUp) -> None:
         self._catalog = catalog
         self._clock = clock
-        self._hosts = HostResolver(clock, look_up)
-        self._zone = ServiceZone(catalog, domain, self._hosts)
+        self._resolver = HostResolver(clock, look_up)
+        self._zone = ServiceZone(catalog, domain, self._resolver)
         self._cache: dict[tuple[bytes, int], _Cached] = {}
         self._cached_records = 0
 
@@ -120,7 +120,7 @@ class DNSResponder:
             return
         dependencies = HostDependencies()
         answer = self._zone.answer(name, asked.type, dependencies)
-        known = self._hosts.when_known(dependencies.outside) if may_wait else None
+        known = self._resolver.when_known(dependencies.outside) if may_wait else None
         if known is None:
             self._keep(name, asked.type, answer, dependencies)
             send(response(query, answer))

@@ -37,10 +37,10 @@ def notify_ready() -> None:
 @contextmanager
 def withholding_readiness(reactor: Reactor) -> Iterator[dict[str, str]]:
     """Yield the variables for a program whose start must not count as ours. Its other notifications are passed on."""
-    with closing(ReadinessListener(reactor, withholds_start=True)) as readiness:
+    with closing(ReadinessListener(reactor, withholds_start=True)) as listener:
         if os.environ.get(NOTIFY_SOCKET):
-            readiness.listen()
-        yield readiness.environment
+            listener.listen()
+        yield listener.environment
 
 
 @implementer(IReadDescriptor)

@@ -35,7 +35,7 @@ from twistedkv.scheduling.deferreds import DeferredGroup, first_of
 from twistedkv.scheduling.reactor import Reactor
 
 RESTARTS: Final = "service-restarts/"
-TURN_TTL_S: Final = 10  # The other instances wait this long for a tkv that was killed while it held the lock.
+LOCK_TTL_S: Final = 10  # The other instances wait this long for a tkv that was killed while it held the lock.
 SPREAD_PAUSES: Final = 6  # Without a lock, restarts are spread over this many times --restart-pause.
 MAX_OUTAGE_S: Final = 300  # After this time without a cluster, an instance restarts without the lock.
 # An instance tries at most this many different settings while it holds the lock, so that settings that keep changing do
@@ -92,7 +92,7 @@ class RestartLock:
 
         Call :meth:`give_up` afterwards, also if this was cancelled.
         """
-        clock, attempts = self._channel.reactor, RetryReporter()
+        clock, retries = self._channel.reactor, RetryReporter()
         self._outage_began_s = None
         while True:
             try:
@@ -103,7 +103,7 @@ class RestartLock:
                 if not self._is_worth_waiting(error):
                     await self._wait_at_random(error)
                     return
-                pause_s = attempts.failed(error, f"the restart waits for the cluster, for up to {MAX_OUTAGE_S} s")
+                pause_s = retries.failed(error, f"the restart waits for the cluster, for up to {MAX_OUTAGE_S} s")
             await deferLater(clock, pause_s)
 
     def give_up(self) -> None:
@@ -122,7 +122,7 @@ class RestartLock:
         # This writes nothing, but needs the lock's permissions. So a user who may only read leaves nothing to clean up.
         probe = Key(name + b"/0")
         await channel.unary(TXN, TxnRequest(compare=[probe.version < 0], success=[probe.put("")]))
-        lease = self._lease = Lease(channel, TURN_TTL_S)
+        lease = self._lease = Lease(channel, LOCK_TTL_S)
         await lease.grant()
         self._outage_began_s = None
         report = channel.reactor.callLater(_QUIET_WAIT_S, say, f"waiting for the turn to restart, at {self._name}/")
@@ -172,7 +172,7 @@ class _Result(Enum):
 class _Started:
     program: Program
     variables: Environment
-    readiness: ReadinessListener
+    listener: ReadinessListener
 
 
 class Supervisor:
@@ -215,7 +215,7 @@ class Supervisor:
                 await first_of(Deferred.fromCoroutine(self._follow()), Deferred.fromCoroutine(self._apply_changes()))
         finally:
             await self._signals.stop(self._started.program, self._timing.stop_timeout_s)
-            self._started.readiness.close()
+            self._started.listener.close()
             if isinstance(self._on_change, RestartLock):
                 await self._on_change.close()
         return self._started.program.status or 0
@@ -235,9 +235,9 @@ class Supervisor:
                 tried = self._latest
                 self._started.program.signal(self._on_change)
             else:
-                tried = await self._restart_in_turn(self._on_change)
+                tried = await self._restart_with_lock(self._on_change)
 
-    async def _restart_in_turn(self, turn: RestartLock) -> Environment:
+    async def _restart_with_lock(self, lock: RestartLock) -> Environment:
         """Restart the program while holding the lock, and return the variables that were tried last.
 
         If they have failed, the program runs with the previous ones.
@@ -246,27 +246,27 @@ class Supervisor:
         await self._check_not_asked_to_end()
         if self._latest == previous:  # Settings that had failed were undone.
             return previous
-        await self._while_running(Deferred.fromCoroutine(turn.take()), self._when_latest(partial(eq, previous)))
+        await self._while_running(Deferred.fromCoroutine(lock.take()), self._when_latest(partial(eq, previous)))
         await self._check_not_asked_to_end()
-        tried = previous if self._latest == previous else await self._restart(turn, previous)
-        turn.give_up()
+        tried = previous if self._latest == previous else await self._restart(lock, previous)
+        lock.give_up()
         return tried
 
-    async def _restart(self, turn: RestartLock, previous: Environment) -> Environment:
+    async def _restart(self, lock: RestartLock, previous: Environment) -> Environment:
         """Restart with the latest variables, and fall back to ``previous``. Returns the variables that were tried."""
         tries, result = 0, _Result.OUTDATED
         while result is _Result.OUTDATED:
             tries += 1
             say("the settings have changed; restarting the program")
-            await self._stop(turn)
+            await self._stop(lock)
             tried = self._latest
             self._started = self._start(tried)
             result = await self._until_working(tried, is_last_try=tries == MAX_TRIES)
-            problem = self._problem(result, turn)
+            problem = self._problem(result, lock)
             if problem:
                 self._check_no_stop_signal()  # A stop signal may be what has ended the program.
                 say(f"with the new settings, the program {problem}; it gets the previous ones until the next change")
-                await self._stop(turn)
+                await self._stop(lock)
                 self._started = self._start(previous)
                 result = await self._until_working(tried, is_last_try=tries == MAX_TRIES)
         return tried
@@ -281,42 +281,42 @@ class Supervisor:
 
         if self._reports_readiness:
             timeout: Deferred[None] = deferLater(self._reactor, timing.ready_timeout_s)
-            await self._while_running(started.readiness.when_ready(), timeout, self._when_latest(is_worth_trying))
-            if started.program.status is None and not started.readiness.is_ready:
+            await self._while_running(started.listener.when_ready(), timeout, self._when_latest(is_worth_trying))
+            if started.program.status is None and not started.listener.is_ready:
                 return _Result.OUTDATED if is_worth_trying(self._latest) else _Result.LATE
         await self._while_running(deferLater(self._reactor, max(0.0, earliest_s - self._reactor.seconds())))
         return _Result.WORKS if started.program.status is None else _Result.ENDED
 
-    def _problem(self, result: _Result, turn: RestartLock) -> str:
+    def _problem(self, result: _Result, lock: RestartLock) -> str:
         """Describe how the program has failed with the new settings, or return "" if it has not."""
         status = self._started.program.status
         if result is _Result.ENDED and status != 0:
             return f"ended with status {status}"
         # During an outage, the program may be late only because it is waiting for the cluster too.
-        if result is _Result.LATE and not turn.is_cut_off:
+        if result is _Result.LATE and not lock.is_cut_off:
             return "was not ready within --ready-timeout"
         return ""
 
     def _start(self, variables: Environment) -> _Started:
-        readiness = ReadinessListener(self._reactor)
-        readiness.listen()
+        listener = ReadinessListener(self._reactor)
+        listener.listen()
         program = Program(
-            self._reactor, self._arguments, variables | readiness.environment, signals_group=self._signals_group
+            self._reactor, self._arguments, variables | listener.environment, signals_group=self._signals_group
         )
-        return _Started(program=program, variables=variables, readiness=readiness)
+        return _Started(program=program, variables=variables, listener=listener)
 
-    async def _stop(self, turn: RestartLock) -> None:
+    async def _stop(self, lock: RestartLock) -> None:
         """Stop the program, in order to start it again."""
         self._check_no_stop_signal()
         # A process that hangs in the kernel survives SIGKILL, and must not hold up the other instances.
-        overdue = self._reactor.callLater(self._timing.stop_timeout_s + 2 * KILL_AFTER_S, turn.give_up)
+        overdue = self._reactor.callLater(self._timing.stop_timeout_s + 2 * KILL_AFTER_S, lock.give_up)
         try:
             await self._signals.stop(self._started.program, self._timing.stop_timeout_s)
         finally:
             if overdue.active():
                 overdue.cancel()
-        self._reports_readiness |= self._started.readiness.is_ready
-        self._started.readiness.close()
+        self._reports_readiness |= self._started.listener.is_ready
+        self._started.listener.close()
         self._check_no_stop_signal()
 
     async def _while_running(self, *events: Deferred[Any]) -> None:

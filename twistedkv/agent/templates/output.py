@@ -93,7 +93,7 @@ class OutputFile:
         return True
 
     async def _change(self, hidden: _Hidden, before: bytes | None, content: bytes) -> None:
-        access = None if before is None else FilePermissions.of(self.path)
+        permissions = None if before is None else FilePermissions.of(self.path)
         is_pending = hidden.pending.exists()
         # A first file stays once it has passed the check, because the program may need it in order to start.
         may_stay = False
@@ -101,16 +101,16 @@ class OutputFile:
         if not is_pending or _is_same_file(hidden.old, self.path):
             hidden.old.unlink(missing_ok=True)
         try:
-            self._prepare(hidden.new, content, access)
+            self._prepare(hidden.new, content, permissions)
             if "{}" in self.check:
                 await self._run("check", ["sh", "-c", self.check.replace("{}", shlex.quote(str(hidden.new)))])
             in_place = self._prefers_in_place(hidden.new)
-            if access is not None and not hidden.old.exists():
-                self._keep_old(hidden.old, access, in_place)
+            if permissions is not None and not hidden.old.exists():
+                self._keep_old(hidden.old, permissions, in_place)
             hidden.pending.touch(0o600)
             self._install(hidden.new, in_place, self.mode)
-            if access is not None and not in_place:
-                self._warn_of_lost_rules(access)
+            if permissions is not None and not in_place:
+                self._warn_of_lost_rules(permissions)
             if self.check and "{}" not in self.check:
                 await self._run("check", ["sh", "-c", self.check])
             may_stay = is_pending = True
@@ -119,7 +119,7 @@ class OutputFile:
         except BaseException:
             hidden.new.unlink(missing_ok=True)
             if hidden.old.exists():
-                self._restore(hidden.old, access)  # If this fails too, the old file is kept for the next attempt.
+                self._restore(hidden.old, permissions)  # If this fails too, the old file is kept for the next attempt.
             elif before is None and not may_stay:
                 self.path.unlink(missing_ok=True)
             if not is_pending:
@@ -128,10 +128,10 @@ class OutputFile:
         hidden.pending.unlink(missing_ok=True)
         hidden.old.unlink(missing_ok=True)
 
-    def _prepare(self, new: Path, content: bytes, access: FilePermissions | None) -> None:
+    def _prepare(self, new: Path, content: bytes, permissions: FilePermissions | None) -> None:
         """Write the new file, with the access rules of the old one if there is one."""
-        if access is not None:
-            _create(new, content, access if self.mode is None else access.with_mode(self.mode))
+        if permissions is not None:
+            _create(new, content, permissions if self.mode is None else permissions.with_mode(self.mode))
             return
         new.unlink(missing_ok=True)
         with creating(new, 0o666 if self.mode is None else self.mode) as file:
@@ -150,14 +150,14 @@ class OutputFile:
             return False
         return found.st_nlink > 1 or not FilePermissions.of(source).matches(FilePermissions.of(self.path))
 
-    def _keep_old(self, old: Path, access: FilePermissions, in_place: bool) -> None:
+    def _keep_old(self, old: Path, permissions: FilePermissions, in_place: bool) -> None:
         if not in_place:
             # This fails if the file is another user's or a mount point, or if there are no hard links.
             with suppress(OSError):
                 os.link(self.path, old)
                 return
         partial = old.with_suffix(".part")  # After a kill, half a copy must not be taken for the old file.
-        _create(partial, self.path.read_bytes(), access)
+        _create(partial, self.path.read_bytes(), permissions)
         partial.replace(old)
         sync_directory(old.parent)
 
@@ -175,17 +175,17 @@ class OutputFile:
         overwrite_file(self.path, source.read_bytes(), mode)
         source.unlink()
 
-    def _restore(self, old: Path, access: FilePermissions | None) -> None:
-        mode = None if access is None else access.mode
+    def _restore(self, old: Path, permissions: FilePermissions | None) -> None:
+        mode = None if permissions is None else permissions.mode
         is_untouched = self.path.exists() and _mode_of(self.path) == mode and self.path.read_bytes() == old.read_bytes()
         if is_untouched:
             old.unlink()
         else:
             self._install(old, self._prefers_in_place(old), mode)
 
-    def _warn_of_lost_rules(self, access: FilePermissions) -> None:
+    def _warn_of_lost_rules(self, permissions: FilePermissions) -> None:
         now = FilePermissions.of(self.path)
-        if not self._has_warned and not now.matches(access):
+        if not self._has_warned and not now.matches(permissions):
             self._has_warned = True
             say(
                 f"{self.path} has lost its owner, group or attributes, and now has mode {now.mode:03o}; "
@@ -234,12 +234,12 @@ def _private_directory(path: Path) -> Path:
     raise CommandError(f"there is no place for a copy of {path}; set TMPDIR to a writable directory", ExitStatus.IO)
 
 
-def _create(path: Path, content: bytes, access: FilePermissions) -> None:
+def _create(path: Path, content: bytes, permissions: FilePermissions) -> None:
     """Create a file that nobody can open for reading before it has its access rules."""
     path.unlink(missing_ok=True)
     with creating(path, stat.S_IWUSR) as file:
         file.write(content)
-        access.give_to(file)
+        permissions.give_to(file)
 
 
 def _mode_of(path: Path) -> int:

@@ -61,7 +61,7 @@ async def follow(
         KVError: the first attempt was refused.
     """
     clock, catalogs = channel.reactor, _Catalogs(channel)
-    attempts, has_read = RetryReporter(), False
+    retries, has_read = RetryReporter(), False
     try:
         while True:
             began_s, rendering = clock.seconds(), _Rendering(channel, catalogs)
@@ -73,16 +73,16 @@ async def follow(
                 await catalogs.close(except_for=set(rendering.found))
                 if await file.write(content):
                     say(f"wrote {file.path}")
-                attempts.succeeded()
+                retries.succeeded()
                 notify_ready()
             except (CommandError, KVError, OSError) as error:
                 if isinstance(error, KVError) and is_lasting(error) and not has_read:
                     raise
                 problem = CommandError(file_error(error)) if isinstance(error, OSError) else error
-                waits.append(deferLater(clock, attempts.failed(problem, "will try again")))
+                waits.append(deferLater(clock, retries.failed(problem, "will try again")))
             changes = [
                 template.until_edited(clock),
-                rendering.reading.until_changed(settle_s),
+                rendering.reads.until_changed(settle_s),
                 *(catalogs.until_departure(name, found) for name, found in rendering.found.items()),
             ]
             await first_of(requests.get(), *waits, *map(Deferred.fromCoroutine, changes))
@@ -153,7 +153,7 @@ class _Rendering:
         self._reactor = channel.reactor
         self._catalogs = catalogs
         self._denied: list[bytes] = []  # The status prefixes that the user may not read.
-        self.reading = TrackedReads(channel)
+        self.reads = TrackedReads(channel)
         self.found: dict[str, list[Instance]] = {}
 
     async def render(self, template: Template) -> bytes:
@@ -164,8 +164,8 @@ class _Rendering:
         return content
 
     def _read(self, name: bytes, is_prefix: bool) -> dict[bytes, bytes]:
-        known = self.reading.known(name, is_prefix)
-        return self._wait_for(partial(self.reading.read, name, is_prefix)) if known is None else known
+        known = self.reads.known(name, is_prefix)
+        return self._wait_for(partial(self.reads.read, name, is_prefix)) if known is None else known
 
     def _find(self, name: str) -> list[Instance]:
         if name not in self.found:
@@ -175,7 +175,7 @@ class _Rendering:
             if catalog is None or catalog.has_statuses:
                 pairs = pairs | self._maintenance(folder)
             # Ask for these only after the keys were read, because an outage may have begun while we waited for them.
-            spared = {} if catalog is None else self._wait_for(partial(_spared_by, catalog, self.reading.revision))
+            spared = {} if catalog is None else self._wait_for(partial(_spared_by, catalog, self.reads.revision))
             on_malformed: OnMalformed = log_malformed if catalog is None else _already_named
             self.found[name] = passing(statuses_of({**spared, **entries_in(pairs.items(), on_malformed)}))
         return self.found[name]
@@ -186,7 +186,7 @@ class _Rendering:
         Health reports are left out. They change no file, but each one would put off the end of ``--settle``.
         """
         try:
-            return self._wait_for(partial(self.reading.read_ending, STATUSES + folder, b"/maintenance"))
+            return self._wait_for(partial(self.reads.read_ending, STATUSES + folder, b"/maintenance"))
         except PermissionDeniedError:
             self._denied.append(STATUSES + folder)
             return {}
