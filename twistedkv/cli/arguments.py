@@ -44,13 +44,14 @@ ignored_timeout_option: Final = click.option(
 ignored_arguments: Final = click.argument("arguments", nargs=-1, metavar="", expose_value=False)
 """For a command that accepts any arguments and ignores them, as some of etcdctl's do."""
 
-_WITH_PATHS: Final = ("FILE", "LOCATION", "URL", "FROM TO")  # an SQLite URL has a path, too
+# Arguments with these metavars are paths. An SQLite URL contains a path, too.
+_WITH_PATHS: Final = ("FILE", "LOCATION", "URL", "FROM TO")
 _HEX: Final = re.compile(r"[0-9a-fA-F]+", re.ASCII)
 _MAX_ID: Final = (1 << 64) - 1
 
 
 def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Pass a command ``encryption_key_file`` and ``encryption_key_command``."""
+    """Add the options that pass ``encryption_key_file`` and ``encryption_key_command`` to a command."""
     for name, metavar, text in (("command", "COMMAND", "Command that prints"), ("file", "PATH", "File with")):
         command = click.option(
             f"--encryption-key-{name}",
@@ -68,8 +69,8 @@ def exact_arguments(
     """Pass a command exactly the arguments that ``metavar`` names.
 
     Args:
-        usage_error: etcdctl's text for any other number of arguments, which replaces ``{}``.
-        status: etcdctl's exit status for it.
+        usage_error: etcdctl's error text for a wrong number of arguments. That number replaces ``{}``.
+        status: etcdctl's exit status for that error.
     """
 
     def decorate(command: Callable[..., None]) -> Callable[..., None]:

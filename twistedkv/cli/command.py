@@ -29,7 +29,7 @@ class Command(click.Command):
     """
 
     def __init__(self, *args: Any, example: str = "", **kwargs: Any) -> None:
-        if example and kwargs.get("help"):  # python -OO removes it
+        if example and kwargs.get("help"):  # `python -OO` removes docstrings, and thus the help.
             kwargs["help"] = f"{cleandoc(kwargs['help'])}\n\n\b\nExample:\n  tkv {example}"
         super().__init__(*args, **kwargs)
         own = {name for parameter in self.params for name in parameter.opts}
@@ -71,7 +71,8 @@ class Group(Command, click.Group):
     command_class = Command
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, no_args_is_help=False, **kwargs)  # parse_args prints it, also after options
+        # parse_args() prints the help itself, so that this also works after options.
+        super().__init__(*args, no_args_is_help=False, **kwargs)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         own, rest = self._split_options(ctx, args)
@@ -124,7 +125,7 @@ class Group(Command, click.Group):
         if others and not (rest and self._full_name(ctx, rest[0])):
             own, others, rest = self._read_options(ctx, args, is_value)
         if not rest or rest[0] == "--":
-            return [*own, *others], rest  # refused as unknown
+            return [*own, *others], rest  # Click rejects the other options as unknown.
         return own, [rest[0], *others, *rest[1:]]
 
     def _read_options(
@@ -142,7 +143,8 @@ class Group(Command, click.Group):
             name = args[at].partition("=")[0] if args[at].startswith("--") else args[at][:2]
             option = known.get(name)
             end = at + 1
-            if name == args[at] and end < len(args):  # otherwise it contains its value: --name=value, -n=value, -nvalue
+            # Otherwise the argument contains its value: --name=value, -n=value, -nvalue.
+            if name == args[at] and end < len(args):
                 if isinstance(option, click.Option):
                     end += not option.is_flag
                 else:
@@ -161,14 +163,14 @@ def arguments_after_dashes() -> list[str] | None:
 class LazyCommand(NamedTuple):
     """Where to find a command, and its description in the list of commands."""
 
-    location: str  # "module:attribute" in this package
-    summary: str  # the first line of its help
-    section: str  # of the list of commands
+    location: str  # The location is "module:attribute", relative to this package.
+    summary: str  # The first line of its help.
+    section: str  # The heading under which the list of commands shows it.
     may_be_abbreviated: bool = True
 
 
 class LazyGroup(Group):
-    """A group that imports each command when it is used. ``synonyms`` has the command to suggest for a word."""
+    """A group that imports each command when it is used. ``synonyms`` maps a typed word to the command to suggest."""
 
     def __init__(self, *args: Any, entries: dict[str, LazyCommand], synonyms: dict[str, str], **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -179,8 +181,8 @@ class LazyGroup(Group):
         return self.entries[name].may_be_abbreviated
 
     def _suggestion(self, ctx: click.Context, typed: str) -> str:
-        word = typed.lower()  # Redis' commands are written in capitals
-        if word == "kv":  # as in `consul kv put`
+        word = typed.lower()  # Redis' commands are written in capitals.
+        if word == "kv":  # Consul users type `consul kv put`.
             return " Leave it out, as in 'put', 'get' and 'del'."
         meant = word if word in self.entries else self._synonyms.get(word)
         return f" Did you mean {meant!r}?" if meant else super()._suggestion(ctx, typed)
@@ -199,10 +201,11 @@ class LazyGroup(Group):
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         names = [name for name in self.entries if name.startswith(incomplete)]
         items = [CompletionItem(name, help=self.entries[name].summary) for name in names]
-        return items + click.Command.shell_complete(self, ctx, incomplete)  # Group would import every command
+        # Group.shell_complete() would import every command.
+        return items + click.Command.shell_complete(self, ctx, incomplete)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        self.format_commands(ctx, formatter)  # first, because users look for a command
+        self.format_commands(ctx, formatter)  # The commands come first, because users look for a command.
         own = [param for param in self.get_params(ctx) if param not in GLOBAL_OPTIONS]
         with formatter.section("Options"):
             formatter.write_dl([record for param in own if (record := param.get_help_record(ctx))])

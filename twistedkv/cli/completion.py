@@ -20,7 +20,7 @@ SHELLS: Final = ("bash", "zsh", "fish")
 
 _SEPARATOR: Final = b"/"
 _MAX_SHOWN: Final = 100
-_TIMEOUT_S: Final = 1.0  # because the user is waiting at the prompt
+_TIMEOUT_S: Final = 1.0  # The timeout is short, because the user is waiting at the prompt.
 # bash appends a space to a single candidate, but a key that ends with a separator is not complete.
 _ADD_PLAIN: Final = "COMPREPLY+=($value)"
 _KEEP_OPEN: Final = f"{_ADD_PLAIN}\n            [[ $value == */ ]] && compopt -o nospace"
@@ -59,14 +59,15 @@ def completion(shell: str) -> None:
         raise CommandError(f"no completion script for {shell}")
     name, short = PROGRAM_NAMES
     script = kind(root.command, {}, name, complete_variable(name)).source().replace(_ADD_PLAIN, _KEEP_OPEN)
-    script = script.replace(f"--command {name}", f"--command {name} --command {short}")  # in fish
+    # This changes only the script for fish.
+    script = script.replace(f"--command {name}", f"--command {name} --command {short}")
     click.echo(re.sub(rf"(?m)^(.*comp(?:lete|def) (?:.* )?{name})$", rf"\1 {short}", script))
 
 
 def complete_key(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Complete a key up to the next slash."""
     if context.params.get("arguments"):
-        return []  # a value, or the end of a range
+        return []  # The argument after the key is a value, or the end of a range.
     found = quietly(context, lambda channel: _next_level(channel, os.fsencode(incomplete)))
     return [CompletionItem(os.fsdecode(key)) for key in found]
 
@@ -79,7 +80,7 @@ def quietly(context: click.Context, find: Callable[[Channel], Coroutine[Any, Any
     with context.scope(cleanup=False):
         chosen = settings()
         if chosen.user and ":" not in chosen.user and chosen.password is None:
-            return []  # so would a password prompt
+            return []  # A password prompt would garble the shell's prompt, too.
         try:
             chosen.command_timeout = _TIMEOUT_S
             return run_connected(find)

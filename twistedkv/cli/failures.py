@@ -25,7 +25,7 @@ from twistedkv.errors import (
 
 __all__ = ["BAD_FORMAT", "CommandError", "ExitStatus", "SignalError", "as_command_error", "file_error", "hint"]
 
-BAD_FORMAT: Final = "unsupported output format"  # etcdctl's text
+BAD_FORMAT: Final = "unsupported output format"  # etcdctl prints this text.
 
 _TIMEOUT_TEXTS: Final = (
     NoLeaderError.text,
@@ -65,7 +65,7 @@ def hint(text: str, settings: GlobalSettings, action: str = "") -> str:
         return f"no password for {name}; add --password TEXT, or run the command in a terminal"
     if PermissionDeniedError.text in text:
         denied = f"this user lacks the permission to {action}; " if action else ""
-        if not name:  # the user is that of the certificate
+        if not name:  # The user comes from the certificate.
             return f"{denied}`tkv whoami` shows your user and roles; --user NAME selects another user"
         keys = f"`tkv user get {name} --detail` lists the keys that {name} may read and write"
         if denied:

@@ -30,7 +30,7 @@ def open_output(name: str) -> Iterator[BinaryIO]:
         with open(path, "wb") as file:
             yield file
         return
-    if path.is_dir():  # fail before the work, not after it
+    if path.is_dir():  # Fail before the work, not after it.
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), name)
     from twistedkv.files.private import replacing  # slow to import
 
@@ -53,6 +53,6 @@ def seekable_input(name: str) -> Iterator[Path]:
 
 def is_device(path: Path) -> bool:
     """Whether this is a device or a pipe, which a file must not replace."""
-    if path.is_symlink() and path.absolute().is_relative_to("/dev"):  # /dev/stdout may link to an ordinary file
+    if path.is_symlink() and path.absolute().is_relative_to("/dev"):  # /dev/stdout may link to an ordinary file.
         return True
     return path.exists() and not path.is_file() and not path.is_dir()

@@ -14,7 +14,7 @@ from twistedkv.cli.arguments import ignored_arguments
 from twistedkv.cli.command import PROGRAM_NAMES, Command
 from twistedkv.cli.options import GLOBAL_OPTIONS, UserPath
 
-API_VERSION = "3.7"  # as reported by etcdctl
+API_VERSION = "3.7"  # etcdctl reports this version.
 
 
 @click.command(cls=Command)
@@ -51,7 +51,7 @@ def show_help(names: tuple[str, ...]) -> None:
     for typed in names:
         if isinstance(context.command, click.Group):
             name, command, _ = context.command.resolve_command(context, [typed])
-            if command is not None:  # otherwise resolve_command has raised an error
+            if command is not None:  # Otherwise resolve_command() has raised an error.
                 context = click.Context(command, info_name=name, parent=context)
     if names:
         click.echo(context.get_help())

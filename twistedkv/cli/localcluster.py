@@ -36,10 +36,11 @@ from twistedkv.protocols.tls.issued import PEER_NAME
 
 HOST: Final = "127.0.0.1"
 NAMES: Final = ("m1", "m2", "m3")
-PORTS: Final = ((2379, 2380), (22379, 22380), (32379, 32380))  # for clients and for peers; as in etcd's Procfile
+# The client port and the peer port of each member, as in etcd's Procfile.
+PORTS: Final = ((2379, 2380), (22379, 22380), (32379, 32380))
 START_TIMEOUT_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 20.0
-INTERVAL_S: Final = 0.1  # between checks of the members
+INTERVAL_S: Final = 0.1  # The interval between checks of the members.
 
 _PORT_ADVICE: Final = "\nStop the server that uses this port, for example `make serve`, or use --port and --directory."
 _TWISTD: Final = "from twisted.scripts.twistd import run; run()"
@@ -67,7 +68,7 @@ class ClusterMember(NamedTuple):
     """One member of a local cluster, and its files."""
 
     name: str
-    directory: Path  # absolute
+    directory: Path  # The path is absolute.
     client_port: int
     peer_port: int
 
@@ -113,9 +114,10 @@ class LocalCluster:
             ClusterMember(name, self.directory / name, *pair) for name, pair in zip(NAMES, ports, strict=True)
         ]
         self._print = print_line
-        self._processes: dict[str, subprocess.Popen[bytes]] = {}  # started by us and still running
+        # The processes that we have started and that are still running.
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._stopping = False
-        self._starting = False  # while true, a signal must not interrupt us, or we could lose a new process
+        self._starting = False  # While true, a signal must not interrupt us, or we could lose a new process.
 
     def run(self) -> None:
         """Start all members that are not running, print instructions, and stop all members on Ctrl-C.
@@ -179,7 +181,7 @@ class LocalCluster:
             "peer-cert-file": files.peer.certificate,
             "peer-key-file": files.peer.key,
             "peer-trusted-ca-file": files.ca.certificate,
-            "peer-cert-allowed-cn": PEER_NAME,  # clients have certificates from the same CA
+            "peer-cert-allowed-cn": PEER_NAME,  # Clients have certificates from the same CA.
         }
         twistd = [sys.executable, "-c", _TWISTD, "--nodaemon", f"--logfile={member.log}", "twistedkv"]
         lines = [shlex.join(twistd), *(shlex.quote(f"--{flag}={value}") for flag, value in options.items())]
@@ -191,7 +193,7 @@ class LocalCluster:
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
         if self._stopping:
-            return  # ignore further signals
+            return  # Ignore further signals.
         self._stopping = True
         if not self._starting:
             raise _StopRequested
@@ -202,7 +204,7 @@ class LocalCluster:
             if is_running(member):
                 self._print(f"{member.name} is already running")
             elif not self._stopping:
-                # In a separate process group, so that Ctrl-C only reaches us and we can stop them in order.
+                # Each member gets its own process group, so that Ctrl-C reaches only us and we can stop them in order.
                 self._processes[member.name] = subprocess.Popen(
                     [member.script], stdin=subprocess.DEVNULL, process_group=0
                 )
@@ -253,7 +255,7 @@ class LocalCluster:
     def _watch(self) -> None:
         """Report members that end, until a signal stops the cluster."""
         while True:
-            select.select([], [], [], INTERVAL_S)  # on macOS, Python has os.waitid only from 3.13 on
+            select.select([], [], [], INTERVAL_S)  # This polls, because Python on macOS has os.waitid only since 3.13.
             for member in self.members:
                 if self._has_ended(member):
                     how = _exit_reason(self._processes.pop(member.name).returncode)
@@ -273,7 +275,7 @@ class LocalCluster:
         """The member's process id; 0 if unknown."""
         process = self._processes.get(member.name)
         if process is not None:
-            return process.pid  # the start script replaces itself by the member
+            return process.pid  # The start script replaces itself with the member, so the PID is the same.
         try:
             return int(member.pid_file.read_text())
         except (FileNotFoundError, ValueError):
@@ -323,7 +325,7 @@ def _end_other(pid: int, word: str) -> bool:
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
     deadline_s = monotonic() + STOP_TIMEOUT_S
-    while _has_argument(pid, word):  # conda's Python has no os.pidfd_open, with which this could wait
+    while _has_argument(pid, word):  # This polls, because conda's Python has no os.pidfd_open.
         if monotonic() > deadline_s:
             return False
         select.select([], [], [], INTERVAL_S)

@@ -28,7 +28,8 @@ _SERVICES: Final = "Services and settings"
 _BACKUP: Final = "Backup and migration"
 _SETUP: Final = "Setup and help"
 
-_OF_SYSTEM: Final = ("fcntl", "resource", "os", "select", "signal", "socket", "time")  # Windows lacks all or part
+# Windows lacks these modules, or parts of them.
+_OF_SYSTEM: Final = ("fcntl", "resource", "os", "select", "signal", "socket", "time")
 
 COMMANDS: Final = {
     "put": LazyCommand("kv.keys:put", "Put a key.", _KEYS),
@@ -94,7 +95,7 @@ COMMANDS: Final = {
         "admin.setup:setup",
         "Install a production member on this machine, as a systemd service.",
         _SETUP,
-        may_be_abbreviated=False,  # `se` has always meant `service`, and `set` is a mistake for `put`
+        may_be_abbreviated=False,  # `se` has always meant `service`, and `set` is a mistake for `put`.
     ),
     "login": LazyCommand("connections.login:login", "Save a connection and make it the default.", _SETUP),
     "profile": LazyCommand("connections.login:profile", "List, select and remove saved connections.", _SETUP),
@@ -107,7 +108,7 @@ COMMANDS: Final = {
     "version": LazyCommand("local:version", "Show the client and API versions.", _SETUP),
 }
 
-# What to suggest for the commands of Redis, Consul, etcdctl's v2 API and the shell
+# The command to suggest for each command of Redis, Consul, etcdctl's v2 API and the shell.
 _FOREIGN_WORDS: Final = {
     "put": ("set", "mset", "hset", "mk", "update", "create", "add", "write"),
     "put --ttl": ("setex", "expire"),
@@ -138,7 +139,7 @@ def _print_version(ctx: click.Context, param: click.Parameter, value: bool) -> N
         ctx.exit()
 
 
-_VERSION_OPTION: Final = click.Option(  # click.version_option imports many modules
+_VERSION_OPTION: Final = click.Option(  # click.version_option would import many modules.
     ["--version"],
     is_flag=True,
     is_eager=True,
@@ -160,7 +161,7 @@ def _resume_collecting() -> None:
 
 main = LazyGroup(
     name="twistedkvctl",
-    callback=_resume_collecting,  # click calls it between importing a command and running it
+    callback=_resume_collecting,  # Click calls this between importing a command and running it.
     entries=COMMANDS,
     synonyms={word: command for command, words in _FOREIGN_WORDS.items() for word in words},
     params=[*GLOBAL_OPTIONS, _VERSION_OPTION],
@@ -176,7 +177,8 @@ def run(arguments: Sequence[str] | None = None) -> None:
     gc.disable()
     _open_streams()
     called = os.path.basename(sys.argv[0])
-    name = called if called in PROGRAM_NAMES else PROGRAM_NAMES[0]  # also for python -m twistedkv.cli
+    # The default also applies to `python -m twistedkv.cli`.
+    name = called if called in PROGRAM_NAMES else PROGRAM_NAMES[0]
     chosen = GlobalSettings()
     try:
         status = _invoke(name, sys.argv[1:] if arguments is None else arguments, chosen)
@@ -185,10 +187,11 @@ def run(arguments: Sequence[str] | None = None) -> None:
         _end_by(signal.SIGINT)
     except SignalError as error:
         _end_by(error.number)
-    except BrokenPipeError:  # whatever read our output has exited
-        _end_by(getattr(signal, "SIGPIPE", signal.SIGTERM))  # Windows lacks SIGPIPE
+    except BrokenPipeError:  # The reader of our output has exited.
+        _end_by(getattr(signal, "SIGPIPE", signal.SIGTERM))  # Windows lacks SIGPIPE.
     except (CommandError, KVError, click.ClickException, OSError) as error:
-        from twistedkv.config.redaction import without_secrets  # a command that succeeds starts faster without it
+        # A command that succeeds starts faster without this import.
+        from twistedkv.config.redaction import without_secrets
 
         if chosen.debug:
             import traceback  # seldom needed
@@ -201,17 +204,18 @@ def run(arguments: Sequence[str] | None = None) -> None:
             if advice := (isinstance(error, CommandError) and error.hint) or hint(text, chosen, action):
                 click.echo(f"Hint: {without_secrets(advice)}", err=True)
     except click.Abort as error:
-        if isinstance(error.__context__, KeyboardInterrupt):  # click replaces it when a question is interrupted
+        if isinstance(error.__context__, KeyboardInterrupt):  # Click turns a KeyboardInterrupt at a prompt into Abort.
             _end_by(signal.SIGINT)
         status = ExitStatus.INTERRUPTED
     except (ModuleNotFoundError, AttributeError) as error:
-        lacking = getattr(getattr(error, "obj", None), "__name__", error.name)  # the module
+        # The name of the module that is missing or incomplete.
+        lacking = getattr(getattr(error, "obj", None), "__name__", error.name)
         if sys.platform != "win32" or lacking not in _OF_SYSTEM:
             raise
         click.echo(f"Error: this command does not work on Windows ({error}); run it in WSL, or on Linux", err=True)
         status = ExitStatus.ERROR
     finally:
-        _resume_collecting()  # if no command has run, as for --help
+        _resume_collecting()  # The collector is still disabled if no command has run, as with --help.
     sys.exit(int(status))
 
 
@@ -219,7 +223,7 @@ def _invoke(name: str, arguments: Sequence[str], chosen: GlobalSettings) -> int:
     """Run a command and return its status. Unlike click's ``main``, this lets a BrokenPipeError through."""
     for variable in map(complete_variable, PROGRAM_NAMES):
         if os.environ.get(variable):
-            main.main(prog_name=name, complete_var=variable)  # prints completions for the shell, and exits
+            main.main(prog_name=name, complete_var=variable)  # This prints completions for the shell, and exits.
     try:
         with main.make_context(name, list(arguments), obj=chosen) as context:
             return main.invoke(context) or ExitStatus.OK
@@ -255,4 +259,4 @@ def _end_by(number: int) -> NoReturn:
     """End by a signal, so that the calling shell or script knows the reason."""
     signal.signal(number, signal.SIG_DFL)
     os.kill(os.getpid(), number)
-    sys.exit(128 + number)  # the signal is blocked
+    sys.exit(128 + number)  # This is reached only if the signal is blocked.

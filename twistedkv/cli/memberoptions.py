@@ -22,7 +22,8 @@ STORAGE_OPTIONS: Final = ("storage", "storage-password-command", "log-in-storage
 
 _PREFIXES: Final = ("TWISTEDKV_", "ETCD_")
 _AWS_LOGINS: Final = ("AWS_ACCESS_KEY_ID", "AWS_PROFILE")
-_SETTINGS: Final = "twistedkv.member_settings"  # keys in the context's meta
+# These are keys in the `meta` of the click context.
+_SETTINGS: Final = "twistedkv.member_settings"
 _TAKEN: Final = "twistedkv.taken_settings"
 _FILE: Final = "twistedkv.config_file"
 
@@ -30,7 +31,7 @@ Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
 def member_options(*flags: str, only_with: str = "") -> Decorator:
-    """Add ``--config-file``. Those of the command's options in ``flags`` that are not given are as for a member.
+    """Add ``--config-file``, and fill the options in ``flags`` from the member's settings unless they are given.
 
     Args:
         only_with: an option without which the command does not need the member's settings, and does not read them.
@@ -84,7 +85,7 @@ def show_taken_settings() -> None:
 
 
 def with_member_login(url: str, password_command: str) -> tuple[str, str]:
-    """A database's URL and password command. If it is the member's, the member's settings add what they lack."""
+    """A database's URL and password command, completed from the member's settings if the database is the member's."""
     from twistedkv.app.data.urls import canonical_storage, shown_storage  # slow to import
 
     settings = member_settings()
@@ -95,7 +96,7 @@ def with_member_login(url: str, password_command: str) -> tuple[str, str]:
     own = settings["storage"].text
     try:
         return own if shown_storage(own).url == url else url, password_command
-    except ValueError:  # opening it explains what is wrong
+    except ValueError:  # Opening the database will report what is wrong with the URL.
         return url, password_command
 
 
@@ -127,7 +128,11 @@ def _read_settings(config_file: str) -> dict[str, RawSetting]:
 
 
 def _applicable(flags: tuple[str, ...], options: Mapping[str, Any]) -> dict[str, RawSetting]:
-    """The member's settings for the options that are not given, unless they belong to something else that is."""
+    """The member's settings for the options that are not on the command line.
+
+    Related options are left out together: a given key option overrides both key settings, and a different ``--storage``
+    overrides all storage settings.
+    """
     source_of = click.get_current_context().get_parameter_source
     settings = member_settings()
     left_out = {flag for flag in flags if source_of(_name(flag)) is ParameterSource.COMMANDLINE}

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     _Seconds = click.ParamType[float]
     _Whole = click.ParamType[int]
     _Texts = click.ParamType[tuple[str, ...]]
-else:  # click 8.1's class takes no type arguments
+else:  # In click 8.1, the class takes no type arguments.
     _Seconds = _Whole = _Texts = click.ParamType
 
 FORMATS: Final = ("simple", "json", "fields", "table", "protobuf")
@@ -78,7 +78,7 @@ class UserPath(click.Path):
         return super().convert(expand_home(value) if isinstance(value, str) else value, param, ctx)
 
 
-ANY_PATH: Final = UserPath(readable=False)  # the command reports what is wrong with the file
+ANY_PATH: Final = UserPath(readable=False)  # The command reports what is wrong with the file.
 
 
 class CommaSeparated(_Texts):
@@ -112,19 +112,23 @@ class GlobalOption(click.Option):
         self.setting = long[2:].replace("-", "_")
         variable = self.setting.upper()
         super().__init__(
-            [*names, f"global_{self.setting}"],  # commands have arguments such as "key", too
+            # The prefix avoids clashes with the commands' own arguments, such as "key".
+            [*names, f"global_{self.setting}"],
             expose_value=False,
             callback=self._store,
             envvar=[prefix + variable for prefix in PREFIXES] if from_environment else None,
-            hidden=not from_environment,  # listed once, by the main command
+            hidden=not from_environment,  # Only the main command lists the option.
             is_eager=True,
-            default=None,  # Settings has the defaults
+            default=None,  # GlobalSettings has the defaults.
             **rest,
         )
 
     @cached_property
     def without_environment(self) -> GlobalOption:
-        """The same option for all subcommands, where the environment must not override what precedes their names."""
+        """A copy of this option for subcommands, which ignores the environment.
+
+        Otherwise a variable would override an option that precedes the subcommand's name.
+        """
         names, rest = self._made_of
         return GlobalOption(*names, from_environment=False, **rest)
 
@@ -199,8 +203,8 @@ def cluster_options(chosen: GlobalSettings, with_variables: bool = True) -> list
     """The options that another command needs to reach the same cluster as the same user. They have no password.
 
     Args:
-        with_variables: whether to include those that environment variables set, which the same shell does not need.
-            Such a user is never included, because the option would hide the password in the variable.
+        with_variables: whether to include options that environment variables set, which the same shell does not need. A
+            user from a variable is never included, because ``--user`` would override the password in the variable.
     """
     values = {
         "profile": chosen.profile,

@@ -19,8 +19,8 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
 Line = str | bytes
-Fields = Iterable[tuple[str, object] | str]  # names with their values, and lines that are printed as they are
-Table = tuple[Sequence[str], Sequence[Sequence[str]]]  # titles, and rows
+Fields = Iterable[tuple[str, object] | str]  # Each item is a name with its value, or a line that is printed as it is.
+Table = tuple[Sequence[str], Sequence[Sequence[str]]]  # A table consists of the titles and the rows.
 KeyResponse = pb.PutResponse | pb.RangeResponse | pb.DeleteRangeResponse | pb.TxnResponse
 
 
@@ -38,10 +38,10 @@ def show(
     """Print a result in the format of ``--write-out``. Like etcdctl, reject formats that the result does not have.
 
     Args:
-        message: for protobuf.
-        simple: lines without line breaks.
-        value: for json, if not the message.
-        fields: names and values.
+        message: the result for the format "protobuf".
+        simple: the lines for the format "simple", without line breaks.
+        value: the result for the format "json", if it is not the message.
+        fields: the names and values for the format "fields".
     """
     format_name = settings().write_out
     if format_name == "simple":

@@ -37,7 +37,8 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_CONNECT_TIMEOUT_S: Final = 0.5  # for a slower server, the time to import Twisted does not matter
+# The timeout is short: with a slower server, the time to import Twisted does not matter.
+_CONNECT_TIMEOUT_S: Final = 0.5
 
 
 def ask(method: Method[Q, R], request: Q) -> R:
@@ -62,7 +63,7 @@ def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
     if chosen.debug or chosen.discovery_srv:
         return None
     target = CommandTarget.of(chosen)
-    if target.user or is_check_due(target.tls):  # a user needs a token, and a channel renews the certificate
+    if target.user or is_check_due(target.tls):  # Only a channel can log a user in, or renew the certificate.
         return None
     try:
         return _ask_directly(target, method, request, chosen.command_timeout)
@@ -86,7 +87,7 @@ def _ask_directly(target: CommandTarget, method: Method[Q, R], request: Q, timeo
                 return None
             return connection.unary(method, request, timeout_s, target.metadata)
         except RateLimitedError:
-            return None  # a channel waits and repeats the call
+            return None  # A channel waits and repeats the call.
         except KVError as error:
             if has_done_nothing(error) or (error.code == Code.UNAVAILABLE and method.repeatable):
                 return None
@@ -133,7 +134,7 @@ def run_connected(work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
             from twistedkv.cli.connections.discovery import discover  # slow to import
 
             chosen.endpoints = await discover(chosen)
-            chosen.given.add("endpoints")  # so that a profile does not replace them
+            chosen.given.add("endpoints")  # This keeps a profile from replacing the discovered endpoints.
         async with open_channel(chosen, reactor) as channel:
             return await work(channel)
 
@@ -141,7 +142,7 @@ def run_connected(work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
 
 
 def _print_failed_renewal(event: LogEvent) -> None:
-    """Other events of the client are only printed by commands that keep running."""
+    """Print a warning if a certificate renewal fails. Only long-running commands print the client's other events."""
     from twisted.logger import formatEvent
 
     if event.get("log_namespace") == RENEWAL_LOG:
@@ -176,7 +177,8 @@ def open_channel(chosen: GlobalSettings, reactor: Reactor, wait_for_ready: bool 
         timeout_s=chosen.command_timeout,
         connect_timeout_s=min(chosen.dial_timeout, chosen.command_timeout),
         wait_for_ready=wait_for_ready,
-        ping_interval_s=max(chosen.keepalive_time, PING_INTERVAL_S),  # as in grpc-go; servers reject frequent pings
+        # grpc-go has the same minimum, because servers reject frequent pings.
+        ping_interval_s=max(chosen.keepalive_time, PING_INTERVAL_S),
         ping_timeout_s=chosen.keepalive_timeout,
         find_certificates=partial(own_certificates_now, chosen) if lacks_certificates(chosen) else None,
         setting_names=SettingNames("--cacert", "--cert and --key"),
@@ -195,12 +197,12 @@ def run_reactor(work: Callable[[], Coroutine[Any, Any, T]], reactor: Reactor) ->
 
     results: list[T | Failure] = []
     signals: list[int] = []
-    was_cancelled = False  # then the work may decide that this is its regular end
+    was_cancelled = False  # If a signal has cancelled the work, the work may treat that as its regular end.
     handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
 
     def begin() -> None:
         def interrupt(number: int, frame: FrameType | None) -> None:
-            signal.signal(number, signal.SIG_DFL)  # a second signal ends the process at once
+            signal.signal(number, signal.SIG_DFL)  # A second signal ends the process at once.
             signals.append(number)
             reactor.callFromThread(cancel)
 
@@ -211,12 +213,13 @@ def run_reactor(work: Callable[[], Coroutine[Any, Any, T]], reactor: Reactor) ->
 
         for number in handlers:
             signal.signal(number, interrupt)
-        running = Deferred.fromCoroutine(work())  # only now, because it may set other handlers
+        # The work starts only now, because it may install its own signal handlers.
+        running = Deferred.fromCoroutine(work())
         running.addBoth(results.append).addBoth(lambda _: reactor.stop())
 
     reactor.callWhenRunning(begin)
     reactor.run()
-    for number, handler in handlers.items():  # ours do nothing without the reactor
+    for number, handler in handlers.items():  # Restore the handlers, because ours do nothing without the reactor.
         signal.signal(number, handler)
     (result,) = results
     if isinstance(result, Failure):

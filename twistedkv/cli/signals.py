@@ -32,7 +32,7 @@ def unwinding_on_signals() -> Iterator[None]:
 
     def interrupt(number: int, frame: FrameType | None) -> None:
         on_term = signal.getsignal(signal.SIGTERM)
-        if on_term not in (interrupt, before[signal.SIGTERM]):  # run_reactor() has taken over, and cancels its work
+        if on_term not in (interrupt, before[signal.SIGTERM]):  # run_reactor() has taken over, and cancels its work.
             if callable(on_term):
                 on_term(number, frame)
         elif not _is_unwinding():
@@ -46,7 +46,7 @@ def unwinding_on_signals() -> Iterator[None]:
             signal.signal(number, interrupt)
         yield
     except BaseException:
-        if received:  # also if a library has turned the interruption into an error of its own
+        if received:  # This also applies if a library has turned the interruption into an error of its own.
             raise SignalError(received[0]) from None
         raise
     finally:
@@ -55,7 +55,10 @@ def unwinding_on_signals() -> Iterator[None]:
 
 
 def _is_unwinding() -> bool:
-    """Whether the code that runs now cleans up after a signal. Python drops an exception in a destructor."""
+    """Whether the running code is cleaning up after a signal.
+
+    An earlier signal is no proof of that, because Python drops an exception that is raised in a destructor.
+    """
     error = sys.exception()
     while error is not None and not isinstance(error, _Interrupted):
         error = error.__context__

@@ -20,7 +20,8 @@ from twistedkv.gocompat.sizes import size_text
 
 _GAP: Final = "  "
 _BAR_WIDTH: Final = 40
-_BESIDE_BAR: Final = 45  # "Comparing", "1,000,000 of 1,000,000 keys", and what the terminal prints for Ctrl-C
+# The room for "Comparing", "1,000,000 of 1,000,000 keys", and what the terminal prints for Ctrl-C.
+_BESIDE_BAR: Final = 45
 
 
 def is_rich(stream: TextIO | None = None) -> bool:
@@ -85,7 +86,8 @@ def prompting(on_interrupt: Callable[[int, FrameType | None], Any] = signal.defa
     """Let Ctrl-C end a prompt immediately, or call ``on_interrupt``, while the reactor runs."""
     before = signal.signal(signal.SIGINT, on_interrupt)
     try:
-        if before is signal.SIG_DFL:  # run_reactor has received Ctrl-C, but cannot cancel the command while this blocks
+        # run_reactor() has received Ctrl-C, but cannot cancel the command while this blocks.
+        if before is signal.SIG_DFL:
             raise KeyboardInterrupt
         yield
     finally:
@@ -109,7 +111,7 @@ def table_lines(titles: Sequence[str], rows: Sequence[Sequence[str]], numbers: S
     lines = [titles, *rows]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     if len(widths) - 1 not in numbers:
-        widths[-1] = 0  # spaces at the end of long lines would take much memory
+        widths[-1] = 0  # Do not pad the last column: spaces at the end of long lines would take much memory.
     for line in lines:
         cells = [
             cell.rjust(width) if at in numbers else cell.ljust(width)

@@ -34,7 +34,7 @@ async def _check_connection(channel: Channel) -> None:
 
     A serializable read needs no leader, so the page can also show a cluster that has none.
     """
-    with suppress(PermissionDeniedError):  # the user exists
+    with suppress(PermissionDeniedError):  # This error shows that the user exists.
         await channel.unary(methods.RANGE, RangeRequest(key=b"\0", serializable=True, count_only=True))
 
 
@@ -74,7 +74,7 @@ async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> Non
         if not no_open and _has_screen():
             # Some browsers block the thread until they are closed.
             Thread(target=webbrowser.open, args=[server.url_for_browser()], daemon=True).start()
-        await Deferred()  # until Ctrl-C cancels it
+        await Deferred()  # Wait until Ctrl-C cancels the command.
     finally:
         for warning in await server.stop():
             click.echo(warning, err=True)

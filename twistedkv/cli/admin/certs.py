@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _TIMEOUT_S: Final = 5.0
 _ROLES: Final = ("ca", "server", "peer", "client")
 _FIELDS: Final = ("where", "name", "valid_until", "days", "hosts")
-# Subcommands of other programs for certificates, which users try here, by what to tell them.
+# Users try the subcommands of other certificate tools here. This table maps each hint to the subcommands that get it.
 _GUESSES: Final = {
     "Did you mean 'create'?": "add build gen gencert generate genkey init initca install issue make mk req request "
     "setup sign",
@@ -75,7 +75,7 @@ _host_option = click.option(
 def _check_user(_: click.Context, __: click.Parameter, user: str) -> str:
     """Reject user names that are not valid as a common name or a file name."""
     is_reserved = user in (*_ROLES, "twistedkv-server", "twistedkv-peer", "twistedkv-invitation")
-    if is_reserved or not re.fullmatch(r"[^/\0]{0,64}", user):  # empty without --user
+    if is_reserved or not re.fullmatch(r"[^/\0]{0,64}", user):  # The name is empty without --user.
         raise click.BadParameter(f"cannot create a certificate for the user name {user!r}")
     return user
 
@@ -103,7 +103,8 @@ class _CreateByDefault(Group):
             return ""
         known = {name: f"Did you mean {name!r}?" for name in self.commands}
         known |= {name: advice for advice, names in _GUESSES.items() for name in names.split()}
-        usual = [*self.commands, "rotate", "generate"]  # others are too similar to names such as "issuer"
+        # The other guesses are too similar to directory names such as "issuer".
+        usual = [*self.commands, "rotate", "generate"]
         likely = [name for name in usual if sorted(name) == sorted(word) or name.startswith(word)]
         likely += get_close_matches(word, usual, cutoff=0.8)
         return next((known[name] for name in (word, *likely) if name in known), "")
@@ -187,7 +188,7 @@ def _create_for_member(directory: str, authority: str | None, hosts: tuple[str, 
         # If there are other certificates, the CA may have a wrong name, which is reported below.
         click.echo(f"Creating a new CA in {authority}.", err=True)
     before = _read_certificates(directory)
-    with suppress(OSError, ValueError):  # a missing or corrupt certificate has no hosts to keep
+    with suppress(OSError, ValueError):  # A missing or corrupt certificate has no hosts to keep.
         old = read_certificate(CertificateFiles.at(Path(directory)).server)
         hosts = (*host_names(old), *hosts)
     now = datetime.now(UTC)
@@ -324,7 +325,7 @@ def load_certificates(source: str) -> Iterator[tuple[str, x509.Certificate]]:
         for file in files:
             content = file.read_bytes()
             if path.is_dir() and b"BEGIN CERTIFICATE" not in content:
-                continue  # a key
+                continue  # The file contains a key.
             for certificate in x509.load_pem_x509_certificates(content):
                 yield str(file), certificate
     except (OSError, ValueError) as error:

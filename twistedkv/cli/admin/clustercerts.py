@@ -34,7 +34,8 @@ from twistedkv.pb.methods import Method, Q, R
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-_TIMEOUT_S: Final = 30.0  # the first command and a revocation wait for all members
+# The timeout is long, because the first certificate command and each revocation wait for all members.
+_TIMEOUT_S: Final = 30.0
 _POLL_S: Final = 0.5
 _MAX_NAMES: Final = 20
 _STAGES: Final = {
@@ -97,17 +98,18 @@ async def create_invitation(channel: Channel, request: pb.InviteRequest) -> pb.I
 class JoinInstructions(NamedTuple):
     """How to start a new member like the existing ones."""
 
-    note: str = ""  # what the administrator has to do first, or to add to the command
-    command: tuple[str, ...] = ("twistedkv",)  # the words before --join
+    note: str = ""  # What the administrator has to do first, or to add to the command.
+    command: tuple[str, ...] = ("twistedkv",)  # The words before --join.
 
 
 async def join_instructions(channel: Channel, name: str) -> JoinInstructions:
     """Ask a member which of its options the new member ``name`` needs too."""
     try:
         member = await channel.unary(methods.INSPECT, InspectRequest(skips_links=True))
-    except KVError:  # etcd has no such call
+    except KVError:  # etcd does not have this call.
         return JoinInstructions()
-    options = list(member.common_options) or (["--encryption-key-file"] if member.key else [])  # an earlier release
+    # An earlier release does not report `common_options`.
+    options = list(member.common_options) or (["--encryption-key-file"] if member.key else [])
     if not options:
         return JoinInstructions()
     if f"--config-file={layout.CONFIG_FILE}" in options:
@@ -123,7 +125,10 @@ async def join_instructions(channel: Channel, name: str) -> JoinInstructions:
 
 
 def _instructions_for_setup(*, has_database_server: bool) -> JoinInstructions:
-    """The new machine probably has twistedkv in the same place as this member, or else where the manual puts it."""
+    """Return the instructions for a cluster that was installed with ``tkv setup``.
+
+    The new machine probably has twistedkv at the same path as this member, or else at the path that the manual uses.
+    """
     shared, here = layout.SHARED_DIRECTORY, Path(sysconfig.get_path("scripts"), "tkv")
     tar = f"sudo tar -C {shared.parent}"
     lines = [
@@ -183,7 +188,7 @@ def _is_member_name(name: str) -> bool:
     from twistedkv.config.types import NAME
 
     try:
-        return "/" not in name and NAME.parse(name) == name  # it also names the data directory
+        return "/" not in name and NAME.parse(name) == name  # The name is also used for the data directory.
     except ValueError:
         return False
 
@@ -327,7 +332,8 @@ async def revoke(channel: Channel, name: str, require_all: bool) -> None:
     except CommandError as error:
         if require_all:
             raise
-        _say(f"Warning: {error}; {error.hint}.")  # the revocation itself has succeeded, and scripts rely on that status
+        # This is only a warning, because the revocation itself has succeeded, and scripts rely on that exit status.
+        _say(f"Warning: {error}; {error.hint}.")
 
 
 async def check_confirmations(channel: Channel, confirmations: Sequence[pb.Confirmation]) -> None:
@@ -485,16 +491,18 @@ class RotationMonitor:
                         "that it names",
                     )
                 await deferLater(clock, _POLL_S)
-                self._channel.reconnect()  # with the files that were renewed meanwhile
+                # The new connection uses the certificate files that were renewed in the meantime.
+                self._channel.reconnect()
                 status = await _ask(self._channel, methods.LIST_CERTIFICATES, pb.ListRequest())
         return status
 
     def _has_to_decide(self, status: pb.RegisterResponse) -> bool:
-        """Whether it is time to tell the cluster to drop the old CA, or to wait for nobody."""
+        """Whether it is time to tell the cluster to drop the old CA, or to stop waiting because of ``--force``."""
         authority = status.authority
         if authority.stage == pb.TRUSTING:
             return False
-        if self._is_forced and not authority.is_forced:  # also if an earlier command has told it to finish
+        # --force also applies if an earlier command has already told the cluster to finish.
+        if self._is_forced and not authority.is_forced:
             return True
         return authority.stage == pb.CLIENTS and not status.waiting_for and not authority.finishes
 
@@ -512,7 +520,10 @@ class RotationMonitor:
             await self._channel.renewer.renew()
 
     def _print_news(self, lines: Iterable[str]) -> None:
-        """Without a terminal, each line of the progress is printed once."""
+        """Print the progress lines that have not been printed yet.
+
+        This replaces the live display if there is no terminal.
+        """
         for line in lines:
             if line not in self._printed:
                 self._printed.add(line)

@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 _STATUS_TITLES: Final = ("endpoint", "ID", "version", "role", "db size", "raft index", "errors")
 _ERROR_PREFIX: Final = re.compile(r"memberID:\d+ +alarm:|etcdserver: ")
-_STANDBY: Final = "standby: "  # before its state, in place of an error
+_STANDBY: Final = "standby: "  # For a standby, the error column has this prefix, followed by the standby's state.
 _ALARM_NAMES: Final = {pb.AlarmType.NOSPACE: "NOSPACE", pb.AlarmType.CORRUPT: "CORRUPT"}
 
 
@@ -153,7 +153,7 @@ async def _check_health(server: Channel) -> tuple[str, str]:
     try:
         await server.unary(methods.RANGE, pb.RangeRequest(key=b"health"))
     except PermissionDeniedError:
-        pass  # a majority has agreed on this answer, too
+        pass  # This error also shows that a majority of the members responds.
     except KVError as error:
         refused = error
     took = duration_text(server.reactor.seconds() - began_s)

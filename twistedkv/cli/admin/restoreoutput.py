@@ -26,7 +26,7 @@ from twistedkv.files import layout
 from twistedkv.server.backup.names import Backup
 from twistedkv.server.backup.windows import RestoreTarget
 
-_COPIED_OPTIONS: Final = (  # from the restore to the command that starts the member
+_COPIED_OPTIONS: Final = (  # These options of the restore are copied into the command that starts the member.
     *("address", "wal-dir", "storage-password-command"),
     *("encryption-key-file", "encryption-key-command"),
 )
@@ -45,9 +45,10 @@ def restore_and_report(request: RestoreRequest) -> None:
 
     result = asking_if_ambiguous(attempt, source.target, source.series)
     config, lines = result.config, list(restore_lines(request, result))
-    taken = taken_settings()  # the member reads these itself
+    taken = taken_settings()  # The member reads these settings itself.
     given = {flag: text for flag, text in request.options.items() if flag not in taken}
-    if not config.has_others and "initial-advertise-peer-urls" not in given:  # or we do not know where it listens
+    # In the other cases, we do not know where the member listens, so no command is printed.
+    if not config.has_others and "initial-advertise-peer-urls" not in given:
         command = _start_command(config, given, backup_dir=source.name if result.restored else "")
         lacks_password = "storage" in given and not shown_storage(config.storage).is_complete
         note = " (add the database's password)" if lacks_password else ""
@@ -96,7 +97,7 @@ def _start_command(config: Config, options: Mapping[str, str], backup_dir: str) 
         words.append(f"--config-file={config_file()}")
     if "storage" in options:
         words.append(f"--storage={shown_storage(config.storage).url}")
-    elif "storage" in member_settings() and "storage" not in taken_settings():  # the restore has had --storage=""
+    elif "storage" in member_settings() and "storage" not in taken_settings():  # The restore was run with --storage="".
         words += ["--storage=", "--log-in-storage=false"]
     if config.log_in_storage:
         words.append("--log-in-storage")

@@ -48,7 +48,7 @@ def list_windows(place: str) -> None:
 
     use_installed_member()
     with as_command_error(BackupError):
-        windows = recovery_windows(BackupArchive(open_store(place), keyring=None))  # listing the backups needs no key
+        windows = recovery_windows(BackupArchive(open_store(place), keyring=None))  # Listing the backups needs no key.
     if not windows:
         raise CommandError(f"{place} has no backups", hint="check the name: it is the members' --backup-dir")
     rows, values = [], []
@@ -85,7 +85,7 @@ def newest_location(store: BackupStore, series: str) -> BackupLocation:
     from twistedkv.server.backup.restoreplan import newest_snapshot
     from twistedkv.server.backup.windows import RestoreTarget
 
-    archive = BackupArchive(store, keyring=None)  # listing the backups needs no key
+    archive = BackupArchive(store, keyring=None)  # Listing the backups needs no key.
     newest = asking_if_ambiguous(lambda _, chosen: newest_snapshot(archive, chosen), RestoreTarget(), series)
     return BackupLocation(store, newest.name)
 
@@ -99,7 +99,7 @@ def asking_if_ambiguous(
     """
     from twistedkv.server.backup.restoreplan import AmbiguousError
 
-    while True:  # the chosen series may have the time twice
+    while True:  # A second question may follow, because the time can occur twice in the chosen series.
         try:
             return attempt(target, series)
         except AmbiguousError as error:

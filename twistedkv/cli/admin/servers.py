@@ -40,7 +40,8 @@ async def selected_endpoints(channel: Channel) -> Sequence[Endpoint]:
     with as_command_error(KVError, text="failed to fetch endpoints from etcd cluster member list: {}"):
         response = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
     for member in response.members:
-        if not member.clientURLs:  # otherwise, the success of the others would pass for that of the whole cluster
+        # Without this message, success on the other members would look like success on the whole cluster.
+        if not member.clientURLs:
             click.echo(f"Skipping member {member.ID:x}, which has not started yet", err=True)
     return [Endpoint.parse(url) for member in response.members for url in member.clientURLs]
 

@@ -72,7 +72,7 @@ def setup(backup_dir: str | None, replica: bool, dry_run: bool, **member_options
     from twistedkv.storage.backend import BackendError
 
     for flag, text in {"backup-dir": backup_dir, **member_options}.items():
-        if text == "":  # the command or the variable that was to provide it has failed
+        if text == "":  # The shell command or variable that should have provided the value has failed.
             raise CommandError(f"--{flag} is empty", ExitStatus.BAD_ARGUMENTS)
     if replica and not member_options["join"]:
         raise CommandError("--replica requires --join", ExitStatus.BAD_ARGUMENTS)
@@ -89,7 +89,8 @@ def setup(backup_dir: str | None, replica: bool, dry_run: bool, **member_options
         if all(step.is_done() for step in steps):
             click.echo(f"Member {member.config.name} is set up and running. Nothing was changed.")
             return
-        was_running = plan.is_running() and steps[-1].is_done()  # otherwise this run completes the first one
+        # If the last step is not done, this run completes the initial setup.
+        was_running = plan.is_running() and steps[-1].is_done()
         checks.check_as_service(member)
         _run(steps)
         for note in plan.notes_on(member):

@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from twistedkv.server.backup.location import BackupLocation
     from twistedkv.storage.keyring import Keyring
 
-# Not --initial-cluster and its token, which describe the old cluster.
+# --initial-cluster and its token are not taken from the member's settings, because they describe the old cluster.
 _MEMBER_OPTIONS = ("name", "data-dir", "wal-dir", "address", "initial-advertise-peer-urls")
 
 _skip_hash_check_option = click.option(
@@ -68,7 +68,7 @@ _ca_option = click.option(
 
 
 def _restore_point_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Pass a command ``at``, ``rev``, ``index`` and ``series``."""
+    """Add the options that pass ``at``, ``rev``, ``index`` and ``series`` to a command."""
     number = click.IntRange(1)
     for option in (
         series_option,
@@ -129,18 +129,19 @@ def save(file: str, keep: RetentionPolicy | None, **keys: str) -> None:
         raise CommandError(f"--keep requires a directory, and {file} is none", ExitStatus.BAD_ARGUMENTS)
     if keep is None and file != STREAM and Path(file).is_dir():
         advice = f"add --keep N to keep the newest N backups there, or name a file, such as {Path(file) / 'backup.db'}"
-        raise CommandError(f"{file} is a directory", ExitStatus.INTERRUPTED, hint=advice)  # etcdctl's status
+        # etcdctl exits with this status.
+        raise CommandError(f"{file} is a directory", ExitStatus.INTERRUPTED, hint=advice)
     keyring = keyring_from(keys)
     try:
         if location is None:
             _save_to_file(file, keyring)
         else:
             _save_to_location(location, keep, keyring)
-    except BrokenPipeError:  # the reader of standard output has exited
+    except BrokenPipeError:  # The reader of standard output has exited.
         raise
     except OSError as error:
         text = f"could not write {file} ({file_error(error)})"
-        if error.filename is not None and keep is None:  # etcdctl's text
+        if error.filename is not None and keep is None:  # etcdctl prints this text.
             text = f"could not open {file}.part (open {file}.part: {str(error.strerror).lower()})"
         raise CommandError(text, ExitStatus.INTERRUPTED) from error
     except KVError as error:
@@ -171,7 +172,7 @@ def _save_to_file(name: str, keyring: Keyring | None) -> None:
             with temporary_snapshot(None, keyring) as file:
                 version = run_connected(lambda channel: _save_newest(channel, file))
                 save_encrypted(file, output, keyring)
-    if name != STREAM and not is_device(Path(name)):  # /dev/stdout must contain only the data
+    if name != STREAM and not is_device(Path(name)):  # /dev/stdout must contain only the data.
         _show_saved(name, version)
 
 
@@ -187,7 +188,8 @@ def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, ke
             return status.header, await _download(server, file)
 
     archive = BackupArchive(location.store, keyring)
-    with temporary_snapshot(location.store, keyring) as file:  # only the complete snapshot tells its series
+    # The series is known only once the snapshot is complete, so the snapshot goes to a temporary file first.
+    with temporary_snapshot(location.store, keyring) as file:
         began_s = datetime.now(UTC).timestamp()
         header, version = run_connected(download)
         done_s = datetime.now(UTC).timestamp()
@@ -224,7 +226,8 @@ async def _choose_server(channel: Channel) -> Endpoint:
     if others:
         endpoint = await newest_server(channel)
         click.echo(f"Saving the data of {endpoint}", err=True)
-    channel.auto_sync.start()  # a nightly backup makes no call on this channel
+    # Sync the member list explicitly, because a nightly backup makes no call on this channel.
+    channel.auto_sync.start()
     return endpoint
 
 

@@ -38,7 +38,8 @@ from twistedkv.plurals import counted
 
 T = TypeVar("T")
 
-PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0)  # before each new attempt; see _repeated_if_aborted()
+# _repeated_if_aborted() pauses for these times before its retries.
+PAUSES_S: Final = (0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0)
 
 
 @click.group(cls=Group)
@@ -224,10 +225,10 @@ def check(url: str, storage_password_command: str, **keys: str) -> None:
 
 
 def _repeated_if_aborted(attempt: Callable[[], T]) -> T:
-    """Begin again if the database server ends the transaction of ``attempt``, as Galera does during a defragmentation.
+    """Call ``attempt``, and retry if the database server aborts its transaction, as Galera does during defragmentation.
 
     Raises:
-        CommandError: that has happened each time.
+        CommandError: every attempt was aborted.
     """
     from twistedkv.storage.backend import BackendError
     from twistedkv.storage.mysql.advice import is_aborted

@@ -24,7 +24,7 @@ from twistedkv.pb.keys import FROM_KEY, prefix_end
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-ROOT: Final = "root"  # has all permissions
+ROOT: Final = "root"  # This role has all permissions.
 
 
 @click.group(cls=Group)
@@ -45,7 +45,8 @@ async def enable(channel: Channel) -> None:
     """
     from twistedkv.admin.v2 import v2_warning  # slow to import
 
-    warning = await v2_warning(channel)  # now, because the list of members needs a user afterwards
+    # Check now, because listing the members needs a user once authentication is enabled.
+    warning = await v2_warning(channel)
     try:
         await channel.unary(methods.AUTH_ENABLE, pb.AuthEnableRequest())
     except RootRoleNotGrantedError:
@@ -133,7 +134,7 @@ async def _get_role(channel: Channel, name: str) -> pb.AuthRoleGetResponse:
     try:
         return await channel.unary(methods.ROLE_GET, pb.AuthRoleGetRequest(role=name))
     except RoleNotFoundError:
-        if name != ROOT:  # this one can be granted without being created
+        if name != ROOT:  # The role root can be granted without being created.
             raise
         return pb.AuthRoleGetResponse()
 
@@ -337,7 +338,7 @@ def _permission_range(keys: Sequence[str], prefix: bool, from_key: bool) -> tupl
     if prefix and from_key:
         raise CommandError("--from-key and --prefix flags are mutually exclusive", ExitStatus.BAD_ARGUMENTS)
     key = keys[0].encode()
-    if not key:  # empty keys are invalid, so permissions for all keys start at the first valid one
+    if not key:  # Empty keys are invalid, so permissions for all keys start at the first valid key.
         return b"\0", FROM_KEY if prefix or from_key else b""
     if len(keys) == 1:
         return key, prefix_end(key) if prefix else FROM_KEY if from_key else b""

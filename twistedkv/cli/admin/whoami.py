@@ -41,7 +41,7 @@ def whoami() -> None:
     shown = user
     try:
         roles = run_connected(get_roles)
-    except UserNotFoundError:  # members accept certificates with any common name
+    except UserNotFoundError:  # Members accept certificates with any common name.
         roles, shown = [], f"{user}, which is not a user of the cluster"
     if roles is None:
         user, roles, shown = "", [], "none, because authentication is disabled"

@@ -24,8 +24,9 @@ from twistedkv.pb.certificates_pb2 import Invitation, RedeemRequest, RedeemRespo
 from twistedkv.protocols.tls.issued import signing_request
 from twistedkv.scheduling.reactor import Reactor
 
-_MAX_LABEL: Final = 63  # characters between the dots of a host name; a token has far more
-_FILE: Final = re.compile(r"[^:]*/[^:/]+")  # an address can only end with a slash
+_MAX_LABEL: Final = 63  # A host name has at most this many characters between its dots. A token has far more.
+# This matches a path but no address, which can have a slash only at its end.
+_FILE: Final = re.compile(r"[^:]*/[^:/]+")
 
 
 def invitation_in(arguments: Sequence[str]) -> Invitation | None:
@@ -35,7 +36,8 @@ def invitation_in(arguments: Sequence[str]) -> Invitation | None:
         ValueError: the token cannot be used.
     """
     first = arguments[0]
-    is_token = any(word.startswith(f"{TOKEN_PREFIX}C") for word in arguments)  # a variable may have the whole line
+    # An environment variable may contain the whole command line, not only the token.
+    is_token = any(word.startswith(f"{TOKEN_PREFIX}C") for word in arguments)
     if not (
         is_token or max(map(len, re.split("[./]", first))) > _MAX_LABEL or _FILE.fullmatch(first) or _has_token(first)
     ):
@@ -58,11 +60,14 @@ def pinned_ids(invitation: Invitation) -> set[str]:
 
 
 def _has_other_files(home: Path, invitation: Invitation) -> bool:
-    """Whether a login would overwrite more than what an unfinished login, or one with the same token, has left."""
+    """Whether ``home`` has certificate files that this login must not overwrite.
+
+    Files that were left by an unfinished login, or by a login with the same token, may be overwritten.
+    """
     files, attempts = CertificateFiles.at(home), attempts_in(home)
     if not attempts:
         return any(path.exists() for path in (files.ca.certificate, files.client.certificate, files.client.key))
-    if not files.ca.certificate.exists():  # a login saves it before the certificate
+    if not files.ca.certificate.exists():  # A login saves the CA file before the client certificate.
         return files.client.certificate.exists()
     trusted = files.ca.certificate.read_bytes()
     if not files.client.certificate.exists():

@@ -66,8 +66,8 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str, k
     """
     reactor = process_reactor()
     chosen = settings()
-    chosen.is_complete = True  # do not apply the current profile
-    auto_sync, chosen.auto_sync = chosen.auto_sync is not False, False  # the login itself tests only the given URLs
+    chosen.is_complete = True  # Do not apply the current profile.
+    auto_sync, chosen.auto_sync = chosen.auto_sync is not False, False  # The login itself tests only the given URLs.
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
         invitation = invitation_in(urls)
         via = (_with_tls(chosen.endpoints) or list(invitation.proxies)) if invitation else []
@@ -77,7 +77,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str, k
     profiles = load_profiles()
     if invitation:
         endpoints = [*via, *invitation.endpoints]
-        check_replaceable(profiles, name, endpoints, pinned_ids(invitation))  # before the token is used up
+        check_replaceable(profiles, name, endpoints, pinned_ids(invitation))  # Check this before the token is used up.
         new = run_reactor(lambda: accept(invitation, directory, reactor, via), reactor)
         endpoints += new.endpoints
         authority_ids = pinned_ids(invitation)
@@ -91,7 +91,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str, k
         endpoints = [*new.endpoints, *_public_urls(members)]
         authority_ids = authority_ids_of(new)
         outcome = f"Connected to a cluster of {f'{len(members)} members' if len(members) != 1 else 'one member'}"
-    profiles = load_profiles()  # another login may have ended meanwhile
+    profiles = load_profiles()  # Another login may have finished in the meantime.
     check_replaceable(profiles, name, endpoints, authority_ids)
     profiles.saved[name] = replace(new, auto_sync=auto_sync)
     if not keep_default:
@@ -105,7 +105,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str, k
 
 
 def _with_tls(endpoints: Sequence[str]) -> list[str]:
-    """Those endpoints at which an invitation can be redeemed, as URLs."""
+    """The URLs of the endpoints that use TLS, which is required to redeem an invitation."""
     urls = (text if "://" in text else f"https://{text}" for text in endpoints)
     return [url for url in urls if Endpoint.parse(url).secure]
 
@@ -145,7 +145,7 @@ class _Login:
     async def run(self, reactor: Reactor) -> Sequence[pb.Member]:
         """Connect, and return the members."""
         while True:
-            user, self._chosen.user = self._chosen.user, ""  # first find out whether authentication is enabled
+            user, self._chosen.user = self._chosen.user, ""  # First find out whether authentication is enabled.
             channel = open_channel(self._chosen, reactor, wait_for_ready=False)
             self._chosen.user = user
             try:
@@ -161,10 +161,10 @@ class _Login:
         chosen = self._chosen
         try:
             has_users = (await channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled
-        except UserEmptyError:  # etcd requires authentication for this request, too
+        except UserEmptyError:  # etcd requires authentication for this request, too.
             has_users = True
         except KVError as error:
-            if error.code != Code.UNIMPLEMENTED:  # before etcd 3.5
+            if error.code != Code.UNIMPLEMENTED:  # etcd has this call only since 3.5.
                 raise
             has_users = bool(chosen.user)
         if not has_users:

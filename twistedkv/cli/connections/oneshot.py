@@ -35,12 +35,15 @@ def open_socket(endpoint: Endpoint, context: ssl.SSLContext | None, timeout_s: f
         opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if context is None:
         return opened
-    name = endpoint.host.removesuffix(".")  # certificates have no trailing dot
-    return context.wrap_socket(opened, server_hostname=_encoded(name))  # closes it if it fails
+    name = endpoint.host.removesuffix(".")  # Certificates have no trailing dot.
+    return context.wrap_socket(opened, server_hostname=_encoded(name))  # wrap_socket() closes the socket if it fails.
 
 
 def _encoded(host: str) -> bytes:
-    """A host's name in ASCII. For any string, ``socket`` and ``ssl`` would import the IDNA codec, which is slow."""
+    """Encode a host name in ASCII.
+
+    Given a ``str``, ``socket`` and ``ssl`` would import the IDNA codec, which is slow.
+    """
     return host.encode("ascii" if host.isascii() else "idna")
 
 
@@ -48,8 +51,8 @@ class BlockingConnection:
     """One connection to a server. Use it in a ``with`` statement.
 
     Args:
-        context: for TLS; None if ``endpoint`` is not secure.
-        timeout_s: for each step of connecting.
+        context: the TLS context; None if ``endpoint`` is not secure.
+        timeout_s: the timeout for each step of connecting.
 
     Raises:
         OSError: the connection or the TLS handshake failed, or the server does not respond.
@@ -60,7 +63,7 @@ class BlockingConnection:
         self._grpc = GrpcClientConnection(endpoint.authority, "https" if endpoint.secure else "http")
         self._grpc.start()
         try:
-            while not self._grpc.has_settings:  # the kernel also accepts connections for a process that hangs
+            while not self._grpc.has_settings:  # The kernel also accepts connections for a process that hangs.
                 if self._grpc.closing:
                     raise ConnectionError("the server closed the connection")
                 self._exchange(timeout_s)
@@ -91,7 +94,7 @@ class BlockingConnection:
             except TimeoutError:
                 raise RPCError(Code.DEADLINE_EXCEEDED, f"no reply within {timeout_s:g} s") from None
             except OSError:
-                self._grpc.lost()  # ends the call
+                self._grpc.lost()  # This ends the call.
         code, text, reply = replies[0]
         if code:
             raise with_denied_keys(error_of(Code(code), text), request)

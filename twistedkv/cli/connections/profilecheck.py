@@ -1,7 +1,8 @@
 """Keeps ``login`` from replacing the profile of another cluster.
 
-Neither sign is enough alone: clusters can share a CA, and a tunnel or a test puts one after another at one address.
-The cluster ID is no sign, because all members that run alone with the default peer URL have the same one.
+A cluster is recognized by its addresses and its CAs. Neither is enough alone: clusters can share a CA, and a tunnel or
+a test can put different clusters at the same address over time. The cluster ID does not help, because all members that
+run alone with the default peer URL have the same ID.
 """
 
 from __future__ import annotations
@@ -49,13 +50,13 @@ def authority_ids_of(profile: Profile) -> set[str]:
         own = issuer_ids(profile.cert, trusted) if profile.cert else set()
     except OSError:
         return set()
-    return own or ids_of(authorities_in(trusted))  # a shared file also has the CAs of other clusters
+    return own or ids_of(authorities_in(trusted))  # A shared file also has the CAs of other clusters.
 
 
 def _addresses(endpoints: Iterable[str]) -> set[str]:
     found = set()
     for text in endpoints:
-        with suppress(ValueError):  # a member can advertise anything
+        with suppress(ValueError):  # A member can advertise anything.
             endpoint = Endpoint.parse(text)
             host = "localhost" if endpoint.host in LOOPBACK_HOSTS else endpoint.host.lower()
             found.add(endpoint.socket or f"{host}:{endpoint.port}")

@@ -49,7 +49,8 @@ class CommandTarget(finding.ConnectionTarget):
         """The target that the options specify, or else the profile. Prompts for a missing password."""
         if chosen.write_out not in FORMATS:
             raise CommandError(BAD_FORMAT, ExitStatus.BAD_FEATURE)
-        if chosen.endpoints or "endpoints" not in chosen.given:  # an empty option must not get the profile's
+        # An empty --endpoints must not be replaced by the profile's endpoints.
+        if chosen.endpoints or "endpoints" not in chosen.given:
             fill_in(chosen)
         with _with_status():
             return cls.find(chosen, _prompt_for_password)
@@ -71,8 +72,9 @@ def _prompt_for_password() -> str:
     with prompting():
         if not sys.stdin.isatty():
             try:
-                os.close(os.open(os.ctermid(), os.O_RDWR))  # there is a terminal, but standard input is redirected
-            except (OSError, AttributeError):  # Windows lacks os.ctermid
+                # If this succeeds, there is a terminal, although standard input is redirected.
+                os.close(os.open(os.ctermid(), os.O_RDWR))
+            except (OSError, AttributeError):  # Windows lacks os.ctermid.
                 return os.fsdecode(sys.stdin.buffer.readline().rstrip(b"\r\n"))
         password: str = click.prompt("Password", hide_input=True, err=True)
         return password

@@ -25,8 +25,9 @@ _HELP_LINE: Final = re.compile(r"^ +(?:-(?P<letter>\S), )?(?P<name>--[\w.-]+)(?P
 _WITH_UNLISTED_VALUE: Final = ("--parallel-max", "--quote", "--request-target", "--stderr", "--tlspassword")
 _LOGINS: Final = ("--user", "--oauth2-bearer", "--netrc", "--netrc-file", "--netrc-optional")
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
-_EXPANDING: Final = "--expand-"  # from curl 8.3 on, the value of --expand-data is that of --data with variables
-_KEPT_IN_PATH: Final = "!\"$%&'()*+,/:;<=>?@[\\]^`{|}"  # not "#", because curl would drop the rest of the key
+_EXPANDING: Final = "--expand-"  # Since curl 8.3, --expand-data is like --data, but its value can contain variables.
+# These characters are not escaped. "#" is escaped, because curl would drop the rest of the key.
+_KEPT_IN_PATH: Final = "!\"$%&'()*+,/:;<=>?@[\\]^`{|}"
 _URL: Final = re.compile(r"[a-zA-Z]+://|[^/]*:[0-9]+(?:/|$)")
 _OPTIONS_OF_TKV: Final = frozenset(name for option in GLOBAL_OPTIONS for name in option.opts)
 
@@ -34,7 +35,7 @@ _OPTIONS_OF_TKV: Final = frozenset(name for option in GLOBAL_OPTIONS for name in
 class CurlOption(NamedTuple):
     """An option of curl."""
 
-    name: str  # the long one, with its dashes
+    name: str  # The long name, with its dashes.
     takes_value: bool
 
 
@@ -69,7 +70,7 @@ class CurlArgument(NamedTuple):
     """One argument of curl's command line."""
 
     text: str
-    is_path: bool = False  # the server's URL has to be put before it
+    is_path: bool = False  # The server's URL has to be put before a path.
 
 
 @dataclass(slots=True)
@@ -78,7 +79,7 @@ class CurlOperation:
 
     Attributes:
         names: the long names of its options.
-        has_login: it says itself who the user is.
+        has_login: whether its options already supply credentials.
     """
 
     words: list[CurlArgument] = field(default_factory=list)
@@ -121,7 +122,7 @@ def parse_operations(arguments: Sequence[str], options: CurlOptions) -> list[Cur
 
 
 def _add_long_option(operation: CurlOperation, word: str, remaining: Iterator[str], options: CurlOptions) -> None:
-    written, equals, value = word.partition("=")  # curl accepts this notation from 8.16 on
+    written, equals, value = word.partition("=")  # curl accepts --name=value since 8.16.
     option = options.find(written)
     words = [CurlArgument(word)]
     if option.takes_value and not equals:
@@ -152,7 +153,7 @@ def _add_short_options(operation: CurlOperation, word: str, remaining: Iterator[
 
 def _value_of(written: str, remaining: Iterator[str]) -> str:
     value = next(remaining, None)
-    if value is None:  # curl would take one of our own options for it
+    if value is None:  # curl would take one of the options that we add as the value.
         raise CommandError(f"{written} requires a value", ExitStatus.BAD_ARGUMENTS)
     return value
 
@@ -171,7 +172,10 @@ def _path(word: str) -> CurlArgument:
 
 
 def _without_dot_segments(word: str) -> str:
-    """Write a key with ``..`` so that curl cannot clean it. With -G or -T it does that despite --path-as-is."""
+    """Escape a key that has ``.`` or ``..`` segments, so that curl cannot normalize it.
+
+    With -G or -T, curl normalizes the path despite --path-as-is.
+    """
     path, mark, query = word.partition("?")
     name = path.removeprefix(KEYS_PATH)
     if name == path or {".", ".."}.isdisjoint(name.split("/")):

@@ -28,7 +28,7 @@ from twistedkv.cli.failures import CommandError
 from twistedkv.cli.options import complete_file
 from twistedkv.client.transport.endpoints import Endpoint
 
-NOT_INSTALLED: Final = 127  # the exit status, as in a shell
+NOT_INSTALLED: Final = 127  # A shell exits with this status if it does not find a command.
 
 _GATEWAY_PATH: Final = "/v3"
 
@@ -77,13 +77,15 @@ def curl(words: tuple[str, ...]) -> None:
     if program is None:
         raise CommandError("curl: command not found", NOT_INSTALLED, "install it, on Debian with `apt install curl`")
     operations = parse_operations(words, _options_of(program))
-    if not any(operation.paths or "--config" in operation.names for operation in operations):  # such as --version
+    # A command such as --version needs no server.
+    if not any(operation.paths or "--config" in operation.names for operation in operations):
         _become(program, words)
     chosen = settings()
     target = find_target(chosen)
     endpoint = choose_endpoint(target, chosen.dial_timeout)
     first = words[0]
-    arguments = ["--disable"] if first == "--disable" or first.startswith("-q") else []  # it counts only in this place
+    # curl honors --disable only as the first argument.
+    arguments = ["--disable"] if first == "--disable" or first.startswith("-q") else []
     for number, operation in enumerate(operations):
         if number:
             arguments.append("--next")
@@ -96,7 +98,7 @@ def curl(words: tuple[str, ...]) -> None:
 
 def _options_of(program: str) -> CurlOptions:
     command = [program, "--disable", "--help", "all"]
-    environment = {**os.environ, "COLUMNS": "200"}  # curl fits its help to the terminal
+    environment = {**os.environ, "COLUMNS": "200"}  # curl fits its help to the terminal.
     done = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     if done.returncode:
         raise CommandError(f"{program} cannot list its options: {os.fsdecode(done.stderr).strip()}")
@@ -106,9 +108,10 @@ def _options_of(program: str) -> CurlOptions:
 def _default_options(operation: CurlOperation) -> list[str]:
     """The options that precede the user's, which therefore override them."""
     options = ["--path-as-is", "--globoff", "--no-buffer"]
-    options += ["--proxy", ""]  # like all other commands; a proxy would see the password of an http:// request
+    # Ignore proxies, as all other commands do. A proxy would see the password of an http:// request.
+    options += ["--proxy", ""]
     if "--progress-bar" not in operation.names:
-        options.append("--no-progress-meter")  # --silent would hide errors, too
+        options.append("--no-progress-meter")  # --silent would hide errors, too.
     return options
 
 
@@ -120,23 +123,30 @@ def _tls_options(operation: CurlOperation, target: CommandTarget) -> list[str]:
         # Without --capath, curl would also trust the CAs of the system.
         options += ["--cacert", files.trusted_ca_file, "--capath", os.devnull]
     if files.cert_file and "--cert" not in operation.names:
-        escaped = files.cert_file.replace("\\", "\\\\").replace(":", "\\:")  # a colon would begin a passphrase
+        escaped = files.cert_file.replace("\\", "\\\\").replace(":", "\\:")  # A colon would begin a passphrase.
         options += ["--cert", escaped, "--key", files.key_file]
     return options
 
 
 def _login_options(operation: CurlOperation, target: CommandTarget, endpoint: Endpoint, timeout_s: float) -> list[str]:
-    """Pass the credentials in a file without a name that curl inherits, because all users can see a command line."""
+    """The options that pass the credentials to curl.
+
+    The credentials are in an anonymous file that curl inherits, because all users can see a command line.
+    """
     authorization = "" if operation.has_login else _authorization(operation, target, endpoint, timeout_s)
     if not authorization:
         return []
     descriptor = _nameless_file()
-    os.pwrite(descriptor, os.fsencode(f"Authorization: {authorization}\n"), 0)  # on macOS, curl shares our position
-    return ["--header", f"@/dev/fd/{descriptor}"]  # curl 7.68 would apply a --config to the first operation
+    # pwrite() leaves the file position at 0. On macOS, curl shares our position.
+    os.pwrite(descriptor, os.fsencode(f"Authorization: {authorization}\n"), 0)
+    return ["--header", f"@/dev/fd/{descriptor}"]  # curl 7.68 would apply a --config to the first operation.
 
 
 def _nameless_file() -> int:
-    """A descriptor that curl inherits. Python lacks ``memfd_create`` if it was built for an old glibc, as by conda."""
+    """Open an anonymous file, and return a descriptor that curl inherits.
+
+    Python lacks ``memfd_create`` if it was built for an old glibc, as by conda.
+    """
     if sys.platform == "linux" and hasattr(os, "memfd_create"):
         return os.memfd_create("authorization", flags=0)
     with tempfile.TemporaryFile() as file:
@@ -149,7 +159,7 @@ def _authorization(operation: CurlOperation, target: CommandTarget, endpoint: En
     if target.token or not target.user:
         return target.token
     if any(path.startswith(_GATEWAY_PATH) for path in operation.paths):
-        return log_in(endpoint, target, timeout_s)  # etcd's gateway takes no password
+        return log_in(endpoint, target, timeout_s)  # etcd's gateway accepts a token, but no password.
     return f"Basic {b64encode(os.fsencode(f'{target.user}:{target.password}')).decode()}"
 
 
@@ -162,10 +172,11 @@ def _addressed(operation: CurlOperation, endpoint: Endpoint) -> list[str]:
     words = [url + word.text if word.is_path else word.text for word in operation.words]
     if endpoint.socket:
         return ["--unix-socket", endpoint.socket, *words]
-    return [*words, "--connect-to", f"::{endpoint.authority}"]  # the first match counts, so the user's own comes first
+    # The first matching --connect-to counts, so the user's own options come first.
+    return [*words, "--connect-to", f"::{endpoint.authority}"]
 
 
 def _become(program: str, arguments: Sequence[str]) -> NoReturn:
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which curl would inherit
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these signals, and curl would inherit that.
         signal.signal(number, signal.SIG_DFL)
     os.execv(program, ["curl", *arguments])

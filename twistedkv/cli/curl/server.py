@@ -22,12 +22,12 @@ from twistedkv.protocols.tls.contexts import CertificateError, client_context
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-CANNOT_CONNECT: Final = 7  # curl's exit status for it
+CANNOT_CONNECT: Final = 7  # curl exits with this status if it cannot connect.
 
 
 class _Health(Enum):
     READY = auto()
-    NOT_READY = auto()  # such as a standby, a learner, or a member without a leader
+    NOT_READY = auto()  # The server is, for example, a standby, a learner, or a member without a leader.
     UNREACHABLE = auto()
 
 
@@ -46,12 +46,12 @@ def find_target(chosen: GlobalSettings) -> CommandTarget:
     async def connect(channel: Channel) -> None:
         try:
             await channel.unary(AUTH_STATUS, AuthStatusRequest())
-        except KVError as error:  # otherwise curl's own request will show what is wrong
+        except KVError as error:  # For all other errors, curl's own request will show what is wrong.
             if is_guess and isinstance(error, ConnectError):
                 raise CommandError(error.text, CANNOT_CONNECT) from None
 
     run_connected(connect)
-    return CommandTarget.of(chosen)  # with the servers and certificates that the channel has found
+    return CommandTarget.of(chosen)  # The new target includes the servers and certificates that the channel has found.
 
 
 def choose_endpoint(target: CommandTarget, timeout_s: float) -> Endpoint:

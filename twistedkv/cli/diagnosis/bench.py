@@ -31,13 +31,14 @@ from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
 from twistedkv.pb import rpc_pb2 as pb
 
-_BAR: Final = 40  # characters
+_BAR: Final = 40  # The maximum width of a histogram bar, in characters.
 _QUANTILES: Final = (0.5, 0.9, 0.99, 0.999)
 _SIZES: Final = {"small": "s", "medium": "m", "large": "l", "xLarge": "xl"}
-_RATES: Final = {"s": (50, 150), "m": (200, 1000), "l": (500, 8000), "xl": (1000, 15000)}  # clients, puts per second
+# The number of clients and the puts per second for each size of load.
+_RATES: Final = {"s": (50, 150), "m": (200, 1000), "l": (500, 8000), "xl": (1000, 15000)}
 _COUNTS: Final = {"s": (50, 10_000), "m": (200, 100_000), "l": (500, 1_000_000), "xl": (1000, 3_000_000)}
 # Requirements. Source: etcd etcdctl/ctlv3/command/check.go
-_MIN_SHARE: Final = 0.9  # of the requested rate
+_MIN_SHARE: Final = 0.9  # The cluster must reach this fraction of the requested rate.
 _MAX_SLOWEST_S: Final = 0.5
 _MAX_DEVIATION_S: Final = 0.1
 _RESIDENT: Final = "process_resident_memory_bytes"

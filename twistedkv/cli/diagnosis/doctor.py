@@ -69,7 +69,10 @@ async def doctor(channel: Channel, production: bool = False) -> int:
 
 
 async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
-    """The findings of all checks, or those that need no user if no member carries out a call."""
+    """Run all checks, and return their findings.
+
+    If no member can serve a call, run only the checks that need no user.
+    """
     try:
         return await _check_all(channel, production)
     except KVError as error:
@@ -82,7 +85,8 @@ async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
             async with channel.only(healthy) as server:
                 return await _check_all(server, production)
         except KVError as error:
-            if not may_health_explain(error):  # such as a wrong password, which only a healthy member notices
+            # The error may be a wrong password, for example, which only a healthy member notices.
+            if not may_health_explain(error):
                 raise
     text = f"the other checks were left out, because the login or the list of members has failed: {failure}"
     advice = "Add the other members to --endpoints, if any are missing. Without a quorum, no password can be checked"

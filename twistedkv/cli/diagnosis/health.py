@@ -21,12 +21,13 @@ from twistedkv.client.transport.http import HTTPClient
 from twistedkv.client.transport.retry import SERVER_FAILED
 from twistedkv.errors import Code, KVError, NotServingError, QuotaExceededError, RateLimitedError, RPCError
 
-TIMEOUT_S: Final = 2.0  # short, because a call has failed before: the member knows by now what is wrong
-_NOT_JSON: Final = (ValueError, LookupError, TypeError)  # or not the expected JSON, such as a proxy's error page
+TIMEOUT_S: Final = 2.0  # The timeout is short: a call has already failed, so the member knows by now what is wrong.
+# These errors mean that a response is not JSON or not the expected JSON, such as a proxy's error page.
+_NOT_JSON: Final = (ValueError, LookupError, TypeError)
 
 
 def may_health_explain(error: KVError) -> bool:
-    """Whether a call has reached a member that could not carry it out, whoever the user is."""
+    """Whether ``/health`` may explain ``error``: the call reached a member, which would have failed it for any user."""
     if isinstance(error, ConnectError | QuotaExceededError | RateLimitedError) or error.text == NotServingError.text:
         return False
     return error.code in (*SERVER_FAILED, Code.RESOURCE_EXHAUSTED)
@@ -57,7 +58,7 @@ async def explained(server: Channel, error: KVError) -> str:
 
 
 def health_finding(name: str, reason: str) -> Finding:
-    """What the clients of a server experience if its calls fail, and :func:`ask_health` returns ``reason``."""
+    """The finding for a server whose calls fail, and for which :func:`ask_health` has returned ``reason``."""
     kind, _, detail = reason.partition(":")
     if reason.startswith("HEALING"):
         text = f"{name} is repairing its database, and rejects all requests until that is done"
@@ -99,17 +100,19 @@ async def diagnose_with_health(channel: Channel, facts: ClusterFacts) -> list[Fi
 def diagnose_answers(facts: ClusterFacts, reasons: Mapping[Endpoint, str]) -> list[Finding]:
     """The findings of all checks, given what :func:`ask_health` has returned for the members without a status."""
     members = []
-    better: dict[str, Finding] = {}  # by the text of the finding that it replaces
+    better: dict[str, Finding] = {}  # The more precise findings, by the text of the finding that each replaces.
     for member in facts.members:
         reason = next((reasons[url] for url in member.endpoints if url in reasons), None)
-        if reason is None or (member.refuses and not reason):  # a healthy member refuses because of the user
+        # If a healthy member refuses a call, the cause is the user.
+        if reason is None or (member.refuses and not reason):
             members.append(member)
             continue
         members.append(replace(member, refuses=True))
         finding = health_finding(member.label, reason)
-        level = Severity.WARNING if member.is_replica else finding.level  # the cluster does not depend on a replica
+        level = Severity.WARNING if member.is_replica else finding.level  # The cluster does not depend on a replica.
         better[f"{member.label} does not return its status: {member.error}"] = replace(finding, level=level)
-    # An endpoint that has failed may be another name of such a member, and must not be taken for a missing standby.
+    # An endpoint that has failed may be another name of one of these members, and must not be taken for a missing
+    # standby.
     facts = replace(facts, members=members, unreachable={} if better else facts.unreachable)
     return [better.get(finding.text, finding) for finding in run_checks(facts)]
 
@@ -128,7 +131,7 @@ async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
 
     answers += more_answers
     findings = [health_finding(name_of(endpoint), reason) for endpoint, reason in answers]
-    responding = {name_of(endpoint) for endpoint, _ in answers}  # a member may have URLs for other networks
+    responding = {name_of(endpoint) for endpoint, _ in answers}  # A member may have URLs for other networks.
     advice = "Start it if it does not run. Otherwise, check its disk, its network and its log"
     findings += [
         Finding(Severity.PROBLEM, f"{name_of(endpoint)} does not respond: {error.text}", advice)

@@ -37,11 +37,12 @@ from twistedkv.pb.keys import prefix_end
 from twistedkv.scheduling.periodic import PeriodicCall
 from twistedkv.scheduling.reactor import Reactor
 
-_MAX_PROCESS_RATE: Final = 2000.0  # requests per second that one process can send in time
+_MAX_PROCESS_RATE: Final = 2000.0  # One process can send this many requests per second on schedule.
 _REPORT_INTERVAL_S: Final = 0.5
 _RANDOM_BYTES: Final = 8
 CLEANUP_TIMEOUT_S: Final = 30.0
-BUCKETS_PER_OCTAVE: Final = 8  # of the histogram: each is 9 % wide
+# The histogram has this many buckets for each doubling of the time, so each bucket is 9 % wide.
+BUCKETS_PER_OCTAVE: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +57,7 @@ class LoadSpec:
     """
 
     prefix: bytes
-    key_size: int  # without the prefix
+    key_size: int  # The size excludes the prefix.
     value_size: int
     clients: int
     rate: float = math.inf
@@ -83,11 +84,11 @@ class LoadResults:
 
     answered: int = 0
     total_s: float = 0.0
-    squares: float = 0.0  # sum of the squares of the times
+    squares: float = 0.0  # The sum of the squares of the response times.
     slowest_s: float = 0.0
     elapsed_s: float = 0.0
     errors: dict[str, int] = field(default_factory=dict)
-    histogram: dict[str, int] = field(default_factory=dict)  # bucket n ends at 2 ** (n / BUCKETS_PER_OCTAVE) ms
+    histogram: dict[str, int] = field(default_factory=dict)  # Bucket n ends at 2 ** (n / BUCKETS_PER_OCTAVE) ms.
 
     @classmethod
     def sum(cls, parts: Sequence[LoadResults]) -> LoadResults:

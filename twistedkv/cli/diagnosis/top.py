@@ -36,9 +36,9 @@ from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 from twistedkv.quotas.admin import read_quotas
 
-_WINDOW: Final = 10  # intervals over which the rates are averaged
-_MAX_ROWS: Final = 20  # without a terminal
-_MIN_INTERVAL_S: Final = 0.1  # between two requests for the users
+_WINDOW: Final = 10  # The rates are averaged over this many intervals.
+_MAX_ROWS: Final = 20  # This limit applies if there is no terminal.
+_MIN_INTERVAL_S: Final = 0.1  # The minimum time between two requests for the users' usage.
 _TITLES: Final = ("NAME", "PUTS/S", "DELETES/S", "BYTES/S", "CHANGES")
 
 
@@ -116,7 +116,7 @@ async def top(
     if users:
         if prefix:
             raise CommandError("--users takes no prefix", ExitStatus.BAD_ARGUMENTS, "`tkv quota list` shows prefixes")
-        with suppress(CancelledError):  # by Ctrl-C
+        with suppress(CancelledError):  # Ctrl-C cancels the command.
             await _follow_users(channel, interval_s, count)
         return
     activity = ChangeCounter(os.fsencode(prefix), separator.encode(), depth, interval_s)
@@ -135,7 +135,7 @@ async def top(
             watcher.cancel()
 
     def give_up(failure: Failure) -> None:
-        failures.append(failure)  # for example, the reader of our output has exited
+        failures.append(failure)  # For example, the reader of our output has exited.
         watcher.cancel()
 
     failures: list[Failure] = []
@@ -148,7 +148,7 @@ async def top(
                     updating.start(interval_s, now=is_rich()).addErrback(give_up)
                 activity.add(response.events)
         except CancelledError:
-            return  # by Ctrl-C or --count
+            return  # Ctrl-C or --count has cancelled the watch.
         finally:
             if updating.running:
                 updating.stop()

@@ -24,9 +24,9 @@ from twistedkv.keyspace.comparing import KeyDifference, differences
 from twistedkv.keyspace.linediff import DiffLimits, DiffLine, DiffMark, line_diff
 from twistedkv.keyspace.printable import printable
 
-_FAILED = 2  # exit status, as of diff(1)
-VALUE_WIDTH = 72  # characters beside the key
-MAX_CHANGED_LINES = 10_000  # of one value
+_FAILED = 2  # Like diff(1), the command exits with this status if the comparison fails.
+VALUE_WIDTH = 72  # At most this many characters of a value are shown beside its key.
+MAX_CHANGED_LINES = 10_000  # The limit applies to each value separately.
 _DIFF_LIMITS = DiffLimits(
     context_lines=1, changed_lines=MAX_CHANGED_LINES, line_characters=1000, counts_unchanged=False
 )
@@ -70,7 +70,7 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
     """
     chosen = settings()
     if chosen.write_out not in ("simple", "json"):
-        show(None, [])  # refuses the format
+        show(None, [])  # This raises the error for an unsupported format.
     second = _settings_of(other, chosen) if other else chosen
 
     async def print_differences(channel: Channel) -> int:
@@ -104,7 +104,10 @@ def _settings_of(other: str, chosen: GlobalSettings) -> GlobalSettings:
 
 @contextmanager
 def _printer(prefix: bytes, names_only: bool) -> Iterator[Callable[[KeyDifference], None]]:
-    """Provide a function that prints a difference. As text, the key that is equal to the prefix has its whole name."""
+    """Provide a function that prints a difference.
+
+    Keys are shown without ``prefix``. In text output, a key that equals the prefix is shown in full instead of empty.
+    """
     if settings().write_out == "json":
         with json_array() as add:
             yield lambda diff: add(_difference_value(diff))

@@ -107,7 +107,7 @@ class _EditSession:
             # Ignore Ctrl-C, which the terminal sends to us, too. The editor does not inherit this.
             with prompting(on_interrupt=lambda number, frame: None):
                 status = await deferToThreadPool(reactor, reactor.getThreadPool(), subprocess.call, command)
-        except (OSError, ValueError) as error:  # a ValueError is about its quotation marks
+        except (OSError, ValueError) as error:  # A ValueError means that the editor's command has unbalanced quotes.
             reason = error.strerror if isinstance(error, OSError) else error
             raise CommandError(f"cannot start the editor {editor!r}: {reason}; set $EDITOR") from None
         if status:

@@ -47,7 +47,10 @@ def read_backup(
 
 
 def _target(point: Point) -> RestoreTarget:
-    """As in the server's history, revision 0 is the latest one, and a time includes all changes of its second."""
+    """Convert a revision or a time to a restore target.
+
+    As in the server's history, revision 0 means the latest revision, and a time includes all changes of its second.
+    """
     if isinstance(point, int):
         return RestoreTarget(revision=point or None)
     return RestoreTarget(time_ms=int(point.timestamp()) * 1000 + 999)
@@ -59,7 +62,7 @@ def _with_hints(name: str) -> Iterator[None]:
     try:
         yield
     except NotSavedError as error:
-        nearest = " or ".join(str(state) for state in error.nearest if state.revision > 1)  # the first has no keys
+        nearest = " or ".join(str(state) for state in error.nearest if state.revision > 1)  # Revision 1 has no keys.
         hint = f"the nearest state that --to can name is {nearest}" if nearest else "`tkv snapshot list` has the times"
         raise CommandError(str(error), hint=hint) from None
     except BackupError as error:

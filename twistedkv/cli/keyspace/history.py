@@ -25,9 +25,9 @@ from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.timeparse import time_text
 
 _TITLES: Final = ("REVISION", "TIME", "CHANGE", "VERSION", "AUTHOR", "VALUE")
-_OPTIONAL: Final = (1, 4)  # indexes in the titles
+_OPTIONAL: Final = (1, 4)  # The indexes in _TITLES of the columns that are left out if they are empty.
 _NUMBERS: Final = (0, 3)
-_BESIDE_VALUE: Final = 60  # characters of the other columns
+_BESIDE_VALUE: Final = 60  # The other columns take this many characters.
 _MIN_VALUE_WIDTH: Final = 20
 _NO_HISTORY: Final = (
     "The key does not exist and has no history. `diff PREFIX --from TIME` shows which keys with a prefix have changed."
@@ -72,7 +72,7 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
     async def read(channel: Channel) -> None:
         past = KeyHistory(channel, key)
         count = 0
-        newest: deque[KeyRevision] = deque()  # these wait for their authors
+        newest: deque[KeyRevision] = deque()  # These revisions are held back until their authors have been looked up.
         with progress("Reading", "revisions", output) as report:
             async for page in past.pages():
                 newest.extend(page)
@@ -81,7 +81,8 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
                 count += len(page)
                 report(count, 0)
             revisions = [change.event.kv.mod_revision for change in newest]
-            has_room = settings().write_out == "json" or sys.stdout.isatty()  # scripts count the columns of the text
+            # Piped text has no column for authors, because scripts count its columns.
+            has_room = settings().write_out == "json" or sys.stdout.isatty()
             authors = await known_authors(channel, key, revisions) if has_room else {}
             for change in newest:
                 use(change, printable(authors.get(change.event.kv.mod_revision, "").encode()))

@@ -24,7 +24,8 @@ from twistedkv.keyspace.printable import printable
 from twistedkv.pb.keys import FROM_KEY, prefix_end, prefix_range
 from twistedkv.plurals import counted
 
-_MAX_SIZED: Final = 10_000  # with more keys, reading all values would take long
+# By default, sizes are shown for up to this many keys. With more keys, reading all values would take long.
+_MAX_SIZED: Final = 10_000
 _sizes_option: Final = click.option(
     "--sizes/--no-sizes",
     default=None,
@@ -37,8 +38,8 @@ class TreeNode:
     """A node of the key tree: the keys that start with one name."""
 
     keys: int = 0
-    size: int | None = None  # bytes of keys and values; None if the values were not read
-    parts: dict[bytes, TreeNode] = field(default_factory=dict)  # the next level, in the order of the keys
+    size: int | None = None  # The bytes of keys and values; None if the values were not read.
+    parts: dict[bytes, TreeNode] = field(default_factory=dict)  # The nodes of the next level, in the order of the keys.
 
     def add(self, keys: int, size: int | None) -> None:
         self.keys += keys

@@ -33,7 +33,7 @@ from twistedkv.pb.kv_pb2 import Event, KeyValue
 from twistedkv.scheduling.periodic import PeriodicCall
 
 _REPORT_INTERVAL_S: Final = 30.0
-_PAUSE_S: Final = 1.0  # between attempts to reach the destination
+_PAUSE_S: Final = 1.0  # The pause between attempts to reach the destination.
 _NO_LEASES: Final = (
     "Warning: keys such as {key} are copied without their lease. If the mirror stops, they never expire."
 )
@@ -85,11 +85,11 @@ def make_mirror(
         chosen = replace(
             settings(),
             endpoints=(address,),
-            auto_sync=bool(settings().auto_sync),  # as for other given endpoints
+            auto_sync=bool(settings().auto_sync),  # As always when endpoints are given, this is off by default.
             **{name.removeprefix("dest_"): value for name, value in destination.items()},
         )
         async with open_channel(chosen, source.reactor) as copy:
-            await copy.unary(methods.STATUS, pb.StatusRequest())  # fail immediately if the address is wrong
+            await copy.unary(methods.STATUS, pb.StatusRequest())  # Fail immediately if the address is wrong.
             await _PrefixCopier(source, copy, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops).run(revision)
 
     run_connected(work)
@@ -105,7 +105,7 @@ class _PrefixCopier:
     new_prefix: bytes
     max_txn_ops: int
     copied: int = 0
-    has_warned: bool = False  # about leases
+    has_warned: bool = False  # Whether the warning that leases are not copied has been printed.
 
     async def run(self, revision: int) -> None:
         """Copy the changes from ``revision`` on until this is cancelled; 0 copies all keys first."""

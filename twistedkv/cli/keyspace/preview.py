@@ -21,7 +21,7 @@ def change_lines(change: PlannedChange, *, hides_secrets: bool) -> Iterator[str]
     """A change as ``diff`` prints it, and what happens to the key's lease."""
     sides = [side for side in (change.before, change.after) if side is not None]
     is_hidden = hides_secrets and any(looks_secret(change.key, side.value) for side in sides)
-    is_same = len(sides) == 2 and sides[0].value == sides[1].value  # only its lease changes
+    is_same = len(sides) == 2 and sides[0].value == sides[1].value  # Only the key's lease changes.
     yield from difference_lines(KeyDifference(change.key, change.before, change.after), is_hidden or is_same)
     if is_hidden:
         yield styled(f"{_INDENT}(the value looks like a secret; --show-secrets shows it)", dim=True)

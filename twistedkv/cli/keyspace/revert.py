@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
 _NO_KEY: Final = "The key does not exist, and did not exist then. To revert all keys that start with it, add --prefix."
 _NO_PREFIX: Final = "Nothing to revert: no key starts with this prefix, and none did then."
-_EMPTY_STORE: Final = 1  # the revision before the first change
+_EMPTY_STORE: Final = 1  # The revision before the first change.
 _BACKUPS: Final = "to read older values from the backups, add --from-backup with the members' --backup-dir"
 
 
@@ -117,7 +117,7 @@ async def revert(
     """
     if not key and not prefix:
         raise EmptyKeyError
-    if from_backup == "":  # probably an unset variable
+    if from_backup == "":  # An empty value probably comes from an unset variable.
         raise CommandError("--from-backup requires a location", ExitStatus.BAD_ARGUMENTS)
     if series and not from_backup:
         raise CommandError("--series requires --from-backup", ExitStatus.BAD_ARGUMENTS)
@@ -126,7 +126,7 @@ async def revert(
         dry_run=dry_run,
         with_leases=with_leases,
         live_leases=live_leases,
-        show_all=show_all or not sys.stdout.isatty(),  # a pager or a script gets the whole list
+        show_all=show_all or not sys.stdout.isatty(),  # A pager or a script gets the whole list.
         show_secrets=True,
     )
     name, point = os.fsencode(key), parse_point(to)
@@ -178,12 +178,13 @@ async def _revert_from_backup(
     if is_prefix:
         await check_prefix(channel, key, others=(row.key for row in saved.rows))
     messages = _RevertMessages(channel, saved.state.revision, is_prefix, saved.state)
-    review = PlanReview(messages, flags, spills=False)  # decrypted values must not reach the disk
+    review = PlanReview(messages, flags, spills=False)  # Decrypted values must not reach the disk.
     return await review.run(channel, partial(plan_revert_to_saved, saved=saved, is_prefix=is_prefix))
 
 
 def _check_not_empty(revision: int, point: Point) -> None:
-    if revision == _EMPTY_STORE and not isinstance(point, int):  # probably a wrong time zone; would delete all keys
+    # The time zone is probably wrong, and the revert would delete all keys.
+    if revision == _EMPTY_STORE and not isinstance(point, int):
         hint = "times are local unless they have a zone; to delete the keys, use `del`"
         raise CommandError(f"there were no keys yet at {time_text(point)}", hint=hint)
 

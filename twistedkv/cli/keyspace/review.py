@@ -58,7 +58,7 @@ class ReviewFlags:
 
     Attributes:
         with_leases: None if the user has passed neither --with-leases nor --without-leases.
-        can_ask: false if standard input has the data.
+        can_ask: false if the data comes from standard input, so that the user cannot be prompted.
     """
 
     yes: bool
@@ -80,8 +80,8 @@ class ReviewMessages:
     """The messages of a command that copies keys. Other commands override them. Scripts read these lines.
 
     Attributes:
-        write: what the command does to a key that had a lease.
-        skips_to_stderr: where the keys that are left out are listed.
+        write: the verb for what the command does to a key that had a lease.
+        skips_to_stderr: whether the skipped keys are listed on standard error instead of standard output.
     """
 
     verb: str
@@ -124,8 +124,9 @@ class PlanReview:
     flags: ReviewFlags
     report_others: Callable[[], bool] = lambda: False
     spills: bool = True
-    _lines: list[str] = field(default_factory=list, init=False)  # of all changes, for --show-all
-    _replaces_leases: bool = field(default=False, init=False)  # which `revert` would not restore
+    _lines: list[str] = field(default_factory=list, init=False)  # The preview of all changes, for --show-all.
+    # Whether the plan replaces leases, which `revert` would not restore.
+    _replaces_leases: bool = field(default=False, init=False)
 
     async def run(self, channel: Channel, make_plan: Callable[[Planner], Awaitable[Plan]]) -> ExitStatus:
         """Make a plan, and carry it out if the user agrees. Returns the exit status."""
@@ -173,18 +174,22 @@ class PlanReview:
 
     @contextmanager
     def applying(self, plan: Plan, done: Callable[[], int]) -> Iterator[Callable[[], None]]:
-        """Provide a function that shows how many keys are ``done``, and say how to go on after a failure."""
+        """Show progress while a plan is applied, and tell the user how to continue after a failure.
+
+        Provides a function that updates the progress bar with the result of ``done``.
+        """
         try:
             with progress(f"{self.messages.verb.capitalize()}ing", "keys") as report:
                 yield lambda: report(done(), plan.count)
         except PlanStoppedError as error:
             raise CommandError(error.text, hint=AGAIN) from None
         except UncertainError:
-            raise  # says how far the plan has got
-        except QuotaExceededError as error:  # repeating the command would not help
+            raise  # Its message already says how far the plan has got.
+        except QuotaExceededError as error:  # Repeating the command would not help.
             raise CommandError(f"stopped after {counted(done(), 'key')}: {error.text}", hint=_QUOTA_HINT) from None
         except (Exception, KeyboardInterrupt):
-            if plan.count:  # also if none is done: the server may have applied a request that it has not answered
+            # Say this even if no key is done: the server may have applied a request that it has not answered.
+            if plan.count:
                 click.echo(f"Stopped after {counted(done(), 'key')}. Run the command again to continue.", err=True)
             raise
 
@@ -243,13 +248,13 @@ class PlanReview:
 
 
 async def _can_revert(channel: Channel, plan: Plan) -> bool:
-    """Whether the user can type the name of the key, or of the folder with all keys, and may read it."""
+    """Whether ``tkv revert`` can undo the plan: the user can type the name of its key or folder, and may read it."""
     if printable(plan.place).encode() != plan.place:
         return False
     if plan.count > 1:
         start, end = prefix_range(plan.place)
         read = pb.RequestOp(request_range=pb.RangeRequest(key=start, range_end=end, count_only=True))
-        try:  # the server also checks the permission for the branch that it does not run
+        try:  # The server also checks the permission for the branch that it does not run.
             await channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=[read]))
         except KVError:
             return False
@@ -257,7 +262,7 @@ async def _can_revert(channel: Channel, plan: Plan) -> bool:
 
 
 def _revert_command(plan: Plan, revision: int, has_leases: bool) -> str:
-    """The command that takes a plan back. It has no --yes, because it also reverts later changes in the folder."""
+    """The command that undoes a plan. It has no --yes, because it also reverts later changes in the folder."""
     path = plan.place.decode()
     words = ["tkv", *cluster_options(settings()), "revert", f"--to={revision}"]
     if has_leases:

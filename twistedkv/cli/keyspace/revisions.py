@@ -13,9 +13,9 @@ from twistedkv.errors import CompactedError
 from twistedkv.keyspace.timeparse import parse_time, time_text
 
 _NO_TIMES: Final = "this server does not know when its revisions were reached; use a revision instead of a time"
-_MAX_DIGITS: Final = 18  # of a revision, which has 64 bits
+_MAX_DIGITS: Final = 18  # A revision has 64 bits, so a number with this many digits always fits.
 
-Point = int | datetime  # in the history of a cluster: a revision, or a time
+Point = int | datetime  # A point in the history of a cluster is a revision or a time.
 
 
 class HistoryGoneError(CommandError):

@@ -45,7 +45,7 @@ from twistedkv.keyspace.transfer import ImportSource, export_keys
 from twistedkv.pb.kv_pb2 import KeyValue
 from twistedkv.plurals import counted
 
-_BATCH_KEYS: Final = 2000  # that are read from a file at a time
+_BATCH_KEYS: Final = 2000  # This many keys are read from a file at a time.
 
 
 @click.command(cls=Command)
@@ -85,7 +85,7 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
             count, leased, at = run_connected(
                 lambda channel: _write_all(channel, os.fsencode(prefix), revision, time, style, file)
             )
-    except BrokenPipeError:  # the reader of standard output has exited
+    except BrokenPipeError:  # The reader of standard output has exited.
         raise
     except OSError as error:
         raise CommandError(f"cannot write {output}: {error.strerror}", ExitStatus.IO) from None
@@ -120,7 +120,7 @@ async def _batches(source: ImportSource, path: Path) -> AsyncIterator[Sequence[K
     with open(path, "rb", buffering=CHUNK) as file:
         records = source.records(cast(io.BufferedReader, file), lambda text: click.echo(f"Warning: {text}.", err=True))
         while True:
-            with prompting():  # reading may block
+            with prompting():  # Reading may block.
                 batch = list(islice(records, _BATCH_KEYS))
             if not batch:
                 break
@@ -214,7 +214,7 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
       tkv --profile=old export | tkv --profile=new import --yes
     """
     source = ImportSource(file, os.fsencode(old), os.fsencode(old if new is None else new), nested)
-    is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # an unset variable leaves only "/"
+    is_folder = source.new.endswith((b"/", b":")) and source.new.strip(b"/")  # An unset variable leaves only "/".
     scope = ImportScope(source.new if is_folder else b"", prune)
     if prune and not scope.prefix:
         hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
@@ -224,7 +224,7 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
 
     async def work(channel: Channel) -> ExitStatus:
         with ExitStack() as stack:
-            with prompting():  # a pipe may be slow
+            with prompting():  # A pipe may be slow.
                 path = stack.enter_context(seekable_input(file))
             return await review.run(channel, lambda planner: plan_import(planner, _batches(source, path), scope))
 

@@ -73,8 +73,8 @@ def lock(arguments: tuple[str, ...], ttl_s: int, no_wait: bool, stop_if_lost: bo
             ours = Lock(channel, os.fsencode(name), lease.id)
             if no_wait and not await _enter_if_free(channel, lease, ours):
                 raise CommandError(f"another client has the lock {name}", ExitStatus.LOCKED)
-            await ours.acquire()  # revoking the lease releases it
-            if not lease.is_alive:  # in an outage while we waited; the key is about to expire
+            await ours.acquire()  # Revoking the lease releases the lock.
+            if not lease.is_alive:  # The lease was lost in an outage while we waited, so the key is about to expire.
                 raise LockLostError
             if program:
                 return await _run_with_lock(channel, lease, ours, program, stop_if_lost, ttl_s, signals_group)
@@ -121,7 +121,8 @@ def elect(arguments: tuple[str, ...], listen: bool) -> None:
 async def _enter_if_free(channel: Channel, lease: Lease, ours: Lock) -> bool:
     """Create our key if no client has the lock or waits for it. Returns whether we now have the lock."""
     queue = ours.key[: ours.key.rindex(b"/") + 1]
-    is_free = created_at(queue, 0)  # for all keys in the range, so there must not be any
+    # The comparison applies to all keys in the range, so it holds only if there are none.
+    is_free = created_at(queue, 0)
     is_free.range_end = prefix_end(queue)
     enter = pb.RequestOp(request_put=pb.PutRequest(key=ours.key, lease=lease.id))
     return (await channel.unary(methods.TXN, pb.TxnRequest(compare=[is_free], success=[enter]))).succeeded
@@ -139,14 +140,14 @@ async def _run_with_lock(
 
     def warn(_: None) -> None:
         action = "stopping it" if stops else "it keeps running, which --stop-if-lost prevents"
-        with suppress(OSError):  # the program must be stopped even if nobody reads this
+        with suppress(OSError):  # The program must be stopped even if nobody reads this.
             click.echo(f"Warning: the lock was lost while {program[0]} was running; {action}", err=True)
         lost.callback(None)
 
     watching = Deferred.fromCoroutine(_until_lost(channel, lease, held))
     watching.addCallbacks(warn, lambda failure: failure.trap(CancelledError))
     environment = {"ETCD_LOCK_KEY": os.fsdecode(held.key), "ETCD_LOCK_REV": str(held.header.revision)}
-    abandoned_s = min(KILL_AFTER_S, ttl_s / 3)  # a lease that is renewed in time has two thirds of its TTL left
+    abandoned_s = min(KILL_AFTER_S, ttl_s / 3)  # A lease that is renewed in time has two thirds of its TTL left.
     try:
         with SignalForwarder(channel.reactor) as signals:
             running = Program(
@@ -163,11 +164,13 @@ async def _run_with_lock(
     finally:
         watching.cancel()
     if running.ended_by == signal.SIGTERM and signal.SIGTERM in signals.received:
-        raise SignalError(signal.SIGTERM)  # systemd takes the status 143 for a failure, but not the signal
+        # systemd treats the exit status 143 as a failure, but not an end by the signal.
+        raise SignalError(signal.SIGTERM)
     if not lost.called:
         if lease.is_alive:
             return status
-        click.echo(f"Warning: the lock was lost while {program[0]} was running", err=True)  # we were suspended
+        # This process was suspended.
+        click.echo(f"Warning: the lock was lost while {program[0]} was running", err=True)
     return status if status and not stops else ExitStatus.LOCK_LOST
 
 
@@ -176,7 +179,7 @@ async def _until_lost(channel: Channel, lease: Lease, ours: Contender) -> None:
     deleted = Deferred.fromCoroutine(until_deleted(channel, ours.key, ours.header.revision))
     try:
         await first_of(lease.when_lost(), deleted)
-    except KVError:  # we may no longer watch the key, but it is still ours
+    except KVError:  # We may have lost the permission to watch the key, but the key is still ours.
         await lease.when_lost()
 
 
@@ -186,7 +189,7 @@ async def _hold_key(channel: Channel, lease: Lease, ours: Contender) -> bool:
     show_response(response)
     try:
         await _until_lost(channel, lease, ours)
-    except CancelledError:  # Ctrl-C is the regular end of the command
+    except CancelledError:  # Ctrl-C is the regular end of the command.
         return True
     return False
 

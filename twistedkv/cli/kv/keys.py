@@ -140,9 +140,10 @@ def get(
         raise _exclusive("--rev", "--at")
     response = None
     prefix = os.fsencode(arguments[0]) if selection["prefix"] else b""
-    unseen = prefix if print_value_only or count_only else b""  # otherwise the output shows what it selects
+    # Only these options hide the keys. Otherwise the output shows what the prefix selects, so no warning is needed.
+    unseen = prefix if print_value_only or count_only else b""
     if at is None and not stream and not (unseen and _may_lack_slash(unseen)):
-        with suppress(CompactedError):  # _get repeats the request and explains the error
+        with suppress(CompactedError):  # _get() repeats the request and explains the error.
             response = ask_first_server(methods.RANGE, request)
     if response is None:
         response = run_connected(lambda channel: _get(channel, request, at, stream, unseen))
@@ -197,7 +198,8 @@ def compaction(text: str, physical: bool) -> None:
 
 
 def _may_lack_slash(prefix: bytes) -> bool:
-    from twistedkv.keyspace.prefixes import may_lack_slash  # a command without --prefix starts faster without it
+    # A command without --prefix starts faster without this import.
+    from twistedkv.keyspace.prefixes import may_lack_slash
 
     return may_lack_slash(prefix)
 
@@ -351,7 +353,7 @@ async def _get_stream(channel: Channel, request: pb.RangeRequest) -> pb.RangeRes
         async for response in stream:
             joined.MergeFrom(response.range_response)
     except KVError as error:
-        # A Range tries another server, and waits for the user's rate.
+        # Fall back to a Range call, which fails over to another server and waits if the user's rate limit is reached.
         if error.code != Code.UNIMPLEMENTED and not is_transient(error) and not isinstance(error, RateLimitedError):
             raise
         return await channel.unary(methods.RANGE, request)

@@ -20,7 +20,8 @@ from twistedkv.pb import rpc_pb2 as pb
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-_REFUSED: Final = ExitStatus.BAD_CONNECTION  # the status that etcdctl's lease commands have for a refusal
+# etcdctl's lease commands exit with this status if the server refuses a request.
+_REFUSED: Final = ExitStatus.BAD_CONNECTION
 
 
 @click.group(cls=Group)

@@ -21,7 +21,7 @@ from twistedkv.pb import rpc_pb2 as pb
 T = TypeVar("T")
 
 _COMPARE: Final = re.compile(rf"([^(]*)\(\s*(?:({QUOTED})\s*(?:\)\s*(\S+)\s*({QUOTED})?)?)?")
-_COMPARE_TARGETS: Final = {  # with the field for the expected value
+_COMPARE_TARGETS: Final = {  # Each name maps to the comparison's target, and to the field for the expected value.
     **dict.fromkeys(("ver", "version"), (pb.Compare.VERSION, "version")),
     **dict.fromkeys(("c", "create"), (pb.Compare.CREATE, "create_revision")),
     **dict.fromkeys(("m", "mod"), (pb.Compare.MOD, "mod_revision")),
@@ -115,7 +115,7 @@ def parse_request(line: str) -> pb.RequestOp:
     if name not in _REQUESTS:
         raise _invalid_input(f"invalid txn request: {line}")
     command, field, build = _REQUESTS[name]
-    params = [param for param in command.params if param.name != "ttl"]  # a transaction cannot grant a lease
+    params = [param for param in command.params if param.name != "ttl"]  # A transaction cannot grant a lease.
     parser = Command(name, params=params, callback=build)
     try:
         with parser.make_context(name, arguments, parent=click.get_current_context()) as context:

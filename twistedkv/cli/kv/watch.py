@@ -85,7 +85,7 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
 
 
 def _run_reaping(work: Callable[[Channel], Awaitable[T]]) -> T:
-    """Like ``run_connected``, and reaps what the programs leave behind."""
+    """Run ``work`` as ``run_connected`` does, and reap the orphaned processes that the user's programs leave behind."""
 
     async def reap_and_work(channel: Channel) -> T:
         with reaping_orphans(channel.reactor):
@@ -219,7 +219,7 @@ class _StandardInput:
         *lines, self._rest = (self._rest + data).split(b"\n")
         for line in lines:
             self._lines.put(os.fsdecode(line))
-        return None if data else CONNECTION_DONE  # the reactor then calls connectionLost
+        return None if data else CONNECTION_DONE  # After CONNECTION_DONE, the reactor calls connectionLost().
 
     def connectionLost(self, reason: Failure) -> None:
         self._lines.put(CommandError("error reading watch request line: EOF", ExitStatus.INVALID_INPUT))
@@ -237,7 +237,8 @@ async def follow(
     Returns:
         Why the server has canceled it, which is also printed; "" if the client has.
     """
-    reason, last = "", pb.WatchResponse(canceled=True)  # etcdctl prints no more of a watch that was refused
+    # For a watch that was refused, etcdctl prints only a response with `canceled` set.
+    reason, last = "", pb.WatchResponse(canceled=True)
     try:
         async for response in watcher:
             if response.created and response.canceled:

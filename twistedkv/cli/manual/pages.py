@@ -17,9 +17,9 @@ from twistedkv.cli.terminal import is_rich
 
 _INSTALLED: Final = Path(__file__).with_name("docs")
 _IN_CHECKOUT: Final = Path(__file__).resolve().parents[3] / "docs"
-_RENAMED: Final = {"cluster": "clustering"}  # `tkv help cluster` shows the command with that name
+_RENAMED: Final = {"cluster": "clustering"}  # `tkv help cluster` shows the command with that name.
 
-_FENCE: Final = r"^```.*?^```$"  # is matched first, so that nothing in a block of code counts
+_FENCE: Final = r"^```.*?^```$"  # The patterns match a code block first, so that nothing inside it counts.
 _HEADING: Final = re.compile(rf"{_FENCE}|^(#+) ([^\n]+)$", re.DOTALL | re.MULTILINE)
 _MARKUP: Final = re.compile(
     rf"(?P<code>{_FENCE}|`[^`\n]+`)|<!--.*?-->|(?P<image>!)?\[(?P<text>[^][]+)\]\((?P<target>[^)\s]+)\)",
@@ -93,7 +93,7 @@ def print_section(section: ManualSection) -> None:
     """Print a section as Markdown; on a terminal, formatted, and in a pager if it is long."""
     text = _MARKUP.sub(partial(_for_terminal, section.page), section.text).rstrip()
     encoding = sys.stdout.encoding or "utf-8"
-    text = text.encode(encoding, "replace").decode(encoding)  # a terminal in Latin-1 has no ellipsis, for example
+    text = text.encode(encoding, "replace").decode(encoding)  # A terminal in Latin-1 has no ellipsis, for example.
     if not is_rich():
         click.echo(text)
         return

@@ -86,7 +86,7 @@ def add(arguments: tuple[str, ...], peer_urls: str, learner: bool, replica: bool
     name = arguments[0]
     response, offer = run_connected(lambda channel: _add_as(channel, name, request, asks=not yes))
     is_deferred = response.member.isLearner and not (learner or replica)
-    response.member.isLearner = learner or replica  # etcdctl's output for these arguments
+    response.member.isLearner = learner or replica  # Print what etcdctl prints for these arguments.
     show_added(response, name, peer_urls, replica)
     if is_deferred:
         click.echo(
@@ -109,7 +109,7 @@ async def _add_as(
     loses_quorum = not request.isLearner and sum(not member.isLearner for member in members) == 1
     offer = await offer_to_join(channel, name, request.peerURLs, promotes=loses_quorum)
     if loses_quorum and offer.invitation is not None:
-        request.isLearner = True  # redeeming the invitation takes a quorum
+        request.isLearner = True  # Redeeming the invitation needs a quorum.
     elif loses_quorum:
         is_on_loopback = all(is_local(parse_url(url)) for member in members for url in member.peerURLs)
         is_unreachable = is_on_loopback and not all(map(is_local, offer.peer_urls))
@@ -196,7 +196,8 @@ async def promote(channel: Channel, text: str) -> None:
     identity = _parse_member_id(text) if found is None else found.ID
     check_not_replica(listed.members, identity)
     if any(identity == member.ID and member.isLearner and not member.name for member in listed.members):
-        raise LearnerNotReadyError  # it may be a replica, which etcd and earlier releases would not wait to learn
+        # The learner may be a replica. etcd and earlier releases would promote it without waiting to find out.
+        raise LearnerNotReadyError
     response = await channel.unary(methods.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=identity))
     show_changed(response, identity, "promoted in")
 
@@ -287,7 +288,10 @@ def _ask_about(text: str, method: Method[Q, R], request_for: Callable[[int], Q])
 
 
 async def _id_of(channel: Channel, name: str) -> int:
-    """Short names such as ``c`` are also hexadecimal numbers, so the name of a member comes first."""
+    """The ID of the member with this name, or else ``name`` parsed as an ID.
+
+    Short names such as ``c`` are also hexadecimal numbers, so names take precedence.
+    """
     from twistedkv.admin.membership.changes import MembershipError, find_member  # slow to import
 
     with suppress(KVError), as_command_error(MembershipError):

@@ -33,7 +33,7 @@ class JoinOffer:
     name: str
     peer_urls: Sequence[MemberURL]
     invitation: pb.Invitation | None = None
-    refusal: str = ""  # why the cluster has not issued one
+    refusal: str = ""  # The reason why the cluster has not issued an invitation.
     instructions: JoinInstructions = JoinInstructions()
 
     def show(
@@ -91,7 +91,8 @@ async def offer_to_join(
     urls = [parse_url(url.strip()) for url in peer_urls]
     offer = JoinOffer(name, urls, instructions=await join_instructions(channel, name))
     try:
-        register = await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())  # fails without such a CA
+        # This fails if the cluster does not have its own CA.
+        register = await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())
     except KVError as error:
         return replace(offer, refusal=_reason(error) if error.code == Code.PERMISSION_DENIED else "")
     if not all(url.secure and not url.is_socket for url in urls):
@@ -126,7 +127,11 @@ def port_options(peer_url: MemberURL, members: Iterable[Member]) -> list[str]:
 
 
 def _client_port(peer_urls: Sequence[MemberURL], members: Iterable[Member]) -> int:
-    """The client port of the member that is being replaced; beside another member, the port below the peer port."""
+    """Choose the client port of a new member.
+
+    It is the port of the member that is being replaced, or the port below the peer port if another member runs on the
+    same machine, or else the default.
+    """
     port = CLIENT_PORT
     for member in members:
         urls = [parse_url(url) for url in member.clientURLs if url.startswith("https://")]

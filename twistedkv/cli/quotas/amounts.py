@@ -10,7 +10,7 @@ from typing import Final
 NONE: Final = "none"
 
 _NO_LIMIT: Final = (NONE, "unlimited", "off")
-_MAX_LIMIT: Final = 2**63 - 1  # the fields of Quota are int64
+_MAX_LIMIT: Final = 2**63 - 1  # The fields of Quota are int64.
 _MAX_LENGTH: Final = 60
 _AMOUNT: Final = re.compile(r"(?P<number>[0-9][0-9,_]*(?:\.[0-9]+)?|\.[0-9]+)\s*(?P<unit>[a-z]*)")
 _THOUSANDS: Final = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+(\.[0-9]+)?")
@@ -46,11 +46,14 @@ def parse_rate(text: str) -> int | None:
 
 
 def _parse(text: str, units: Mapping[str, int], known: str, example: str, *, rounds: bool) -> int | None:
-    """Parse an amount. With ``rounds``, one with a unit need not be whole: 1.1KiB."""
+    """Parse an amount.
+
+    With ``rounds``, an amount with a unit may be fractional, such as 1.1KiB, and is rounded down.
+    """
     text = text.strip().lower()
     if text in _NO_LIMIT:
         return None
-    if not text:  # a variable in the user's script is not set, which must not lift the limit
+    if not text:  # An unset variable in the user's script must not lift the limit.
         raise ValueError(f"it is empty; give an amount such as {example}, or {NONE} to lift the limit")
     if text.startswith("-"):
         raise ValueError(f"a limit cannot be negative; {NONE} lifts it")
@@ -63,7 +66,7 @@ def _parse(text: str, units: Mapping[str, int], known: str, example: str, *, rou
     if "," in number and not _THOUSANDS.fullmatch(number):
         raise ValueError("a comma only separates thousands, as in 10,000; write a fraction with a point, as in 1.5")
     amount = Fraction(re.sub("[,_]", "", number)) * factor
-    if "." in number and factor == 1:  # in many countries, 10.000 is ten thousand
+    if "." in number and factor == 1:  # In many countries, 10.000 is ten thousand.
         raise ValueError("expected a whole number; write thousands as 10000 or 10,000")
     if amount.denominator != 1 and not (rounds and amount >= 1):
         raise ValueError("expected a whole number")

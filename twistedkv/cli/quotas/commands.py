@@ -79,12 +79,12 @@ def _starting_with(incomplete: str, names: Sequence[bytes]) -> list[CompletionIt
 
 
 def _subject_options(complete_prefix: _Completer, complete_user: _Completer) -> _Decorator:
-    """Pass a command ``arguments``, ``users`` and ``every_user``, for :func:`_subject_of`."""
+    """Add the parameters ``arguments``, ``users`` and ``every_user`` to a command, for :func:`_subject_of`."""
     prefix = click.argument("arguments", nargs=-1, metavar="[PREFIX]", shell_complete=complete_prefix)
     user = click.option(
         "--user",
         "users",
-        multiple=True,  # so that a second one, which is meant for the login, does not replace the first
+        multiple=True,  # A second --user, which is meant for the login, must not silently replace the first.
         metavar="NAME",
         shell_complete=complete_user,
         help="User that the quota applies to. To log in, put --user before `quota`.",
@@ -140,7 +140,7 @@ def set_(arguments: Sequence[str], users: Sequence[str], every_user: bool, warn:
       tkv --user root quota set --user shop --writes 500
     """
     subject = _subject_of(arguments, users, every_user)
-    if subject.HasField("prefix") and not subject.prefix:  # a variable in the user's script is not set
+    if subject.HasField("prefix") and not subject.prefix:  # A variable in the user's script is probably not set.
         raise _usage_error("the prefix is empty", "the members' option --quota-backend-bytes limits all keys together")
     request = _change_of(subject, amounts, warn)
 
@@ -176,7 +176,7 @@ def remove(arguments: Sequence[str], users: Sequence[str], every_user: bool) -> 
 
     async def change(channel: Channel) -> list[str]:
         report = await read_quotas(channel)
-        # Also without a quota in the list, which shows only a part to those who may not remove any.
+        # Send the request even if the list lacks the quota: users who may not remove quotas see only part of the list.
         await set_quota(channel, SetQuotaRequest(quota=subject, lifted=LIMITS))
         if not any(subject.has_quota and (subject.kind, subject.name) == (kind, name) for subject in report.subjects):
             hint = _LOGIN if ":" in subject.user else "`tkv quota list` shows all quotas"
@@ -253,7 +253,10 @@ def _usage_error(text: str, hint: str = "") -> CommandError:
 
 @contextmanager
 def _explained(subject: Quota) -> Iterator[None]:
-    """Add hints to refusals. The usual ones about users would mislead, because the command line may name two."""
+    """Add hints to the server's errors.
+
+    The usual hints about users would mislead here, because the command line may name two users.
+    """
     try:
         yield
     except UserEmptyError as error:
@@ -276,7 +279,7 @@ def _options_of(subject: Quota) -> str:
 
 
 def _text_of(subject: Quota, *, may_be_login: bool = False) -> str:
-    """With ``may_be_login``, what follows a colon is hidden, because it is probably a password."""
+    """Describe a quota's subject. With ``may_be_login``, hide what follows a colon, which is probably a password."""
     if subject.HasField("prefix"):
         return f"the prefix {quoted_name(subject.prefix)}"
     if subject.every_user:
@@ -321,7 +324,7 @@ def _limit_notes(subject: QuotaSubject) -> Iterator[str]:
 
 
 async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
-    """Say so if the prefix is probably not the one that the user has in mind."""
+    """Return notes that warn if the prefix is probably not the one that the user meant."""
 
     async def count(prefix: bytes) -> int:
         start, end = prefix_range(prefix)
@@ -330,7 +333,7 @@ async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
     prefix = subject.name
     keys = int(next(meter.used for meter in subject.meters if meter.name == "keys"))
     notes = [] if keys else [f"No key starts with {quoted_name(prefix)} yet."]
-    with suppress(KVError):  # the quota is set, and the exit status must say so
+    with suppress(KVError):  # The quota has been set, so the command must not fail now.
         if not keys:
             plain = prefix.rstrip(b"*")
             for other in filter(None, dict.fromkeys((plain, b"/" + plain, plain.lstrip(b"/")))):

@@ -24,7 +24,7 @@ from twistedkv.errors import PermissionDeniedError
 from twistedkv.keyspace.printable import printable
 
 _ANY: Final = "any"
-_DETAILS_LENGTH: Final = 100  # characters in a table; JSON has all
+_DETAILS_LENGTH: Final = 100  # A table shows at most this many characters of the details. JSON has the whole text.
 
 
 def service_name(_: click.Context, __: click.Parameter, text: str) -> str:
@@ -36,7 +36,7 @@ def service_name(_: click.Context, __: click.Parameter, text: str) -> str:
 
 @contextmanager
 def reading_instances(name: str = "") -> Iterator[None]:
-    """If the block may not read the instances of a service, or of all services, say what to grant."""
+    """Add a hint about the permission to grant if the block may not read the instances of a service, or of all."""
     try:
         yield
     except PermissionDeniedError as error:
@@ -68,7 +68,7 @@ async def list_instances(channel: Channel, name: str, tags: Sequence[str], state
     with reading_instances(name):
         everything = statuses_of(await read_entries(channel, name, on_denied))
     tagged = [status for status in everything if wanted_tags.issubset(status.instance.tags)]
-    # Scripts take the addresses in the JSON for instances that they can use.
+    # JSON lists only passing instances by default, because scripts assume that they can use its addresses.
     wanted = state or (State.PASSING if settings().write_out == "json" else _ANY)
     shown = [status for status in tagged if wanted in (_ANY, status.state)]
     _show(shown)

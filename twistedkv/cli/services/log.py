@@ -14,10 +14,10 @@ def log_to_terminal() -> None:
 
     def observe(event: LogEvent) -> None:
         if event.get("log_namespace") == RENEWAL_LOG:
-            return  # every command prints these
+            return  # Every command already prints these events.
         is_ours = event.get("log_namespace", "").startswith("twistedkv.client.")
         if event.get("log_level", LogLevel.debug) >= (LogLevel.info if is_ours else LogLevel.error):
             say(formatEvent(event) + (f": {event['log_failure'].value!r}" if "log_failure" in event else ""))
 
-    if not settings().debug:  # which prints everything
+    if not settings().debug:  # --debug already prints everything.
         globalLogBeginner.beginLoggingTo([observe], redirectStandardIO=False)  # type: ignore[list-item]

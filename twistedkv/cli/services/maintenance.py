@@ -32,10 +32,10 @@ from twistedkv.client.discovery.statuses import (
 from twistedkv.client.transport.channel import Channel
 from twistedkv.keyspace.printable import printable
 
-REACTION_S: Final = 5.0  # how long the programs that have registered the instances get to act
+REACTION_S: Final = 5.0  # The programs that have registered the instances get this long to react.
 
 _POLL_S: Final = 0.1
-_NAMED: Final = 10  # addresses in a message
+_NAMED: Final = 10  # A message lists at most this many addresses.
 
 Entries = Mapping[bytes, Entry]
 
@@ -91,7 +91,7 @@ async def _read(channel: Channel, name: str) -> Entries:
 
 
 async def _chosen(channel: Channel, name: str, addresses: Sequence[str]) -> list[Status]:
-    """The instances with these addresses. A typing error must not look like success, so each has to match one."""
+    """The instances with these addresses. Each address has to match, so that a typo does not look like success."""
     if not name:
         raise CommandError("the name of the service is empty", ExitStatus.BAD_ARGUMENTS)
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
@@ -114,7 +114,7 @@ def _matches(pattern: Instance, instance: Instance) -> bool:
 async def _after_reaction(
     channel: Channel, name: str, chosen: Sequence[Status], is_awaited: Callable[[Instance, Entries], bool]
 ) -> Entries:
-    """The entries once no instance is awaited any more, or after ``REACTION_S``."""
+    """Poll the service's entries until ``is_awaited`` is false for every instance, or for at most ``REACTION_S``."""
     clock = channel.reactor
     until_s = clock.seconds() + REACTION_S
     while True:
@@ -125,7 +125,10 @@ async def _after_reaction(
 
 
 def _has_yet_to_leave(instance: Instance, entries: Entries) -> bool:
-    """Whether a key will still be deleted. Only a program that keeps a report reacts to the maintenance."""
+    """Whether a key of the instance is still to be deleted.
+
+    Only a program with a health report reacts to maintenance.
+    """
     return report_key(instance) in entries and bool(_keys_listing(instance, entries))
 
 

@@ -22,7 +22,8 @@ from twistedkv.client.discovery.checks import Check
 from twistedkv.client.discovery.registration import RegistrationSet, RegistrationSpec
 from twistedkv.client.transport.channel import Channel
 
-_INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")  # and all that begin like these
+# These flags describe an instance, and so do all flags whose names begin with one of them.
+_INSTANCE_FLAGS: Final = ("--tag", "--meta", "--weight", "--check")
 
 
 @click.command(

@@ -102,7 +102,7 @@ async def render_command(
             )
         sys.stdout.buffer.write(await render_once(channel, Template(template)))
         return
-    path = Path(os.path.realpath(output))  # a symbolic link stays one
+    path = Path(os.path.realpath(output))  # If the output is a symbolic link, replace its target and keep the link.
     if Path(output).suffix in (".j2", ".jinja", ".jinja2"):
         raise CommandError(f"{output} looks like a template, which is the first argument", ExitStatus.BAD_ARGUMENTS)
     if path == template.resolve() or (os.path.lexists(path) and not path.is_file()):

@@ -116,7 +116,8 @@ def run(
             return await supervise(source(channel), program, action, settle_s, timing, signals_group)
 
         raise click.exceptions.Exit(run_connected(work))
-    if os.getpid() == 1:  # the program would have to reap orphans, and would ignore signals that it does not handle
+    # As PID 1, the program would have to reap orphans, and would ignore signals that it does not handle.
+    if os.getpid() == 1:
 
         async def run_as_init(kv: Channel) -> int:
             variables = await source(kv).first()

@@ -24,8 +24,9 @@ from twistedkv.errors import Code, KVError, RPCError
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 
-TIMEOUT_S: Final = 60.0  # for a directory with a million keys
-KEY_NOT_FOUND: Final = 100  # etcd's error codes
+TIMEOUT_S: Final = 60.0  # The timeout is long enough for a directory with a million keys.
+# These are etcd's error codes.
+KEY_NOT_FOUND: Final = 100
 COMPARE_FAILED: Final = 101
 NOT_FILE: Final = 102
 NOT_DIRECTORY: Final = 104
@@ -35,7 +36,7 @@ _INVALID_FIELD: Final = 209
 
 # Go writes each byte that is not UTF-8 as this escape sequence, and a real U+FFFD unescaped.
 _NOT_UTF8: Final = re.compile(rb"(?<!\\)((?:\\\\)*)\\ufffd")
-_UNKNOWN: Final = "\udfff"  # replaces that sequence: a surrogate, which no text contains
+_UNKNOWN: Final = "\udfff"  # That sequence is replaced by this lone surrogate, which no valid text contains.
 
 
 class V2RequestError(RPCError):
@@ -59,10 +60,10 @@ class V2Key(NamedTuple):
     """A key or a directory of the v2 API.
 
     Attributes:
-        path: with lone surrogates if it is not UTF-8; then the key cannot be requested.
+        path: contains lone surrogates if it is not UTF-8; the key then cannot be requested.
         value: None for a directory. Like ``path``, it may have lone surrogates.
         end_s: when it expires, as ``time.monotonic()``; 0: never.
-        modified_index: of its last change.
+        modified_index: the v2 index of its last change.
     """
 
     path: str
@@ -80,8 +81,8 @@ class V2Client:
     """A connection to one server, for one request at a time. It is opened again if necessary.
 
     Args:
-        channel: has the certificates.
-        target: has the user and password.
+        channel: provides the certificates.
+        target: provides the user and password.
     """
 
     def __init__(self, channel: Channel, endpoint: Endpoint, target: CommandTarget) -> None:
@@ -114,7 +115,7 @@ class V2Client:
                 found, children = await self._read(directory)
             except V2RequestError as error:
                 if error.number == KEY_NOT_FOUND and directory.path != top:
-                    continue  # it was deleted in the meantime
+                    continue  # The directory was deleted in the meantime.
                 raise
             if found.value is not None or not (children or found.path == "/"):
                 yield found

@@ -33,7 +33,7 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.plurals import counted
 from twistedkv.state.cluster.versions import major_minor
 
-_NO_V2_API: Final = (3, 6)  # since this version of etcd
+_NO_V2_API: Final = (3, 6)  # etcd has no v2 API since this version.
 _HIDDEN: Final = (
     "etcd does not list hidden keys, whose names begin with an underscore. Name them to {verb} them, as in "
     "`tkv v2 {verb} /_name`."
@@ -157,7 +157,7 @@ async def _contents(client: V2Client, top: str) -> list[int]:
 async def _delete_all(client: V2Client, yes: bool) -> None:
     users = [user["user"] for user in (await client.request("GET", "/v2/auth/users")).get("users") or ()]
     roles = [role["role"] for role in (await client.request("GET", "/v2/auth/roles")).get("roles") or ()]
-    roles.remove("root")  # always exists
+    roles.remove("root")  # The role root always exists.
     seen = await _contents(client, "/")
     everything = f"all data of the v2 API (keys: {len(seen):,}, users: {len(users):,}, roles: {len(roles):,})"
     await _confirm_deletion(client, "/", seen, everything, yes)
@@ -167,7 +167,8 @@ async def _delete_all(client: V2Client, yes: bool) -> None:
             await client.delete(key.path)
         else:
             unnamed.append(key.shown_path)
-    if (await client.request("GET", "/v2/auth/enable"))["enabled"]:  # only now: others could have read the keys
+    # Disable authentication only after the keys are gone, or others could read them.
+    if (await client.request("GET", "/v2/auth/enable"))["enabled"]:
         await client.request("DELETE", "/v2/auth/enable")
     for kind, names in (("users", users), ("roles", roles)):
         for name in names:
@@ -203,7 +204,7 @@ def _without_slash(prefix: str) -> bytes:
 
 
 async def _check_versions(channel: Channel, client: V2Client) -> None:
-    """Refuse changes of v2 keys through a member of etcd that would crash others. twistedkv checks this itself."""
+    """Refuse to change v2 keys through etcd if that would crash another member. twistedkv checks this itself."""
     if await client.lists_hidden():
         return
     cluster = await get_cluster_status(channel)

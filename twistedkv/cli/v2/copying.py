@@ -40,7 +40,8 @@ from twistedkv.plurals import counted
 
 T = TypeVar("T")
 
-_CONNECTIONS: Final = 16  # each write waits for the disk, and the v2 API has no transactions
+# Writes run in parallel, because each one waits for the disk and the v2 API has no transactions.
+_CONNECTIONS: Final = 16
 _MAX_NAMED: Final = 20
 _NOT_UTF8: Final = "not UTF-8"
 _EMPTY: Final = "empty directory"
@@ -103,10 +104,10 @@ class V2Importer:
         self._prefix = prefix
         self._review = review
         self._skipped = skipped
-        self._paths: set[str] = set()  # of the keys so far
-        self._ends_s: dict[int, int] = {}  # when leases end, by ID; 0 if they have ended
-        self._plan = Plan()  # for the preview; it has no transactions
-        self._writes: list[V2Key] = []  # each with the index of the key that it replaces
+        self._paths: set[str] = set()  # The paths of the keys that have been accepted so far.
+        self._ends_s: dict[int, int] = {}  # The time at which each lease ends, by ID; 0 if it has ended.
+        self._plan = Plan()  # This plan is only for the preview, and has no transactions.
+        self._writes: list[V2Key] = []  # The keys to write, each with the modified index of the key that it replaces.
         self._done = 0
 
     async def aclose(self) -> None:
