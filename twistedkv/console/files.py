@@ -27,8 +27,8 @@ class StaticFile(NamedTuple):
     """A file as it is sent."""
 
     fields: HeaderFields
-    body: bytes  # compressed, which every browser accepts
-    tag: str  # changes with the body
+    body: bytes  # The body is compressed with gzip, which every browser accepts.
+    tag: str  # The ETag, which changes with the body.
 
 
 def find_file(name: str) -> StaticFile | None:
@@ -49,7 +49,7 @@ def read_files(folder: Traversable, prefix: str = "") -> dict[str, StaticFile]:
 
 @cache
 def _own_files() -> dict[str, StaticFile]:
-    """Read all files at once, because an upgrade may replace them while this process runs."""
+    """The console's own files. All are read at once, because an upgrade may replace them while this process runs."""
     return read_files(files("twistedkv.console") / "static")
 
 
@@ -58,7 +58,7 @@ def _prepare(body: bytes, kind: bytes) -> StaticFile:
     pairs = [
         (b"Content-Type", kind),
         (b"Content-Encoding", b"gzip"),
-        (b"Cache-Control", b"no-cache"),  # the browser asks whether its copy is current
+        (b"Cache-Control", b"no-cache"),  # The browser asks whether its copy is current.
         (b"ETag", tag.encode("ascii")),
         *security_fields(),
     ]
@@ -71,7 +71,8 @@ def security_fields() -> tuple[tuple[bytes, bytes], ...]:
     index = (files("twistedkv.console") / "static" / INDEX).read_bytes()
     start, end = _IMPORT_MAP
     import_map = index.partition(start)[2].partition(end)[0]
-    trusted = b64encode(sha256(import_map).digest())  # the only script that is not in a file of its own
+    # The import map is the only script that is not in a file of its own.
+    trusted = b64encode(sha256(import_map).digest())
     policy = (
         b"default-src 'none'; script-src 'self' 'sha256-" + trusted + b"'; style-src 'self'; img-src 'self' data:; "
         b"connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"

@@ -27,8 +27,8 @@ READS: Final = (
     methods.AUTHORS,
 )
 
-# By the path of a request: all methods of etcd without streams. Authenticate is missing, because it would allow any
-# number of attempts to guess the password of another user.
+# All unary methods of etcd, by the path of their request. Authenticate is missing, because it would allow any number of
+# attempts to guess the password of another user.
 METHODS: Final[Mapping[str, Method[Any, Any]]] = {
     f"v3/{path}": method
     for method in vars(methods).values()

@@ -43,9 +43,9 @@ def health_of(members: Sequence[MemberFacts]) -> ClusterHealth:
 
 
 def alarms_of(members: Sequence[MemberFacts]) -> list[tuple[str, str]]:
-    """The alarms that members report with their status, each after the ID of its member.
+    """The alarms that members report with their status, as pairs of member ID and alarm.
 
-    To ask for them would add an entry to the log each time.
+    The Alarm call is not used, because each call would add an entry to the log.
     """
     errors = [error for member in members if member.status is not None for error in member.status.errors]
     return sorted({(f"{int(alarm[1]):x}", alarm[2]) for error in errors for alarm in ALARM.finditer(error)})

@@ -11,9 +11,9 @@ from twisted.internet.interfaces import IReactorTime
 
 from twistedkv.errors import Code, RPCError
 
-MAX_FAILURES: Final = 5  # of one address within PERIOD_S
+MAX_FAILURES: Final = 5  # One address may have this many failed attempts within PERIOD_S.
 PERIOD_S: Final = 60.0
-MAX_ADDRESSES: Final = 10_000  # beyond that, the oldest address is forgotten
+MAX_ADDRESSES: Final = 10_000  # Beyond this number, the oldest address is forgotten.
 
 
 class AttemptLimiter:
@@ -21,7 +21,7 @@ class AttemptLimiter:
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
-        self._failures: dict[str, deque[float]] = {}  # their times, oldest first
+        self._failures: dict[str, deque[float]] = {}  # The times of each address's failures, oldest first.
 
     def begin(self, host: str) -> None:
         """Count an attempt.
@@ -52,7 +52,7 @@ def _client_of(host: str) -> str:
     try:
         address = ip_address(host.partition("%")[0])
     except ValueError:
-        return host  # empty for a Unix socket
+        return host  # The host is empty for a Unix socket.
     if isinstance(address, IPv4Address):
         return host
     return str(address.ipv4_mapped or IPv6Address(int(address) >> 64 << 64))

@@ -27,17 +27,19 @@ from twistedkv.errors import KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.scheduling.deferreds import DeferredGroup
 
-INTERVAL_S: Final = 2.0  # while a page shows the plots
+INTERVAL_S: Final = 2.0  # The sampling interval while a page shows the plots.
 IDLE_INTERVAL_S: Final = 30.0
-FRESH_S: Final = 4.0  # for so long, all pages get the same answer about the health
-MAX_SAMPLES: Final = 360  # that are kept; then the old ones are merged
-TIMEOUT_S: Final = 3.0  # for a member that hangs, while the page needs the state of the others
+FRESH_S: Final = 4.0  # For this long, all pages get the same answer about the health.
+MAX_SAMPLES: Final = 360  # If there are more samples than this, the old ones are merged.
+# The timeout is short, because the page needs the state of the other members while one member hangs.
+TIMEOUT_S: Final = 3.0
 
-_RECENT_SAMPLES: Final = 150  # are never merged
-_OLD_SAMPLES: Final = 120  # at most, after merging
+_RECENT_SAMPLES: Final = 150  # This many of the latest samples are never merged.
+_OLD_SAMPLES: Final = 120  # At most this many old samples remain after merging.
 _STANDBY_TIMEOUT_S: Final = 1.0
 _HANDLED: Final = "grpc_server_handled_total"
-_NOT_COUNTED: Final = ("etcdserverpb.Maintenance", "etcdserverpb.Cluster")  # services that the monitor itself calls
+# Requests to these services are not counted, because the monitor itself calls them.
+_NOT_COUNTED: Final = ("etcdserverpb.Maintenance", "etcdserverpb.Cluster")
 _SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds"
 _DATABASES: Final = {
     "sqlite": "SQLite",
@@ -76,8 +78,8 @@ class MemberSample:
     """A member's rates and latencies since the previous sample; None: no data."""
 
     requests_per_s: float | None = None
-    latency_ms: float | None = None  # of a read that a majority confirms
-    sync_ms: float | None = None  # mean
+    latency_ms: float | None = None  # The latency of a read that a majority confirms.
+    sync_ms: float | None = None  # The mean duration of an fsync of the write-ahead log.
     events_per_s: float | None = None
 
     @classmethod
@@ -110,7 +112,7 @@ class ClusterSample(NamedTuple):
 def downsample(history: Sequence[ClusterSample]) -> list[ClusterSample]:
     """Replace all but the latest samples by their means over periods of equal length."""
     old, recent = history[:-_RECENT_SAMPLES], history[-_RECENT_SAMPLES:]
-    # With powers of two, a period consists of whole periods of the last time.
+    # With powers of two, each period consists of whole periods of the previous downsampling.
     period_s = 2 ** math.ceil(math.log2(max(1, (old[-1].time - old[0].time) / (_OLD_SAMPLES - 1))))
     return [*(_merged(list(some)) for _, some in groupby(old, lambda sample: sample.time // period_s)), *recent]
 
@@ -148,21 +150,22 @@ class ClusterMonitor:
         self._channel = channel
         self._followers = 0
         self._is_running = False
-        self._is_signed_out = False  # the cluster refuses the user; each attempt would appear in its audit log
-        self._is_refused = False  # the same for some members
-        self._pause: Deferred[None] = succeed(None)  # between two rounds
-        self._waiting = DeferredGroup[None]()  # for the next round
-        self._connections: dict[Endpoint, Channel] = {}  # for measuring the latency
+        # Whether the cluster refuses the user. Each further attempt would appear in its audit log.
+        self._is_signed_out = False
+        self._is_refused = False  # Whether some members refuse the user, which their audit logs would record, too.
+        self._pause: Deferred[None] = succeed(None)  # The pause between two rounds.
+        self._waiting = DeferredGroup[None]()  # The callers that wait for the next round.
+        self._connections: dict[Endpoint, Channel] = {}  # The connections for measuring the latency.
         self._counters: dict[int, MemberCounters] = {}
         self._history: list[ClusterSample] = []
-        self._numbers: Mapping[int, int] = {}  # see number_members
+        self._numbers: Mapping[int, int] = {}  # The number of each member, by ID; see number_members().
         self._names: Sequence[str] = ()
         self._state: dict[str, object] = {}
 
     def sample(self) -> None:
-        """Take samples for as long as they are wanted, and as often."""
+        """Start sampling, or adjust its interval. Sampling continues for as long as samples are wanted."""
         if self._is_running:
-            self._pause.cancel()  # its length is computed again
+            self._pause.cancel()  # The loop then computes the length of the pause again.
         else:
             self._is_running = True
             Deferred.fromCoroutine(self._run()).addErrback(self._waiting.fire)
@@ -187,7 +190,7 @@ class ClusterMonitor:
             if self._age_s() >= INTERVAL_S or self._is_refused:
                 await self._next_round()
             while True:
-                if history is not self._history:  # they have been thinned out
+                if history is not self._history:  # The history has been downsampled.
                     history, sent = self._history, 0
                 if new := [sample._asdict() for sample in history[sent:]]:
                     is_complete, sent = not sent, len(history)
@@ -227,7 +230,7 @@ class ClusterMonitor:
 
     async def _take_samples(self) -> None:
         samples = await self._ask()
-        span_s = min(max(self._age_s(), 0.1), 2 * IDLE_INTERVAL_S)  # a longer time is a gap
+        span_s = min(max(self._age_s(), 0.1), 2 * IDLE_INTERVAL_S)  # A longer time is a gap in the samples.
         self._history.append(ClusterSample(self._channel.reactor.seconds(), round(span_s, 1), samples))
         if len(self._history) > MAX_SAMPLES:
             self._history = downsample(self._history)
@@ -250,7 +253,8 @@ class ClusterMonitor:
         endpoints = [
             member.endpoints[0]
             for member in members
-            if member.status is not None and member.status.leader and not member.is_plain_learner  # these confirm reads
+            # Only these members can confirm reads.
+            if member.status is not None and member.status.leader and not member.is_plain_learner
         ]
         found, _ = await ask_all(
             self._channel, endpoints, self._measure_latency, wait_for_ready=False, timeout_s=TIMEOUT_S
@@ -285,7 +289,8 @@ class ClusterMonitor:
         if endpoint not in self._connections:
             self._connections[endpoint] = self._channel.only(endpoint, wait_for_ready=False)
         connection = self._connections[endpoint]
-        await connection.unary(methods.MEMBER_LIST, pb.MemberListRequest())  # connects if necessary
+        # This call connects if necessary, so that connecting is not measured.
+        await connection.unary(methods.MEMBER_LIST, pb.MemberListRequest())
         began_s = connection.reactor.seconds()
         await connection.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
         elapsed_s: float = connection.reactor.seconds() - began_s
@@ -293,7 +298,10 @@ class ClusterMonitor:
 
 
 async def _ask_quietly(channel: Channel) -> Sequence[MemberFacts]:
-    """The members, without calls that they would refuse: all but one only show by their metrics that they are up."""
+    """Collect the members' facts without calls that they would refuse.
+
+    Only the member that knows the user is asked for its status. The others show by their metrics that they are up.
+    """
     listed = (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members
     own = None
     with suppress(KVError):
@@ -345,7 +353,7 @@ def describe_cluster(members: Sequence[MemberFacts], numbers: Mapping[int, int])
     """The state of a cluster for the page.
 
     Args:
-        numbers: of the members, by their IDs.
+        numbers: the number of each member, by ID.
     """
     voters, up, quorum = count_votes(members)
     newest = max((member.status.raftIndex for member in members if member.status is not None), default=0)
@@ -361,7 +369,8 @@ def describe_cluster(members: Sequence[MemberFacts], numbers: Mapping[int, int])
 
 
 def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
-    advertised = member.endpoints if member.status is None else member.endpoints[1:]  # after the one that we use
+    # If the member has answered, its first endpoint is the one that we use, and the advertised ones follow.
+    advertised = member.endpoints if member.status is None else member.endpoints[1:]
     known: dict[str, object] = {
         "id": f"{member.member_id:x}",
         "name": member.name,
@@ -397,7 +406,7 @@ def _describe_member(member: MemberFacts, newest: int) -> dict[str, object]:
 def _database_of(metrics: ScrapedMetrics) -> str:
     """The kind of a member's database; empty if the member does not report it."""
     for sample in metrics.samples("twistedkv_storage_info"):
-        scheme = sample.labels.get("scheme", "").partition("+")[0]  # without the driver
+        scheme = sample.labels.get("scheme", "").partition("+")[0]  # The part after "+" names the driver.
         return _DATABASES.get(scheme, scheme)
     return ""
 

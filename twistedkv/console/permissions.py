@@ -15,7 +15,7 @@ from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.state.auth.store import ROOT
 
 ALL_KEYS: Final = (b"\0", b"\0")
-_FUTURE: Final = 1 << 62  # a revision that no cluster reaches
+_FUTURE: Final = 1 << 62  # No cluster reaches this revision.
 _READS: Final = (auth.Permission.READ, auth.Permission.READWRITE)
 
 
@@ -36,7 +36,7 @@ async def roles_of(session: UserConnection) -> Sequence[str]:
 
     Every user may make these calls, whereas a trial call that is not permitted would appear in the audit log.
     """
-    with suppress(PermissionDeniedError):  # etcd before 3.7 only tells root that authentication is enabled
+    with suppress(PermissionDeniedError):  # Before 3.7, etcd tells only root that authentication is enabled.
         if not (await session.channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled:
             return [ROOT]
     return (await session.channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=session.user))).roles
@@ -63,7 +63,8 @@ async def readable_ranges(session: UserConnection) -> list[tuple[bytes, bytes]]:
     """
     if not session.user:
         start, end = ALL_KEYS
-        with suppress(FutureRevisionError):  # raised before any key is read, but after the permission was checked
+        # This error is raised before any key is read, but after the permission was checked.
+        with suppress(FutureRevisionError):
             await session.channel.unary(methods.RANGE, pb.RangeRequest(key=start, range_end=end, revision=_FUTURE))
         return [ALL_KEYS]
     roles = await roles_of(session)
@@ -81,7 +82,7 @@ async def readable_ranges(session: UserConnection) -> list[tuple[bytes, bytes]]:
 def without_overlaps(ranges: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
     """Join ranges that overlap, because a key that several roles may read must not be found or watched twice."""
     joined: list[tuple[bytes, bytes]] = []
-    end = b""  # of the last range
+    end = b""  # The end of the last range.
     for start, range_end in sorted(ranges):
         its_end = range_end or start + b"\0"
         if not joined or (end != FROM_KEY and end <= start):

@@ -16,11 +16,11 @@ from twistedkv.protocols.status import LogFailure
 from twistedkv.scheduling.reactor import Reactor
 
 LOOPBACK: Final = "127.0.0.1"
-_LAST_TRANSACTION_S: Final = 3.0  # how long a console that stops waits for the transaction of a job
+_LAST_TRANSACTION_S: Final = 3.0  # When the console stops, it waits this long for the current transaction of a job.
 
 
 class ConsoleServer:
-    """A port on loopback, whose users need a token.
+    """Serves the console on a loopback port. Browsers need a token to use it.
 
     Attributes:
         url: the address with a token, which can be opened any number of times.

@@ -20,9 +20,10 @@ from twistedkv.console.snapshots import SnapshotDownloads
 from twistedkv.errors import AuthFailedError, Code, KVError, RPCError, UserEmptyError
 from twistedkv.protocols.rpc import CallPeer
 
-MAX_SESSIONS: Final = 1000  # beyond that, the least recently used session ends
-MAX_SAMPLING: Final = 3  # the most recently used sessions, which sample the members while their pages are closed
-MAX_IDLE_S: Final = 12 * 3600.0  # of browsers that have signed in with a password or certificate
+MAX_SESSIONS: Final = 1000  # Beyond this number, the least recently used session ends.
+# This many of the most recently used sessions keep sampling the members while their pages are closed.
+MAX_SAMPLING: Final = 3
+MAX_IDLE_S: Final = 12 * 3600.0  # The idle timeout for browsers that have signed in with a password or a certificate.
 
 
 class ReadOnlyError(KVError):
@@ -32,7 +33,7 @@ class ReadOnlyError(KVError):
 
 
 class SignedOutError(KVError):
-    """The page asks the user to sign in again."""
+    """The browser has no valid session, so the page asks the user to sign in again."""
 
     code, text = Code.UNAUTHENTICATED, "this browser has not signed in, or its session has expired"
 
@@ -50,7 +51,7 @@ class ConsoleSession:
             other members do not know the user.
         is_valid: returns false for a browser that has to sign in again.
         name: what the user calls the cluster; empty if it has no name.
-        resources: for plans and receipts. All sessions of a console must get the same.
+        resources: the memory and threads for plans and receipts. All sessions of a console must share one object.
         jobs: the plans that its pages have previewed, and the changes that they have made.
         monitor: samples the members as this user, so sessions do not share their samples.
         snapshots: sends snapshots to browsers.
@@ -108,10 +109,10 @@ class ConsoleLogin(Protocol):
 class LoginMethod(Enum):
     """How a browser has to sign in. The page shows a form or an explanation."""
 
-    TOKEN = "token"  # in the address that the command ``ui`` has printed
+    TOKEN = "token"  # The token is in the address that the command ``ui`` has printed.
     PASSWORD = "password"
-    NONE = "none"  # the browser's certificate names the user, or everybody who can connect may do everything
-    CERTIFICATE = "certificate"  # authentication is disabled, and the port requires a client certificate
+    NONE = "none"  # The browser's certificate names the user, or everybody who can connect may do everything.
+    CERTIFICATE = "certificate"  # Authentication is disabled, and the port requires a client certificate.
 
 
 class SessionStore:
@@ -124,11 +125,11 @@ class SessionStore:
     def __init__(self, clock: IReactorTime, max_idle_s: float = MAX_IDLE_S) -> None:
         self._clock = clock
         self._max_idle_s = max_idle_s
-        self._by_secret: dict[str, ConsoleSession] = {}  # the least recently used session first
-        self._used_s: dict[str, float] = {}  # when each was used last
+        self._by_secret: dict[str, ConsoleSession] = {}  # The least recently used session comes first.
+        self._used_s: dict[str, float] = {}  # The time at which each cookie was last used.
         self._by_token: dict[str, ConsoleSession] = {}
-        self._single_use: set[str] = set()  # tokens
-        self._closing: set[ConsoleSession] = set()  # they have ended, but their jobs have not
+        self._single_use: set[str] = set()  # The tokens that work only once.
+        self._closing: set[ConsoleSession] = set()  # The sessions that have ended while their jobs are still running.
 
     def invite(self, session: ConsoleSession, once: bool = False) -> str:
         """Return a token for a URL. Browsers that open it use ``session``.
@@ -160,7 +161,7 @@ class SessionStore:
         secret = secrets.token_urlsafe()
         self._by_secret[secret] = session
         self._used_s[secret] = self._clock.seconds()
-        if session not in self._by_token.values():  # which lasts as long as its console
+        if session not in self._by_token.values():  # A session with a token lasts as long as its console.
             session.monitor.is_wanted = lambda: self._is_recent(session)
         return secret
 

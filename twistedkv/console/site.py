@@ -44,16 +44,16 @@ from twistedkv.protocols.status import LogFailure, for_client
 from twistedkv.scheduling.periodic import PeriodicCall
 
 PATH: Final = "/ui/"
-PROOF: Final = "x-twistedkv-console"  # the page sends this header field with each request
+PROOF: Final = "x-twistedkv-console"  # The page sends this header field with each request.
 
 _JSON: Final = HeaderFields(
     [(b"Content-Type", b"application/json"), (b"Cache-Control", b"no-store"), *security_fields()]
 )
 _LINES: Final = HeaderFields([(b"Content-Type", b"application/x-ndjson"), (b"Cache-Control", b"no-store")])
-_MAX_BYTES: Final = 64 << 20  # of a request; the cluster has its own limit, which is usually lower
-_MAX_SIGNED_OUT_BYTES: Final = 65536  # of a request without a session
+_MAX_BYTES: Final = 64 << 20  # The limit for a request. The cluster has its own limit, which is usually lower.
+_MAX_SIGNED_OUT_BYTES: Final = 65536  # The limit for a request without a session.
 _MAX_DISCARDED_BYTES: Final = 65536
-_KEEPALIVE_S: Final = 15.0  # proxies end a response that is silent for too long; nginx after 60 s
+_KEEPALIVE_S: Final = 15.0  # Proxies end a response that is silent for too long; nginx does so after 60 s.
 _SIGNED_OUT: Final = error_response(SignedOutError.code, SignedOutError.text)
 _FOREIGN: Final = error_response(Code.PERMISSION_DENIED, "the request comes from another page")
 _UNKNOWN_TOKEN: Final = error_text(
@@ -87,7 +87,7 @@ class ConsoleSite:
         self.date = DateField(wall_s).value
 
     def find(self, head: RequestHead, secure: bool) -> Route:
-        """The route for a request. Routes are cached, so the responders check the session."""
+        """The route for a request. Routes are cached, so the handlers check the session."""
         path, _, query = head.target.partition("?")
         if self._hosts is not None and head.host.partition(":")[0] not in self._hosts:
             return _bodiless(FixedHandler(_UNKNOWN_HOST))
@@ -99,7 +99,7 @@ class ConsoleSite:
             return _bodiless(FixedHandler(PAGE_NOT_FOUND))
         name = path.removeprefix(PATH)
         if head.method in ("GET", "HEAD"):
-            if head.method == "GET":  # a HEAD must not use up a token or a snapshot
+            if head.method == "GET":  # A HEAD request must not use up a token or a snapshot.
                 if not name and (token := parse_qs(query).get("token")):
                     return _bodiless(_Admission(self, token[0], head, secure))
                 if name.startswith(SNAPSHOTS):
@@ -131,7 +131,7 @@ class _Admission(NamedTuple):
         secret = sessions.admit(self.token)
         if secret is not None:
             fields.append(_set_cookie(_cookie_name(self.head), secret, self.secure))
-        elif sessions.find(_cookie_of(self.head), peer) is None:  # some browsers open an address twice
+        elif sessions.find(_cookie_of(self.head), peer) is None:  # Some browsers open an address twice.
             writer.respond(_UNKNOWN_TOKEN)
             return
         writer.respond(CompleteResponse(303, HeaderFields(fields), b""))
@@ -202,7 +202,7 @@ class _PageRequest(NamedTuple):
             writer.respond(error_response(error.code, describe_timeout(error)))
             return
         sessions = self.site.sessions
-        sessions.end(_cookie_of(self.head))  # the new cookie replaces it
+        sessions.end(_cookie_of(self.head))  # The new cookie replaces the old one.
         # A proxy may use TLS for the browser but not for us.
         secure = self.secure or field_of(self.head.fields, "origin").startswith("https://")
         cookie = _set_cookie(_cookie_name(self.head), sessions.add(session), secure)
@@ -314,7 +314,7 @@ def _when_writable(writer: ResponseWriter) -> Deferred[None]:
 
 
 def _sent_file(file: StaticFile, head: RequestHead) -> RequestHandler:
-    if file.tag in field_of(head.fields, "if-none-match"):  # a proxy may have added "W/"
+    if file.tag in field_of(head.fields, "if-none-match"):  # A proxy may have added "W/".
         return FixedHandler(CompleteResponse(304, file.fields, b""))
     return FixedHandler(CompleteResponse(200, file.fields, file.body))
 
@@ -327,7 +327,8 @@ def _cookie_name(head: RequestHead) -> str:
 def _cookie_of(head: RequestHead) -> str:
     """The secret that the browser has sent; empty without a cookie."""
     wanted = _cookie_name(head)
-    fields = [value for name, value in head.fields if name == "cookie"]  # HTTP/2 may have several; RFC 9113 §8.2.3
+    # HTTP/2 may send several cookie fields (RFC 9113 §8.2.3).
+    fields = [value for name, value in head.fields if name == "cookie"]
     for cookie in ";".join(fields).split(";"):
         name, _, secret = cookie.strip().partition("=")
         if name == wanted:

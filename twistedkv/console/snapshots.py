@@ -30,7 +30,7 @@ class SnapshotDownload:
     """A snapshot of the server with the newest data.
 
     Attributes:
-        file_name: for the browser.
+        file_name: the name under which the browser saves the file.
         sent_bytes: how much was sent to the browser.
         total_bytes: the size of the file.
         is_over: whether the download is complete or has failed.
@@ -58,7 +58,8 @@ class SnapshotDownload:
 
     async def pieces(self) -> AsyncGenerator[bytes, None]:
         """Yield the file. If this raises an error, the file is not complete."""
-        self.error = RPCError(Code.CANCELLED, "the browser cancelled the download")  # unless we get to the end
+        # This error stays unless the download reaches its end.
+        self.error = RPCError(Code.CANCELLED, "the browser cancelled the download")
         try:
             yield self._first.blob
             self.sent_bytes += len(self._first.blob)

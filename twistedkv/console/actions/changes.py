@@ -23,12 +23,12 @@ from twistedkv.errors import CompactedError, FutureRevisionError, KVError
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
 
-_BATCH_S: Final = 0.2  # what changes in this time is sent together
-_IDLE_S: Final = 3.0  # without changes, before the cluster is asked whether it can be reached
-_MAX_BATCH: Final = 100  # changes; nobody could read more
-_MAX_MISSED: Final = 1000  # revisions
-_PROGRESS_PAUSE_S: Final = 0.05  # between requests for progress; etcd ignores them while a watch catches up
-_PROGRESS_REQUESTS: Final = 20  # for one batch; then it is sent anyway
+_BATCH_S: Final = 0.2  # The changes within this time are sent together.
+_IDLE_S: Final = 3.0  # After this time without changes, the stream checks whether the cluster can be reached.
+_MAX_BATCH: Final = 100  # A batch has at most this many changes, because nobody could read more.
+_MAX_MISSED: Final = 1000  # A stream is resumed only if it has missed at most this many revisions.
+_PROGRESS_PAUSE_S: Final = 0.05  # The pause between progress requests, which etcd ignores while a watch catches up.
+_PROGRESS_REQUESTS: Final = 20  # After this many progress requests for one batch, the batch is sent anyway.
 
 
 async def watch_changes(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
@@ -75,7 +75,7 @@ async def _start(channel: Channel, keys: tuple[bytes, bytes], earlier: int) -> i
     if not earlier:
         return 0
     key, end = keys
-    request = pb.RangeRequest(key=key, keys_only=True)  # of one key, because etcd visits all keys of a range
+    request = pb.RangeRequest(key=key, keys_only=True)  # Read only one key, because etcd visits all keys of a range.
     now = (await channel.unary(methods.RANGE, request)).header.revision
     request.revision = max(now - earlier, 1)
     try:
@@ -89,7 +89,7 @@ async def _can_resume(channel: Channel, key: bytes, after: int) -> bool:
     """Whether the server still has the changes after a revision, and they are few enough to read them all."""
     try:
         response = await channel.unary(methods.RANGE, pb.RangeRequest(key=key, keys_only=True, revision=after))
-    except (CompactedError, FutureRevisionError):  # the revision is in the future after a restore
+    except (CompactedError, FutureRevisionError):  # After a restore, the revision can be in the future.
         return False
     return response.header.revision - after <= _MAX_MISSED
 
@@ -108,7 +108,7 @@ async def _wait_for_all(watchers: Sequence[Watcher], revision: int, clock: IReac
 async def _problem(channel: Channel) -> str:
     """Why the cluster cannot be reached; empty if it can. A watch does not report outages, but waits."""
     try:
-        # Needs a quorum, but no permission: the audit log would report a key that the user may not read.
+        # This call needs a quorum, but no permission. Reading a key without permission would appear in the audit log.
         await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True), _IDLE_S)
     except KVError as error:
         return await describe_failure(channel, error) if error.code in SERVER_FAILED else ""
@@ -123,7 +123,7 @@ class _Batch:
         self._skipped = 0
         self._skipped_leases: set[int] = set()
         self._revision = 0
-        self._later: list[Event] | None = None  # after close(): the changes for the next batch
+        self._later: list[Event] | None = None  # The changes for the next batch; None until close() is called.
         self._error: BaseException | None = None
         self._waiting: Deferred[None] | None = None
 

@@ -24,7 +24,7 @@ from twistedkv.errors import Code, MemberNotFoundError, RPCError
 from twistedkv.pb import rpc_pb2 as pb
 
 _NO_LIMIT: Final = float("inf")
-_TIMEOUT_S: Final = 10.0  # for a change of members, while the user waits in a dialog
+_TIMEOUT_S: Final = 10.0  # The timeout for a membership change, while the user waits in a dialog.
 
 
 def follow_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
@@ -33,7 +33,7 @@ def follow_cluster(session: ConsoleSession, parameters: Mapping[str, Any]) -> As
 
 
 async def read_health(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:
-    """The health of the cluster. Pages ask again and again, because a stream would take one of their connections."""
+    """The health of the cluster. Pages poll for it, because a stream would occupy one of their connections."""
     return await session.monitor.health()
 
 
@@ -125,7 +125,8 @@ def _only_server(session: ConsoleSession) -> Endpoint | None:
 
 
 def _member_id(text: str) -> int:
-    """
+    """Parse the ID of a member.
+
     Raises:
         MemberNotFoundError: this is not an ID, which is hexadecimal.
     """

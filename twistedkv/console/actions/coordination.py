@@ -24,8 +24,10 @@ from twistedkv.pb.keys import prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue
 
 _CALLS_AT_ONCE: Final = 20
-_MAX_LISTED: Final = 20  # keys of a lease, or programs in a queue; the others are counted
-_MAX_QUEUE: Final = 5_000  # keys; to find the oldest keys, etcd reads all keys with their values
+# At most this many keys of a lease, or programs in a queue, are listed. The others are only counted.
+_MAX_LISTED: Final = 20
+# Longer queues are only counted, because etcd reads all keys with their values to find the oldest keys.
+_MAX_QUEUE: Final = 5_000
 
 T = TypeVar("T")
 
@@ -134,7 +136,7 @@ async def _first_since(channel: Channel, name: bytes, created: int, oldest: int)
     """
     response = await channel.unary(methods.RANGE, _queue_range(name, limit=1))
     low, high = oldest, response.header.revision
-    middle = low  # most locks were free
+    middle = low  # Try the earliest revision first, because most locks were free when they were requested.
     while low < high:
         response = await channel.unary(methods.RANGE, _queue_range(name, limit=1, revision=middle))
         if response.kvs and response.kvs[0].create_revision == created:

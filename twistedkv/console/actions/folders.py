@@ -24,11 +24,12 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
 
-_CELL_BYTES: Final = 1000  # of a value; longer ones are edited on their own page
+_CELL_BYTES: Final = 1000  # A cell shows at most this much of a value. Longer values are edited on their own page.
 _MAX_ROWS: Final = 5000
-_PAUSE_KEYS: Final = 2000  # after so many, the page gets the progress, and the server time for other clients
+# After this many keys, the page gets the progress, and the server gets a pause to serve other clients.
+_PAUSE_KEYS: Final = 2000
 _PAUSE_S: Final = 0.005
-_LAST_SECOND: Final = 1 << 33  # later ones may not fit into a datetime
+_LAST_SECOND: Final = 1 << 33  # Later times may not fit into a datetime.
 _ORDERS: Final[Mapping[str, Callable[[KeyValue], object]]] = {
     "name": lambda pair: 0,
     "value": lambda pair: pair.value[:_CELL_BYTES].lower(),
@@ -51,7 +52,8 @@ async def read_table(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     left, right = RangeReader(channel, bytes_of(parameters, "prefix")), None
     if "otherPrefix" in parameters:
         right = RangeReader(channel, bytes_of(parameters, "otherPrefix"), number_of(parameters, "otherRevision"))
-    is_in_order = order == "name" and not (is_descending or words or right)  # so the first keys are the rows
+    # In this case, the first keys that are read are the rows.
+    is_in_order = order == "name" and not (is_descending or words or right)
     found: list[tuple[Any, dict[str, Any]]] = []
     count = differing = 0
 

@@ -46,10 +46,12 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import prefix_range
 from twistedkv.pb.kv_pb2 import Event
 
-SHOWN: Final = 10  # changes; of deletions, so many of the latest, and so many of the largest
-MAX_MARKS: Final = 200  # of the latest revisions, and as many again from the keys that exist
-_MAX_GROUPED: Final = 5000  # revisions that one search reads to find other changes than repeated ones
-_LISTED: Final = 3  # keys; if a revision changes more of them in the same way, they get one line together
+# An answer lists this many changes. For deletions, it lists this many of the latest and this many of the largest.
+SHOWN: Final = 10
+# The marks include up to this many of the latest revisions, and up to this many revisions of existing keys.
+MAX_MARKS: Final = 200
+_MAX_GROUPED: Final = 5000  # One search reads at most this many revisions to find changes that are not repetitions.
+_LISTED: Final = 3  # If a revision changes more than this many keys in the same way, they share one line.
 
 Answer = dict[str, Any]
 
@@ -61,7 +63,7 @@ class _Group:
     count: int = 0
     lowest: bytes = b""
     highest: bytes = b""
-    listed: list[dict[str, object]] = field(default_factory=list)  # the first ones
+    listed: list[dict[str, object]] = field(default_factory=list)  # The descriptions of the first keys.
 
     def add(self, event: Event) -> None:
         key = event.kv.key
@@ -194,7 +196,7 @@ async def read_marks(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
         pass
     revisions = {summary.revision for summary in search.found}
     is_complete = search.end in (StopReason.COMPLETE, StopReason.COMPACTED)
-    if not is_complete:  # the keys tell when they were last written, however long ago that is
+    if not is_complete:  # The existing keys show when they were last written, however long ago that was.
         key, range_end = ranges[0]
         request = pb.RangeRequest(key=key, range_end=range_end, keys_only=True, limit=MAX_MARKS)
         revisions |= {pair.mod_revision for pair in (await session.channel.unary(methods.RANGE, request)).kvs}
@@ -202,7 +204,7 @@ async def read_marks(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
 
 
 def search_limits_for(parameters: Mapping[str, Any]) -> SearchLimits:
-    """The search limits for an action. One that continues ``after`` a revision goes further, to leave no gap."""
+    """The search limits for an action. A search that continues ``after`` a revision goes further, to leave no gap."""
     return QUICK_SEARCH._replace(revisions=SEARCH.revisions) if number_of(parameters, "after", 0) else QUICK_SEARCH
 
 
@@ -213,7 +215,10 @@ async def last_of(answers: AsyncGenerator[Answer, None]) -> Answer:
 
 
 async def _ranges_below(session: ConsoleSession, prefix: bytes) -> list[KeyRange]:
-    """What the user may read of a prefix. If that is nothing or unknown, the server decides about all of it."""
+    """The ranges below a prefix that the user may read.
+
+    If there are none, or the user is unknown, this returns the whole prefix, and the server checks the permission.
+    """
     readable = within(await readable_ranges(session), prefix) if session.user else []
     return readable or [prefix_range(prefix)]
 
@@ -226,7 +231,10 @@ async def _add_times(channel: Channel, steps: Sequence[DeletionStep]) -> None:
 
 
 def _listed(deletions: Sequence[Deletion]) -> list[Deletion]:
-    """The latest deletions, and the largest others: keys that a program deletes all the time must hide no folder."""
+    """Select the latest deletions, and the largest of the others.
+
+    Otherwise keys that a program deletes all the time could hide the deletion of a folder.
+    """
     largest = nlargest(SHOWN, deletions[SHOWN:], key=lambda deletion: deletion.count)
     return [*deletions[:SHOWN], *sorted(largest, key=lambda deletion: deletion.last.revision, reverse=True)]
 

@@ -15,14 +15,15 @@ from twistedkv.pb.keys import prefix_end, prefix_range
 from twistedkv.pb.kv_pb2 import KeyValue
 
 SEPARATOR: Final = b"/"
-PAGE_ENTRIES: Final = 200  # of a list
-LEVEL_ENTRIES: Final = 30  # of a level, because each entry may need a request
+PAGE_ENTRIES: Final = 200  # The number of entries on a page of a flat list.
+LEVEL_ENTRIES: Final = 30  # A page of a level has fewer entries, because each entry may need a request.
 _BY_VALUE: Final = pb.RangeRequest.VALUE
-_MAX_OPERATIONS: Final = 100  # in a transaction; etcd's limit is 128
-_STEPS: Final = (2, 16)  # see _range_ends
+_MAX_OPERATIONS: Final = 100  # The maximum number of operations in a transaction. etcd's limit is 128.
+_STEPS: Final = (2, 16)  # _range_ends() adds these steps to a character of the last entry.
 _NEAR_CHARACTERS: Final = 3
-_MEASURED_AT_ONCE: Final = 10  # levels in a request; one request costs the server less than several
-_FIRST_SAMPLE: Final = 10  # keys whose values are read to estimate the size of a level
+# One request measures this many levels, because it costs the server less than several requests.
+_MEASURED_AT_ONCE: Final = 10
+_FIRST_SAMPLE: Final = 10  # The values of this many keys are read first to estimate the size of a level.
 _SAMPLE_BYTES: Final = 16384
 _MAX_SAMPLE: Final = 1000
 
@@ -49,7 +50,7 @@ async def open_level(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
         found_keys = await key_entries(session.channel, response.kvs)
         return _answer(list(found_keys.values()), response.more, response.header.revision)
     revision = 0
-    entries: dict[bytes, KeyValue | None] = {}  # None for levels
+    entries: dict[bytes, KeyValue | None] = {}  # The value is None for a level.
     last, limit = after, 1
     while len(entries) < LEVEL_ENTRIES:
         found = await _keys_behind(session.channel, last, prefix, limit)
@@ -194,6 +195,6 @@ def entry_of(key: bytes, prefix: bytes) -> bytes:
     """The key itself, or the level directly below ``prefix`` that contains it, which ends with a separator."""
     named = len(prefix)
     while key.startswith(SEPARATOR, named):
-        named += 1  # leading separators belong to the name that follows
+        named += 1  # Leading separators belong to the name that follows.
     end = key.find(SEPARATOR, named)
     return key if end < 0 else key[: end + 1]

@@ -38,7 +38,7 @@ async def describe_session(session: ConsoleSession, parameters: Mapping[str, Any
         "hasPassword": session.has_password,
         "isReadOnly": session.is_read_only,
         "servers": [str(endpoint) for endpoint in session.channel.endpoints],
-        "version": twistedkv.__version__,  # a page of another version has to be loaded again
+        "version": twistedkv.__version__,  # A page from another version has to be reloaded.
     }
 
 

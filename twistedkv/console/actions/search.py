@@ -25,14 +25,16 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_end
 from twistedkv.pb.kv_pb2 import KeyValue
 
-_REQUEST_S: Final = 0.025  # other clients may have to wait while the server reads the names
-_MIN_KEYS: Final = 1000  # in a request for names
+# Requests for names are kept this short, because other clients may have to wait while the server reads.
+_REQUEST_S: Final = 0.025
+_MIN_KEYS: Final = 1000  # A request for names asks for at least this many keys.
 _MAX_KEYS: Final = 20_000
-_FIRST_VALUES: Final = 4  # in a request for values whose size is unknown
-MAX_VALUES: Final = 256  # any of them may turn out to be large
+_FIRST_VALUES: Final = 4  # A request asks for this many values while their size is unknown.
+MAX_VALUES: Final = 256  # A request asks for at most this many values, because any of them may turn out to be large.
 PAGE_BYTES: Final = 512 << 10
 
-Page = tuple[Sequence[KeyValue], int]  # some keys, and how many follow in their range
+# A page consists of some keys, and the number of keys that follow in their range.
+Page = tuple[Sequence[KeyValue], int]
 
 
 async def search_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> AsyncGenerator[object, None]:
@@ -93,7 +95,9 @@ async def _names(channel: Channel, start: bytes, end: bytes, longest_s: float) -
 
 
 async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> AsyncGenerator[Page, None]:
-    """Read the values of names in requests of about :data:`PAGE_BYTES`, and leave the server alone half of the time.
+    """Read the values of the keys in ``pages``, in requests of about :data:`PAGE_BYTES`.
+
+    After each request, this pauses for as long as the request took, so that the server is idle half of the time.
 
     A request can only limit the number of keys, so the size of the next values is estimated from the last ones. Its
     range ends at a known name, or etcd would visit all keys that are left.
@@ -105,14 +109,15 @@ async def _with_values(channel: Channel, pages: AsyncGenerator[Page, None]) -> A
         at, start = 0, names[0]
         while at < len(names):
             if folder_end != FROM_KEY and names[at] >= folder_end:
-                limit, folder_end = _FIRST_VALUES, FROM_KEY  # another folder may have values of another size
+                limit, folder_end = _FIRST_VALUES, FROM_KEY  # Another folder may have values of another size.
             stop = len(names) if folder_end == FROM_KEY else bisect_left(names, folder_end)
             end = names[min(at + limit, stop) - 1] + b"\0"
             began_s = clock.seconds()
             request = pb.RangeRequest(key=start, range_end=end, limit=limit, serializable=True)
             response = await channel.unary(methods.RANGE, request)
             pairs = response.kvs
-            start = pairs[-1].key + b"\0" if response.more else end  # more: keys were created meanwhile
+            # `more` is set if keys were created in the meantime.
+            start = pairs[-1].key + b"\0" if response.more else end
             at = bisect_left(names, start)
             if not pairs:
                 continue
@@ -133,7 +138,8 @@ async def _count(channel: Channel, start: bytes, end: bytes) -> int:
 
 def _entry(pair: KeyValue, words: Sequence[str]) -> object:
     piece = excerpt_of(words, pair.value)
-    is_secret = bool(piece) and looks_secret(pair.key, pair.value)  # the page cannot tell that from a piece
+    # The page cannot tell from an excerpt whether the value is a secret.
+    is_secret = bool(piece) and looks_secret(pair.key, pair.value)
     return {"name": base64_of(pair.key), "lease": str(pair.lease or ""), "piece": piece, "isSecret": is_secret}
 
 

@@ -32,7 +32,7 @@ from twistedkv.console.sessions import ConsoleSession
 from twistedkv.errors import Code, PermissionDeniedError, RPCError
 from twistedkv.pb.kv_pb2 import Event, KeyValue
 
-MAX_KEYS: Final = 2000  # that are read below each of the two prefixes
+MAX_KEYS: Final = 2000  # At most this many keys are read below each of the two prefixes.
 _CHANGES: Final = 20
 
 
@@ -90,9 +90,10 @@ async def read_services(session: ConsoleSession, parameters: Mapping[str, Any]) 
         key = listing.get((instance.service, instance.address))
         if key is not None:
             shown[key] = status
-        elif listed.covers(SERVICES + report_key(instance).removeprefix(STATUSES)):  # else it only seems to be sick
+        # If its key was not read, the instance only seems to be unhealthy.
+        elif listed.covers(SERVICES + report_key(instance).removeprefix(STATUSES)):
             key = report_key(instance) if status.is_registered else maintenance_key(instance)
-            if key in pairs:  # a key that was written by hand may spell the address in another way
+            if key in pairs:  # A key that was written by hand may spell the address in another way.
                 shown[key] = status
     times = await known_times(
         channel, {pairs[key].create_revision for key, status in shown.items() if not status.instance.since}

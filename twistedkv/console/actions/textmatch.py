@@ -6,9 +6,9 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-_BEFORE: Final = 24  # characters of a piece before its first word
+_BEFORE: Final = 24  # An excerpt has this many characters before its first matching word.
 _AFTER: Final = 80
-_BLOCK: Final = 1024  # characters that are skipped at once
+_BLOCK: Final = 1024  # _unfolded() skips this many characters at once.
 _UNPRINTABLE: Final = re.compile("[\0-\x08\x0e-\x1f\x7f\ud800-\udfff]")
 
 
@@ -49,7 +49,7 @@ def _decoded(data: bytes) -> str:
 
 
 def _unfolded(text: str, folded_at: int) -> int:
-    """The position in a text for one in its folded form, which may be longer: "ß" becomes "ss"."""
+    """Convert a position in the case-folded text to one in ``text``. Folding can add characters: "ß" becomes "ss"."""
     at = 0
     for step in (_BLOCK, 1):
         while 0 < (length := len(text[at : at + step].casefold())) <= folded_at:

@@ -33,7 +33,7 @@ async def list_users(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
     try:
         status = await channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())
         enabled, revision = status.enabled, str(status.authRevision)
-    except _REFUSALS:  # nobody is refused while authentication is disabled
+    except _REFUSALS:  # Only a cluster with authentication refuses this call.
         enabled, revision = True, ""
     user = session.user if enabled else ""
     answer = {"isEnabled": enabled, "isComplete": True, "user": user, "revision": revision}

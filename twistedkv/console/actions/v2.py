@@ -70,5 +70,5 @@ async def _ask(session: ConsoleSession, method: str, path: str, body: bytes = b"
             return await HTTPClient(session.channel, endpoint).request(method, path, body, FORM)
         except RPCError as error:
             if method != "GET" and not isinstance(error.__cause__, ConnectError):
-                raise  # this server may have made the change
+                raise  # This server may have made the change.
     return await HTTPClient(session.channel, last).request(method, path, body, FORM)

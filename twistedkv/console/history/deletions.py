@@ -28,13 +28,15 @@ from twistedkv.keyspace.plans.kinds import missing_in
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import Event
 
-MAX_REVISIONS: Final = 150_000  # with deletions, that one search keeps
-MAX_NAMES: Final = 1000  # a deletion with more keys is only known by their common prefix
-MAX_GAP_S: Final = 30  # between two revisions of a deletion
-MAX_GAP_REVISIONS: Final = 1000  # the same, if the server records no times
-_MAX_NAME_BYTES: Final = 4 << 20  # of the names that one search keeps, besides the first and last of each revision
-_MAX_SIBLINGS: Final = 10  # deletions in more subfolders are taken for one that goes through their folder
-_MAX_CHECKS: Final = 50  # of whether a folder was left empty
+MAX_REVISIONS: Final = 150_000  # One search keeps at most this many revisions with deletions.
+MAX_NAMES: Final = 1000  # A deletion with more keys is known only by their common prefix.
+MAX_GAP_S: Final = 30  # The maximum time between two revisions of one deletion.
+# The maximum distance between two revisions of one deletion, if the server records no times.
+MAX_GAP_REVISIONS: Final = 1000
+# One search keeps at most this many bytes of names, besides the first and last name of each revision.
+_MAX_NAME_BYTES: Final = 4 << 20
+_MAX_SIBLINGS: Final = 10  # Deletions in more subfolders than this count as one deletion of their parent folder.
+_MAX_CHECKS: Final = 50  # One grouping checks at most this many times whether a folder was left empty.
 _CHECKED_KEYS: Final = 100
 
 
@@ -53,9 +55,9 @@ class DeletionStep:
     count: int = 0
     lowest: bytes = b""
     highest: bytes = b""
-    written: int = 0  # the last revision that has changed one of the keys before
-    time_s: float = 0  # 0 if it is not known
-    others: tuple[bytes, ...] | None = ()  # the names between the lowest and the highest; None if they are too many
+    written: int = 0  # The last revision that changed one of the keys before they were deleted.
+    time_s: float = 0  # The time of the revision; 0 if it is not known.
+    others: tuple[bytes, ...] | None = ()  # The names between the lowest and the highest; None if there are too many.
 
     def add(self, event: Event) -> None:
         """See :class:`~twistedkv.console.history.search.RevisionSummary`."""
@@ -110,7 +112,7 @@ class Deletion:
         return self.steps[-1]
 
     def may_begin_before(self, revision: int, time_s: float) -> bool:
-        """Whether it may have steps before a revision, which was reached at that time."""
+        """Whether the deletion may have steps before ``revision``, which was reached at ``time_s``."""
         return _is_near(revision, time_s, self.first) and all(step.written < revision for step in self.steps)
 
     def prefix(self) -> bytes:
@@ -130,7 +132,8 @@ class Deletion:
             return await _all_exist(channel, names)
         if not await _all_exist(channel, [self.first.lowest, self.last.highest]):
             return False
-        then = RangeReader(channel, self.prefix(), self.first.revision - 1)  # etcd 3.7 has no leases in keys_only
+        # This reads the values too, because etcd 3.7 returns no leases with keys_only.
+        then = RangeReader(channel, self.prefix(), self.first.revision - 1)
         spared = RangeReader(channel, then.prefix, self.last.revision, keys_only=True)
         sides = side_by_side(then, RangeReader(channel, then.prefix, keys_only=True))
         try:
@@ -166,11 +169,14 @@ class DeletionGrouper:
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self._checks_left = _MAX_CHECKS
-        self._handled = 0  # steps since the last pause
+        self._handled = 0  # The number of steps since the last pause.
         self._found: list[Deletion] = []
 
     async def deletions(self, steps: Sequence[DeletionStep]) -> list[Deletion]:
-        """Group steps into deletions, both newest first. Each stays in one range, so its prefix can be read."""
+        """Group steps into deletions. Both are ordered newest first.
+
+        A deletion never spans several ranges, so the user may read its prefix.
+        """
         for related in (await self._sorted_by(steps[::-1], lambda step: step.keys)).values():
             await self._group(related)
         return sorted(self._found, key=lambda deletion: deletion.last.revision, reverse=True)
@@ -188,11 +194,11 @@ class DeletionGrouper:
             await self._pace(len(burst))
 
     async def _by_folder(self, steps: Sequence[DeletionStep]) -> list[list[DeletionStep]] | None:
-        """The steps of each subfolder; None if they seem to be a deletion of the folder around those."""
+        """Split the steps by subfolder. Returns None if they seem to be one deletion of the parent folder."""
         folder = folder_of(_prefix_of(steps))
 
         def subfolder_of(step: DeletionStep) -> bytes | None:
-            """Empty for the folder's own keys, and None for a step that reaches over several subfolders."""
+            """The step's subfolder: empty for the folder's own keys, and None if it spans several subfolders."""
             low, high = (key[: key.find(b"/", len(folder)) + 1] for key in (step.lowest, step.highest))
             return low if low == high else None
 
@@ -201,16 +207,20 @@ class DeletionGrouper:
             return None
         if folder.strip(b"/"):
             are_separate = None not in parts and len(parts) <= _MAX_SIBLINGS and await self._lives_on(folder, steps)
-        else:  # folders at the top have nothing in common
+        else:  # Top-level folders have nothing in common.
             are_separate = None not in parts or await self._lives_on(folder, steps)
         return list(parts.values()) if are_separate else None
 
     async def _by_lifetime(self, steps: Sequence[DeletionStep]) -> list[Sequence[DeletionStep]]:
-        """Separate the most steps whose keys existed at the same time from the others, such as those of a queue."""
+        """Split off the largest set of steps whose keys all existed at the same time.
+
+        The other steps are, for example, those of a queue.
+        """
         written = sorted(step.written for step in steps)
         if written[-1] < steps[0].revision:
             return [steps]
-        existing: list[int] = []  # before each step: how many steps' keys were written, and not yet deleted
+        # For each step, the number of steps whose keys had been written, and not yet deleted, just before it.
+        existing: list[int] = []
         async for some in slices_of(range(len(steps)), self._channel.reactor):
             existing += (bisect_left(written, steps[index].revision) - index for index in some)
         start = steps[existing.index(max(existing))].revision
@@ -218,11 +228,11 @@ class DeletionGrouper:
         most, others = parts[True], parts[False]
         if len(most) * 10 >= len(steps):
             return [most, others]
-        # To take so few from a long list again and again would need quadratic time.
+        # Repeatedly splitting so few steps off a long list would take quadratic time.
         return [most, *await self._cut(others, lambda run, step: step.written < run[0].revision)]
 
     async def _lives_on(self, folder: bytes, steps: Sequence[DeletionStep]) -> bool:
-        """Whether the steps have left older keys without a lease in a folder. In doubt, they have."""
+        """Whether a folder still has older keys without a lease after the steps. Returns True if that is not known."""
         if not self._checks_left:
             return True
         self._checks_left -= 1
@@ -231,7 +241,7 @@ class DeletionGrouper:
         request.revision = steps[-1].revision
         try:
             left = await self._channel.unary(methods.RANGE, request)
-            if left.kvs and not left.more:  # etcd 3.7 only returns the leases if it sorts, which reads all values
+            if left.kvs and not left.more:  # etcd 3.7 returns the leases only if it sorts, which reads all values.
                 request.sort_target = pb.RangeRequest.VALUE
                 left = await self._channel.unary(methods.RANGE, request)
         except CompactedError:

@@ -1,4 +1,4 @@
-"""Reads the history from the newest revision backwards, and knows how far it has come and why it has stopped.
+"""Searches the history from the newest revision backwards, and records how far it got and why it stopped.
 
 A watch only goes forwards, so the history is read in windows that grow. Counting keys at past revisions would be
 cheaper, but misses a folder that was created and deleted between two counts.
@@ -27,11 +27,11 @@ from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.keys import FROM_KEY, prefix_range
 from twistedkv.pb.kv_pb2 import Event
 
-FIRST_CHANGE: Final = 2  # revision 1 is the empty store
-_FIRST_WINDOW: Final = 10  # revisions
+FIRST_CHANGE: Final = 2  # Revision 1 is the empty store.
+_FIRST_WINDOW: Final = 10  # The first window has this many revisions.
 _GROWTH: Final = 10
 _LARGE_WINDOW: Final = 100_000
-SLICE: Final = 2000  # events or revisions that are handled between two pauses
+SLICE: Final = 2000  # This many events or revisions are handled between two pauses.
 PAUSE_S: Final = 0.001
 
 T = TypeVar("T")
@@ -41,9 +41,9 @@ KeyRange = tuple[bytes, bytes]
 class SearchLimits(NamedTuple):
     """The limits of one history search."""
 
-    revisions: int  # after so many, no further window is begun
-    widening_s: float  # nor after this time
-    window_s: float  # a window that takes longer is given up; a watch would wait for the end of an outage
+    revisions: int  # No further window is begun after this many revisions.
+    widening_s: float  # No further window is begun after this time.
+    window_s: float  # A window that takes longer is abandoned, because a watch would wait for the end of an outage.
 
 
 QUICK_SEARCH: Final = SearchLimits(revisions=10_000, widening_s=1.0, window_s=5.0)
@@ -53,9 +53,9 @@ SEARCH: Final = SearchLimits(revisions=200_000, widening_s=20.0, window_s=120.0)
 class StopReason(Enum):
     """Why a search has stopped."""
 
-    COMPLETE = "complete"  # it has read all that was asked for
+    COMPLETE = "complete"  # The search has read all requested revisions.
     COMPACTED = "compacted"
-    FULL = "full"  # it has found as much as it may keep
+    FULL = "full"  # The search has found as much as it may keep.
     DISTANCE = "distance"
     TIME = "time"
 
@@ -108,7 +108,7 @@ class HistorySearch(Generic[S]):
         self._is_etcd = False
         self._until_s = 0.0
         self._before = 0
-        self._floor = FIRST_CHANGE  # the oldest revision that is wanted, and not known to be compacted
+        self._floor = FIRST_CHANGE  # The oldest revision that is wanted, and not known to be compacted.
         self._end_at_floor = StopReason.COMPLETE
         self._revisions_found = 0
         self.now = 0
@@ -121,10 +121,11 @@ class HistorySearch(Generic[S]):
         """Choose the revisions. Both bounds are exclusive, and 0 means that there is none."""
         self._until_s = self._channel.reactor.seconds() + self._limits.widening_s
         key, _ = self._ranges[0]
-        request = pb.RangeRequest(key=key, keys_only=True)  # of one key, because etcd visits all keys of a range
+        # Read only one key, because etcd visits all keys of a range.
+        request = pb.RangeRequest(key=key, keys_only=True)
         self.now = (await self._channel.unary(methods.RANGE, request)).header.revision
         self.oldest = self._before = before if 0 < before <= self.now else self.now + 1
-        if 0 < after <= self.now:  # it is in the future after a restore
+        if 0 < after <= self.now:  # After a restore, `after` can be in the future.
             self._floor = after + 1
         try:
             await times_of(self._channel, [self.now])
@@ -241,7 +242,7 @@ class _Window(Generic[S]):
         self._topic = topic
         self._kept = kept
         self._clock = clock
-        self._revisions: list[int] = []  # a heap
+        self._revisions: list[int] = []  # This list is a heap.
         self._summaries: dict[KeyRange, dict[int, S]] = {}
         self.first = first
 

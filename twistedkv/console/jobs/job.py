@@ -67,13 +67,13 @@ class PlanJob:
     """A plan that is being applied, or has been. It does not keep the plan after it has ended.
 
     Attributes:
-        id: that of its plan.
+        id: the ID of its plan.
         done, count: the number of keys that it has changed, and that the plan changes.
         is_uncertain: it may have changed more keys than ``done``, which its undo covers.
         problem: why it has stopped; empty if the user has stopped it.
-        revision_before: at which its keys had their former values.
-        last_revision: of its last transaction.
-        receipt: for the undo; None while it runs, and after the receipt was evicted.
+        revision_before: the revision at which its keys had their former values.
+        last_revision: the revision of its last transaction.
+        receipt: the data for an undo; None while the job runs, and after the receipt was evicted.
         changed_s: when it last made progress.
         progress: fires after each transaction, and at the end.
     """
@@ -95,7 +95,7 @@ class PlanJob:
         self.changed_s = channel.reactor.seconds()
         self.progress = DeferredGroup[None]()
         self._transactions_left = len(plan.parts)
-        self._stop_reason: str | None = None  # once it has been told to stop
+        self._stop_reason: str | None = None  # This is None until the job is told to stop.
         self._running: Deferred[None] | None = None
 
     def start(self, plan: Plan, on_ended: Callable[[PlanJob], None]) -> None:
@@ -119,7 +119,7 @@ class PlanJob:
             group.keys.clear()
 
     def describe_stop(self) -> str:
-        """How far a stopped job has got, and how to take it back without the console."""
+        """Describe how far a stopped job got, and how to undo it without the console."""
         name = "undo of the " * (self.subject.undone % 2) + self.subject.kind
         place = f" in {printable(self.place)}" if self.place else ""
         reason = self.problem or "the user has stopped it"
@@ -133,7 +133,7 @@ class PlanJob:
             await self._apply(application)
         except CancelledError:
             self.problem = _ABORTED
-        except Exception as error:  # a job that stayed "running" would keep its session and its memory for ever
+        except Exception as error:  # A job that stayed "running" would keep its session and its memory forever.
             _log.failure("a change in the console has failed")
             self.problem = for_client(error).text
         self._note(application)

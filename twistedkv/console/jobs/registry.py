@@ -18,8 +18,8 @@ from twistedkv.keyspace.plans.executor import PlanReceipt
 from twistedkv.keyspace.plans.plan import Plan
 from twistedkv.keyspace.plans.planner import PlanTooLargeError
 
-MAX_JOBS: Final = 20  # of a session
-MAX_PREVIEWS: Final = 10  # of a session
+MAX_JOBS: Final = 20  # A session keeps at most this many jobs.
+MAX_PREVIEWS: Final = 10  # A session keeps at most this many previews.
 PREVIEW_TTL_S: Final = 30 * 60.0
 
 _log = Logger()
@@ -65,8 +65,8 @@ class JobRegistry:
     def __init__(self, channel: Channel, resources: JobResources) -> None:
         self._channel = channel
         self._resources = resources
-        self._previews: dict[str, _Preview] = {}  # the oldest first
-        self._entries: dict[str, _Entry] = {}  # the oldest first
+        self._previews: dict[str, _Preview] = {}  # The previews by plan ID, oldest first.
+        self._entries: dict[str, _Entry] = {}  # The jobs by ID, oldest first.
         self._is_closing = False
 
     def keep(self, subject: JobSubject, plan: Plan, claim: MemoryClaim) -> str:
@@ -97,7 +97,8 @@ class JobRegistry:
         if preview.subject.undoes and self.is_undone(preview.subject.undoes):
             raise UndoneError
         job = PlanJob(self._channel, plan_id, preview.subject, preview.plan)
-        if not job.count:  # it must not push a change that can be undone out of the list
+        # An empty job is not recorded, because it must not push a job that can be undone out of the list.
+        if not job.count:
             job.start(preview.plan, lambda job: None)
             return job
         self._make_room()
@@ -178,7 +179,7 @@ class JobRegistry:
     def _ended(self, job: PlanJob) -> None:
         entry, receipts = self._entries[job.id], self._resources.receipts
         self._resources.plans.release(entry.plan_claim)
-        if self._is_closing and job.state is JobState.STOPPED:  # no page can show it
+        if self._is_closing and job.state is JobState.STOPPED:  # No page can show the result any more.
             _log.warn("a change in the console is incomplete. {details}", details=job.describe_stop())
         try:
             receipts.resize(entry.receipt_claim, _size_of(job))

@@ -18,10 +18,11 @@ from twistedkv.errors import Code, KVError
 from twistedkv.keyspace.plans.planner import PlanTooLargeError
 from twistedkv.scheduling.reactor import Reactor
 
-MAX_PLAN_BYTES: Final = 128_000_000  # of one plan
-MAX_PLANS_BYTES: Final = 192_000_000  # of all plans that are being made, previewed or applied
-MAX_RECEIPTS_BYTES: Final = MAX_PLAN_BYTES  # the size of a plan includes its receipt, so the latest one always fits
-_MAX_THREADS: Final = 2  # the reactor needs the other threads of its pool to resolve names
+MAX_PLAN_BYTES: Final = 128_000_000  # The limit for one plan.
+MAX_PLANS_BYTES: Final = 192_000_000  # The limit for all plans that are being made, previewed or applied.
+# The size of a plan includes its receipt, so the latest receipt always fits.
+MAX_RECEIPTS_BYTES: Final = MAX_PLAN_BYTES
+_MAX_THREADS: Final = 2  # The reactor needs the other threads of its pool to resolve names.
 
 T = TypeVar("T")
 
@@ -48,7 +49,8 @@ class MemoryBudget:
     def __init__(self, limit_bytes: int, claim_limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
         self.claim_limit_bytes = claim_limit_bytes
-        self._idle: dict[MemoryClaim, Callable[[], None]] = {}  # the oldest first
+        # The idle claims with their eviction callbacks, oldest first.
+        self._idle: dict[MemoryClaim, Callable[[], None]] = {}
         self.used_bytes = 0
 
     def resize(self, claim: MemoryClaim, size_bytes: int) -> None:

@@ -20,9 +20,9 @@ from twistedkv.keyspace.printable import printable
 from twistedkv.keyspace.records import RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 
-_BATCH_RECORDS: Final = 1000  # that are parsed at a time; a thread cannot be cancelled
+_BATCH_RECORDS: Final = 1000  # Only this many records are parsed at a time, because a thread cannot be cancelled.
 _BATCH_BYTES: Final = 1 << 20
-_RECORD_OVERHEAD_BYTES: Final = 300  # what Python needs for a record, besides its name and value
+_RECORD_OVERHEAD_BYTES: Final = 300  # The memory that Python needs for a record, besides its name and value.
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,7 @@ async def _read_upload(
 def _records(upload: UploadedFile, warn: Warn) -> Iterator[KeyValue]:
     file: Any = io.BufferedReader(io.BytesIO(upload.content))
     overlap = PrefixOverlap(upload.source)
-    names: dict[bytes, bytes] = {}  # in the file, by key
+    names: dict[bytes, bytes] = {}  # The name in the file for each key.
     for record in read_records(file, upload.name, upload.nested, warn):
         name = record.key
         if not name.startswith(upload.source):
@@ -106,7 +106,7 @@ def _records(upload: UploadedFile, warn: Warn) -> Iterator[KeyValue]:
         key = upload.key_for(name)
         if not key:
             raise RecordError("the name of a key would be empty; enter a prefix for the keys")
-        if names.setdefault(key, name) != name:  # one of the two values would be lost unseen
+        if names.setdefault(key, name) != name:  # One of the two values would be lost without notice.
             one, other, both = map(printable, (names[key], name, key))
             raise RecordError(f"both {one} and {other} would become {both}; enter the prefix to replace")
         record.key = key

@@ -22,7 +22,7 @@ from twistedkv.keyspace.plans.plan import ENTRY_BYTES, KeyAction, Plan, PlannedC
 from twistedkv.keyspace.plans.planner import LeasePolicy, Planner, PlanTooLargeError
 from twistedkv.scheduling.deferreds import DeferredGroup
 
-_PAUSE_S: Final = 0.005  # now and then, so that a member has time for other clients
+_PAUSE_S: Final = 0.005  # The planner pauses this long from time to time, so that a member can serve other clients.
 _BACKUPS: Final = "`tkv revert --from-backup` can restore older values from a backup"
 
 
@@ -56,15 +56,15 @@ class PlanRequest:
         self._planner = Planner(
             channel=session.channel,
             leases=leases,
-            limit_bytes=self._budget.claim_limit_bytes,  # without a limit, values would go to a file, unencrypted
+            limit_bytes=self._budget.claim_limit_bytes,  # Without a limit, values would go to a file, unencrypted.
             pause_s=_PAUSE_S,
             on_change=self._note,
             report=self._report,
         )
         self._claim = MemoryClaim()
-        self._input_bytes = 0  # needed only until the plan is complete
-        self._receipt_bytes = 0  # that its job will need
-        self._progress: object = None  # that the page has not got yet
+        self._input_bytes = 0  # The input needs its memory only until the plan is complete.
+        self._receipt_bytes = 0  # The memory that the receipt of the plan's job will need.
+        self._progress: object = None  # The latest progress, if it has not been sent to the page yet.
         self._outcome: dict[str, Any] | Failure | None = None
         self._news = DeferredGroup[None]()
 

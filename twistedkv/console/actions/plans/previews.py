@@ -13,7 +13,8 @@ from twistedkv.keyspace.linediff import line_diff
 from twistedkv.keyspace.plans.plan import KeyAction, OmissionReason, OmittedKeys, Plan, PlannedChange
 from twistedkv.keyspace.redaction import looks_secret
 
-_INLINE_BYTES: Final = 8000  # of the values that a preview compares in the reactor's thread, where others wait
+# A preview compares up to this many bytes of values in the reactor's thread, where it delays other work.
+_INLINE_BYTES: Final = 8000
 
 
 async def describe_plan(session: ConsoleSession, subject: JobSubject, plan: Plan) -> dict[str, object]:

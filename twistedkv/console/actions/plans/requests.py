@@ -100,7 +100,7 @@ def save_edits(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
 
 
 def undo_job(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
-    """Take back a ``job`` as far as it has got. The undo of an undo is a redo."""
+    """Undo the changes that a ``job`` has made. The undo of an undo is a redo."""
     planning = PlanRequest(session, parameters)
     job = session.jobs.find(parameter_of(parameters, "job", str))
     receipt = session.jobs.receipt_of(job)
@@ -122,7 +122,7 @@ def _past_of(revision: int, prefix: bytes, choice: KeySelection) -> SourceRevisi
 
 
 def _edit_of(fields: Mapping[str, Any]) -> ValueEdit:
-    is_deletion = fields.get("value", "") is None  # a value that is merely missing must not delete the key
+    is_deletion = fields.get("value", "") is None  # A value that is merely missing must not delete the key.
     return ValueEdit(
         value=None if is_deletion else bytes_of(fields, "value"),
         seen=number_of(fields, "seen") if "seen" in fields else None,
