@@ -14,8 +14,9 @@ from twistedkv.pb.history_pb2 import AuthorsRequest, AuthorsResponse
 from twistedkv.pb.methods import AUTHORS, MEMBER_LIST
 from twistedkv.pb.rpc_pb2 import MemberListRequest
 
-MAX_REVISIONS: Final = 1000  # servers refuse longer requests
-_TIMEOUT_S: Final = 2.0  # for the other members; a history is of use without its authors
+MAX_REVISIONS: Final = 1000  # Servers refuse longer requests.
+# The timeout for the other members is short, because a history is useful even without its authors.
+_TIMEOUT_S: Final = 2.0
 
 
 async def known_authors(
@@ -35,7 +36,7 @@ async def known_authors(
 
     if not wanted:
         return found
-    with suppress(KVError):  # etcd and earlier releases lack the method
+    with suppress(KVError):  # etcd and earlier releases lack the method.
         first = await ask(channel)
         found.update(first.authors)
         if not ask_others or len(found) == len(wanted):
@@ -47,6 +48,7 @@ async def known_authors(
         endpoints = {endpoint.text: endpoint for endpoint in (*given, *map(Endpoint.parse, urls))}
         answers, _ = await ask_all(channel, endpoints.values(), ask, wait_for_ready=False, timeout_s=_TIMEOUT_S)
         for _, answer in answers:
-            if answer.header.cluster_id == first.header.cluster_id:  # an address may lead to another cluster from here
+            # From this machine, an address may lead to another cluster.
+            if answer.header.cluster_id == first.header.cluster_id:
                 found.update(answer.authors)
     return found

@@ -1,4 +1,7 @@
-"""Asks members to verify their newest backup by a test restore. Only they are sure to have credentials and key."""
+"""Asks members to verify their newest backup by a test restore.
+
+Only the members are sure to have the credentials and the encryption key.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +18,10 @@ from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import Code, KVError, UserEmptyError
 from twistedkv.pb.diagnosis_pb2 import Rehearsal, RehearseRequest, RehearseResponse
 
-VERIFY_WAIT_S: Final = 30.0  # for those who do not want to wait for a large store
+VERIFY_WAIT_S: Final = 30.0  # The time to wait for a result, for callers that do not want to wait for a large store.
 
-_REPLY_S: Final = 10.0  # beyond the time that the member waits for its result
-_LONGEST_S: Final = 3900.0  # a member gives up after an hour
+_REPLY_S: Final = 10.0  # The call's timeout exceeds by this much the time that the member waits for its result.
+_LONGEST_S: Final = 3900.0  # The timeout for waiting until a new result is ready. A member gives up after an hour.
 _VERIFY: Final = "run `tkv snapshot verify LOCATION` on a machine that has the credentials and the key"
 
 
@@ -50,7 +53,10 @@ async def verify_backups(channel: Channel, members: Sequence[MemberFacts], wait_
 
 
 def choose_members(members: Sequence[MemberFacts]) -> list[MemberFacts]:
-    """One member for each store that has a backup. It is the same one each time, because it remembers its result."""
+    """Choose one member for each backup store that has a backup.
+
+    The choice is the same each time, because that member remembers its result.
+    """
     by_store: dict[_NewestBackup, list[MemberFacts]] = defaultdict(list)
     for member in members:
         newest = _NewestBackup(
@@ -100,7 +106,10 @@ def _last_result(member: MemberFacts, response: RehearseResponse, backup: str) -
 
 
 def _shipped_revision(member: MemberFacts) -> int:
-    """A revision that the member takes for backed up; 0 if none is known. Its status is older than its metrics."""
+    """A revision that the member considers backed up; 0 if none is known.
+
+    The status was read before the metrics, so its revision is backed up if the metrics show no waiting changes.
+    """
     has_shipped_all = member.metrics.get("twistedkv_backup_changes_waiting_seconds", None) == 0
     return member.status.header.revision if member.status is not None and has_shipped_all else 0
 

@@ -32,16 +32,17 @@ from twistedkv.gocompat.sizes import size_text
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.quotas.admin import HIGH, QuotaKind
 
-_MIN_SKEW_S: Final = 1.0  # smaller differences cannot be measured
+_MIN_SKEW_S: Final = 1.0  # Smaller differences cannot be measured.
 _EXPIRES_SOON: Final = timedelta(days=30)
 # Source: etcd's FAQ and hardware guide: 99 % of all writes should be faster.
 _MAX_SYNC_S: Final = 0.010
 _MAX_COMMIT_S: Final = 0.025
 _MIN_WRITES: Final = 100
-_FULL: Final = 0.8  # of the quota, or of the open files
-_WASTED: Final = 0.5  # of the database file
+_FULL: Final = 0.8  # A warning is given when this fraction of the quota, or of the limit of open files, is used.
+# A warning is given when more than this fraction of the database file, and more than _WASTED_BYTES, is unused.
+_WASTED: Final = 0.5
 _WASTED_BYTES: Final = 100_000_000
-_MAX_LAG: Final = 5000  # entries
+_MAX_LAG: Final = 5000  # A warning is given when a member is more than this many entries behind.
 _MIN_LEADER_CHANGES: Final = 3
 _HOUR_S: Final = 3600.0
 _MAX_BACKUP_INTERVALS: Final = 2
@@ -70,7 +71,7 @@ def _check_members(facts: ClusterFacts) -> Iterator[Finding]:
     statuses = [status for _, status in _with_status(facts)]
     for member in facts.members:
         if member.is_replica and not member.is_up:
-            continue  # the cluster does not depend on it; see _check_learners
+            continue  # The cluster does not depend on a replica; see _check_learners().
         if member.is_up and member.status is None:
             advice = "Check the permissions of the user, and the member's log"
             yield Finding(Severity.PROBLEM, f"{member.label} does not return its status: {member.error}", advice)
@@ -127,7 +128,7 @@ def _check_learners(facts: ClusterFacts) -> Iterator[Finding]:
             advice = f"The other members do not need it. Start it, or run {remove}"
             yield Finding(Severity.WARNING, f"the replica {name} does not respond: {member.error}", advice)
         elif member.is_stuck or member.write_error:
-            continue  # see check_stuck
+            continue  # check_stuck() reports this.
         elif member.status is not None and member.status.leader:
             yield Finding(Severity.OK, f"{name} is a replica, which serves all requests and does not vote")
         elif member.status is not None and has_leader:
@@ -142,7 +143,8 @@ def _check_standbys(facts: ClusterFacts) -> Iterator[Finding]:
         else:
             advice = "Run this again. If the warning remains, the standby's log says why it cannot take over"
             yield Finding(Severity.WARNING, f"{endpoint} is a standby that is not ready: {state}", advice)
-    if all(member.is_up for member in facts.members):  # otherwise, these may be other names of the missing members
+    # Otherwise, the unreachable endpoints may be other names of the missing members.
+    if all(member.is_up for member in facts.members):
         for endpoint, reason in facts.unreachable.items():
             advice = "If it is a standby, start it. Otherwise, remove it from --endpoints"
             yield Finding(Severity.WARNING, f"all members respond, but {endpoint} does not: {reason}", advice)
@@ -175,7 +177,7 @@ def _check_leader(facts: ClusterFacts) -> Iterator[Finding]:
     names = {member.member_id: member.label for member in facts.members}
     _, up, quorum = count_votes(facts.members)
     if up < quorum:
-        return  # reported already, and the reason why there is no leader
+        return  # The lost quorum has been reported already, and explains why there is no leader.
     if leaders == {0} or not leaders:
         advice = "Check that the members can reach each other at their peer URLs, and check their logs"
         yield Finding(Severity.PROBLEM, "there is no leader", advice)
@@ -213,7 +215,7 @@ def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
         target = min(targets)
         advice = "Install that version on one member at a time, or run `tkv downgrade cancel`"
         newer = [member.label for member, status in _with_status(facts) if status.storageVersion not in ("", target)]
-        if newer:  # the older etcd would refuse to start
+        if newer:  # The older etcd would refuse to start.
             advice = f"Do not install it yet. Start all members, and wait for the storage version of {', '.join(newer)}"
         yield Finding(Severity.WARNING, f"the cluster is being downgraded to {target}: {listed}", advice)
     elif len(set(releases.values())) > 1:
@@ -223,7 +225,7 @@ def _check_versions(facts: ClusterFacts) -> Iterator[Finding]:
         yield Finding(Severity.WARNING, f"the members run different releases: {listed}", advice)
     elif releases:
         release = next(iter(releases.values()))
-        # A status has only etcd's version.
+        # A status has only etcd's version, so the release is known only from the metrics.
         known = [member for member, _ in _with_status(facts) if member.probe is not None]
         if len(known) == len(facts.members):
             yield Finding(Severity.OK, f"all members run {release}")
@@ -372,7 +374,10 @@ def _check_certificates(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _has_unseen_certificates(member: MemberFacts) -> bool:
-    """Only twistedkv reports the certificates that a client does not get to see."""
+    """Whether a member uses TLS, but does not report its certificates.
+
+    Only twistedkv reports the certificates that a client does not get to see.
+    """
     has_tls = any(url.secure for url in member.endpoints) or any(url.startswith("https") for url in member.peer_urls)
     return has_tls and not member.metrics.samples(CERTIFICATE_ENDS)
 
@@ -441,7 +446,8 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
             continue
         newest_s = member.metrics.get("twistedkv_backup_last_success_timestamp_seconds", 0)
         now_s = facts.now.timestamp()
-        age_s = now_s - (newest_s or member.metrics.get("process_start_time_seconds", now_s))  # macOS lacks that metric
+        # macOS lacks the metric for the start time.
+        age_s = now_s - (newest_s or member.metrics.get("process_start_time_seconds", now_s))
         if age_s > _MAX_BACKUP_INTERVALS * every_s:
             found = f"is {age_text(age_s)} old" if newest_s else "does not exist"
             text = f"the newest automatic backup of {member.label} {found}; --backup-every is {age_text(every_s)}"
@@ -453,7 +459,7 @@ def _check_backups(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def _only_on(checked: Sequence[MemberFacts], facts: ClusterFacts) -> str:
-    """The end of a finding that names the members which it is about; empty if those are all."""
+    """A suffix for a finding that names the members which were checked; empty if all members were."""
     return "" if len(checked) == len(facts.members) else f" on {names_of(checked)}"
 
 

@@ -15,12 +15,15 @@ _SAME_FILE: Final = (
 
 
 def check_keys(facts: ClusterFacts) -> Iterator[Finding]:
-    """Compare the IDs of the keys. Of an earlier release, the metrics only tell whether it has a key."""
+    """Compare the IDs of the members' encryption keys.
+
+    For an earlier release, it is only known whether it has a key.
+    """
     asked = [member for member in facts.members if member.was_inspected]
     encrypted = [member for member in asked if _is_encrypted(member)]
     plain = [member for member in asked if _is_encrypted(member) is False]
     if not encrypted:
-        return  # doctor --production reports that
+        return  # `doctor --production` reports the lack of encryption.
     if plain:
         text = f"there is an encryption key on {names_of(encrypted)}, but none on {names_of(plain)}"
         advice = f"Copy the key of {encrypted[0].label} there, and restart with --encryption-key-file. Make no new key"

@@ -32,7 +32,8 @@ CLIENT_CERTIFICATE_ENDS: Final = "twistedkv_client_certificate_expiration_timest
 RENEWAL_ENABLED: Final = "twistedkv_certificate_renewal_enabled"
 NO_DIAGNOSIS: Final = "etcd and earlier releases of twistedkv cannot do that"
 
-_INSPECT_S: Final = 15.0  # a member waits up to 5 s for each of two responses from another one
+# The timeout is long, because a member waits up to 5 s for each of two responses from another member.
+_INSPECT_S: Final = 15.0
 
 # How a member fails a write that it cannot commit or apply. Other errors concern the user or the request.
 _WRITE_FAILED: Final = (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
@@ -52,7 +53,7 @@ class Finding:
 
     level: Severity
     text: str
-    advice: str = ""  # what to do about it
+    advice: str = ""  # What the user can do about it.
 
     @property
     def fields(self) -> dict[str, str]:
@@ -66,10 +67,11 @@ class MemberFacts:
 
     Attributes:
         peer_urls: where the other members reach it.
-        endpoints: if the member responds, the first one is where.
+        endpoints: its client endpoints. If the member responds, the first one is the endpoint at which it has
+            responded.
         status: None if the member does not return it.
         error: why there is no status.
-        refuses: the error is the member's own response.
+        refuses: whether the error is the member's own response, which shows that it is up.
         probe_error: why there are no metrics.
         has_started: false if it has been added, but never started.
         write_error: why a request through the log has failed at this member; empty if none has.
@@ -146,7 +148,7 @@ class MemberFacts:
         for build in self.metrics.samples("twistedkv_build_info"):
             return f"twistedkv {build.labels.get('version', '')}"
         if self.metrics.samples(CERTIFICATE_ENDS):
-            return "twistedkv 0.1.0"  # which does not report its release
+            return "twistedkv 0.1.0"  # That release does not report its version.
         version = self.status.version if self.status is not None else ""
         return f"etcd {version}" if self.metrics.samples("go_info") else version
 
@@ -157,14 +159,17 @@ class ClusterFacts:
 
     now: datetime
     members: Sequence[MemberFacts]
-    alarms: Sequence[pb.AlarmMember] | None = ()  # None if there is no leader or no quorum
-    certificates: dict[str, datetime] = field(default_factory=dict)  # expiry times by description
+    alarms: Sequence[pb.AlarmMember] | None = ()  # The active alarms; None if there is no leader or no quorum.
+    certificates: dict[str, datetime] = field(default_factory=dict)  # The expiry times of certificates, by description.
     has_v2_keys: bool = False
-    standbys: Mapping[Endpoint, str] = field(default_factory=dict)  # what each is doing
-    unreachable: Mapping[Endpoint, str] = field(default_factory=dict)  # the user's other endpoints that fail, and why
-    quotas: QuotaReport = field(default_factory=QuotaReport)  # empty if the members' program has none
-    quotas_error: str = ""  # why they are unknown
-    clients: Mapping[str, datetime] = field(default_factory=dict)  # expiry times of their certificates, by description
+    standbys: Mapping[Endpoint, str] = field(default_factory=dict)  # The state of each standby.
+    # The user's other endpoints that fail, each with the reason.
+    unreachable: Mapping[Endpoint, str] = field(default_factory=dict)
+    # The report is empty if the members' release has no quotas.
+    quotas: QuotaReport = field(default_factory=QuotaReport)
+    quotas_error: str = ""  # The reason why the quotas are unknown.
+    # The expiry times of the clients' certificates, by description.
+    clients: Mapping[str, datetime] = field(default_factory=dict)
 
     @property
     def revision(self) -> int:
@@ -208,7 +213,7 @@ async def _probe_members(channel: Channel, cluster: ClusterStatus) -> Sequence[M
 
 
 async def collect_facts(channel: Channel, timeout_s: float | None = None) -> ClusterFacts:
-    """Collect everything that is to be checked, but for the keys of the v2 API.
+    """Collect everything that is to be checked, except whether there are keys of the v2 API.
 
     Args:
         timeout_s: see :func:`ask_members`.
@@ -216,7 +221,7 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
     cluster = await get_cluster_status(channel, timeout_s)
     members = await _probe_members(channel, cluster)
     writes = await _try_writes(channel, members, timeout_s)
-    if writes.errors:  # a member that was idle has only now found out that it is stuck, and why
+    if writes.errors:  # A member that was idle has only now found out that it is stuck, and why.
         cluster = await get_cluster_status(channel, timeout_s)
         members = await _probe_members(channel, cluster)
         members = [replace(member, write_error=writes.errors.get(member.member_id, "")) for member in members]
@@ -258,8 +263,8 @@ async def _client_expiry_times(channel: Channel, facts: ClusterFacts, timeout_s:
 
 
 def _working_members(facts: ClusterFacts) -> dict[str, Endpoint]:
-    """The members that can serve a read, by name. Each of the others would take a timeout."""
-    if facts.alarms is None:  # no member has a quorum
+    """The members that can serve a read, by name. A call to any other member would wait for its timeout."""
+    if facts.alarms is None:  # No member has a quorum.
         return {}
     return {
         member.name: member.endpoints[0]
@@ -271,7 +276,7 @@ def _working_members(facts: ClusterFacts) -> dict[str, Endpoint]:
 
 async def _with_quotas(channel: Channel, facts: ClusterFacts, timeout_s: float | None) -> ClusterFacts:
     if facts.alarms is None:
-        return facts  # no member has a quorum, which is reported
+        return facts  # No member has a quorum, which another check reports.
     try:
         return replace(facts, quotas=await read_quotas_at(channel, _working_members(facts), timeout_s))
     except KVError as error:
@@ -297,15 +302,15 @@ async def _inspect(channel: Channel, members: Sequence[MemberFacts]) -> list[Mem
 class _Writes:
     """The results of one request through the log at each member."""
 
-    alarms: Sequence[pb.AlarmMember] | None  # None if no member has listed them
-    errors: Mapping[int, str]  # by member ID
+    alarms: Sequence[pb.AlarmMember] | None  # The active alarms; None if no member has listed them.
+    errors: Mapping[int, str]  # The errors of the failed requests, by member ID.
 
 
 async def _try_writes(channel: Channel, members: Sequence[MemberFacts], timeout_s: float | None) -> _Writes:
     """List the alarms at each member. That changes nothing, but must be written, committed and applied like a put."""
     _, up, quorum = count_votes(members)
     if up < quorum:
-        return _Writes(None, {})  # the requests would time out
+        return _Writes(None, {})  # The requests would time out.
     ids = {
         member.endpoints[0]: member.member_id
         for member in members
@@ -348,9 +353,9 @@ def _expiry_times(members: Sequence[MemberFacts], tls: TLSConfig) -> dict[str, d
         for member in members
         if (probe := member.probe) is not None and probe.certificate is not None
     }
-    for member in members:  # these include the certificates for peers, and the CAs
+    for member in members:  # The metrics include the certificates for peers, and the CAs.
         for sample in member.metrics.samples(CERTIFICATE_ENDS):
-            with suppress(ValueError, OverflowError, OSError):  # not a time
+            with suppress(ValueError, OverflowError, OSError):  # The value may not be a valid time.
                 end = datetime.fromtimestamp(sample.value, UTC)
                 if end != ends.get(f"the certificate of {member.label}"):
                     ends[f"{sample.labels.get('file', 'a certificate')} on {member.label}"] = end

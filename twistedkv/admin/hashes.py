@@ -14,8 +14,9 @@ from twistedkv.client.transport.fanout import ask_all
 from twistedkv.errors import DATABASE_FAILS, KVError
 from twistedkv.pb import rpc_pb2 as pb
 
-_HASH_TIMEOUT_S: Final = 60.0  # for a member to read all its data
-_ATTEMPTS: Final = 3  # a write or a compaction may come between the responses of two members
+_HASH_TIMEOUT_S: Final = 60.0  # A member has this long to read all its data.
+# The hashes may be requested again, because a write or a compaction can occur between two members' responses.
+_ATTEMPTS: Final = 3
 T = TypeVar("T")
 
 
@@ -24,7 +25,7 @@ class HashRound(NamedTuple):
 
     Attributes:
         before, after: their status before and after they computed the hashes.
-        errors: of the members without a hash.
+        errors: the errors of the members that have returned no hash.
         asked: the revision that was asked for; 0: the newest one of each member.
     """
 
@@ -65,7 +66,10 @@ async def compare_data(channel: Channel, members: Sequence[MemberFacts]) -> list
 
 
 def _has_hash(member: MemberFacts) -> bool:
-    """Plain learners compute no hashes, and a member that is stuck or has no database may not answer in time."""
+    """Whether to ask a member for its hash.
+
+    Plain learners compute no hashes, and a member that is stuck or has no database may not answer in time.
+    """
     if member.status is None or member.is_plain_learner:
         return False
     return not (member.is_stuck or member.write_error or member.reason_for(DATABASE_FAILS))
@@ -105,7 +109,8 @@ def check_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Finding
         return
     revision = max(map(found.revision_of, found.hashes))
     groups = _split_by_majority({member_id: response.hash for member_id, response in found.hashes.items()})
-    if groups is None:  # a member that lacks only the newest revisions has the same hash
+    # A member that lacks only the newest revisions has the same hash, so compare the revisions, too.
+    if groups is None:
         revision = max((status.header.revision for status in found.after.values()), default=0)
         groups = _split_by_majority(_settled_revisions(found))
     if groups is None:
@@ -122,7 +127,7 @@ def check_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Finding
 
 
 def _settled_revisions(found: HashRound) -> dict[int, int]:
-    """The revisions of the members that have applied all entries, and no others in between."""
+    """The revisions of the members that had applied all entries both before and after the hashing."""
     newest = max((status.raftAppliedIndex for status in found.after.values()), default=0)
     return {
         member_id: status.header.revision

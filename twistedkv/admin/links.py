@@ -65,7 +65,7 @@ def check_links(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def as_peers_see(silent: MemberFacts, facts: ClusterFacts) -> str:
-    """Sentences about the links to a member that does not respond to clients; empty if none was tested."""
+    """Describe the other members' links to a member that does not respond to clients; empty if none was tested."""
     directions = [_Direction(member, silent) for member in facts.members]
     reaching = names_of(direction.source for direction in directions if direction.works)
     if reaching:

@@ -20,9 +20,9 @@ from twistedkv.client.transport.http import HTTPClient
 from twistedkv.errors import Code, KVError, NoLeaderError, NotServingError, RPCError
 from twistedkv.pb import rpc_pb2 as pb
 
-STANDBY_WAITS: Final = "another process serves this member"  # the state of a standby that can take over
+STANDBY_WAITS: Final = "another process serves this member"  # This is the state of a standby that can take over.
 
-_SECOND: Final = timedelta(seconds=1)  # the resolution of the header "Date"
+_SECOND: Final = timedelta(seconds=1)  # The resolution of the header "Date".
 
 T = TypeVar("T")
 
@@ -64,7 +64,8 @@ class ScrapedMetrics:
         return below_s
 
 
-@lru_cache(maxsize=8192)  # the parser is slow, and most lines are counters that have not changed since the last request
+# The parser is slow, and most lines are counters that have not changed since the last request.
+@lru_cache(maxsize=8192)
 def _parse(line: str) -> Sample | None:
     try:
         (family,) = text_string_to_metric_families(line)
@@ -79,8 +80,8 @@ class MetricsResponse:
     """The response to a request for metrics."""
 
     metrics: ScrapedMetrics
-    skew_s: float | None = 0.0  # see skew_s()
-    certificate: bytes | None = None  # in DER; None without TLS
+    skew_s: float | None = 0.0  # See skew_s().
+    certificate: bytes | None = None  # The server's certificate in DER; None without TLS.
 
 
 async def probe(server: Channel, others: Iterable[Endpoint] = ()) -> MetricsResponse:
@@ -152,7 +153,7 @@ async def standby_state(server: Channel, error: KVError) -> str:
         response = await HTTPClient(server, server.endpoints[0]).request("GET", "/readyz")
         if state := response.body.decode("utf-8", "replace").partition("standby: ")[2].strip():
             return state
-    return STANDBY_WAITS  # with --listen-client-http-urls, this port only has gRPC
+    return STANDBY_WAITS  # With --listen-client-http-urls, this port serves only gRPC.
 
 
 def skew_s(date: str | None, sent: datetime, received: datetime) -> float | None:
@@ -161,7 +162,7 @@ def skew_s(date: str | None, sent: datetime, received: datetime) -> float | None
     It is positive if the server is ahead, and 0 if the clocks may be equal.
     """
     try:
-        theirs = parsedate_to_datetime(date or "")  # rounded down to a second
+        theirs = parsedate_to_datetime(date or "")  # The server's time, rounded down to a second.
     except ValueError:
         return None
     if theirs > received:

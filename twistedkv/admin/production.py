@@ -1,4 +1,7 @@
-"""Checks what a cluster lacks for production use. What is missing is a problem; what cannot be told is a warning."""
+"""Checks whether a cluster is ready for production use.
+
+A missing safeguard is a problem, and a safeguard that cannot be checked is a warning.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,8 @@ from twistedkv.admin.probe import STANDBY_WAITS
 from twistedkv.admin.v2 import V2_ADVICE, V2_RISK
 from twistedkv.client.transport.endpoints import LOOPBACK_HOSTS, Endpoint
 
-_COMPACTED_LATELY_S: Final = 86_400  # Kubernetes compacts every five minutes
+# A compaction within this time counts as recent. Kubernetes compacts every five minutes.
+_COMPACTED_LATELY_S: Final = 86_400
 
 
 def check_production(facts: ClusterFacts, *, has_users: bool | None) -> list[Finding]:
@@ -47,7 +51,7 @@ def check_production(facts: ClusterFacts, *, has_users: bool | None) -> list[Fin
 
 
 def check_exposure(facts: ClusterFacts, *, has_users: bool | None, with_v2: Collection[Endpoint]) -> Iterator[Finding]:
-    """A problem for each way around certificates, users and quotas.
+    """Report a problem for each way in which a client can bypass certificates, users or quotas.
 
     Args:
         has_users: see :func:`check_production`.

@@ -42,8 +42,9 @@ class ClusterStatus:
     """The members of a cluster, and the status of those that answer."""
 
     members: Sequence[pb.Member]
-    answers: Mapping[int, tuple[Endpoint, pb.StatusResponse]]  # by member ID
-    errors: Mapping[Endpoint, KVError]  # of the servers that did not return their status
+    # The endpoint and the status of each member that answers, by member ID.
+    answers: Mapping[int, tuple[Endpoint, pb.StatusResponse]]
+    errors: Mapping[Endpoint, KVError]  # The errors of the servers that did not return their status.
 
     @property
     def voters(self) -> Sequence[pb.Member]:
@@ -70,7 +71,7 @@ async def get_cluster_status(channel: Channel, timeout_s: float | None = None) -
     Args:
         timeout_s: see :func:`~twistedkv.client.transport.fanout.ask_all`.
     """
-    members = (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members  # needs no quorum
+    members = (await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members  # This call needs no quorum.
     advertised = [Endpoint.parse(url) for member in members for url in member.clientURLs]
     endpoints = {endpoint.text: endpoint for endpoint in (*channel.endpoints, *advertised)}
     answers, errors = await ask_all(channel, endpoints.values(), get_status, wait_for_ready=False, timeout_s=timeout_s)
@@ -79,7 +80,7 @@ async def get_cluster_status(channel: Channel, timeout_s: float | None = None) -
     replicas = {member.ID: member.clientURLs for member in members if is_replica(member.name, member.isLearner)}
     for endpoint, status in answers:
         member_id = status.header.member_id
-        # At another address of a replica, the next connection may reach one that shares the port.
+        # At any other address of a replica, the next connection may reach another replica that shares the port.
         is_own = endpoint not in shared and endpoint in map(Endpoint.parse, replicas.get(member_id, ()))
         if is_own or member_id not in found:
             found[member_id] = (endpoint, status)

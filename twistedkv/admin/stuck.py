@@ -11,7 +11,7 @@ from twistedkv.errors import APPLY_WAITS, DATABASE_FAILS, INSTALLS_SNAPSHOT, LOG
 from twistedkv.gocompat.sizes import size_text
 from twistedkv.storage.backend import BACKLOG_BYTES, BACKLOG_ROWS
 
-# In the errors of the system, SQLite, PostgreSQL and MySQL.
+# These phrases occur in the errors of the operating system, SQLite, PostgreSQL and MySQL.
 _DISK_FULL: Final = re.compile(r"no space left|disk (is )?full|table .* is full|disk quota exceeded", re.IGNORECASE)
 
 
@@ -27,7 +27,7 @@ def check_stuck(facts: ClusterFacts) -> Iterator[Finding]:
         text = f"{up - len(stuck)} of {voters} voting members can write and apply changes, but {quorum} are needed"
         advice = f"Repair {' or '.join(stuck)}. Until then, writes fail, at the latest when their buffers are full"
         yield Finding(Severity.PROBLEM, text, advice)
-        return  # that explains why requests fail at the other members
+        return  # That explains why requests fail at the other members.
     for member in facts.members:
         if member.write_error and not member.is_stuck:
             advice = (

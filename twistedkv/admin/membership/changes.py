@@ -32,7 +32,7 @@ from twistedkv.errors import (
 from twistedkv.pb import rpc_pb2 as pb
 
 T = TypeVar("T")
-_PAUSE_S: Final = 1.0  # between attempts
+_PAUSE_S: Final = 1.0  # The pause between attempts.
 
 
 class MembershipError(Exception):
@@ -93,12 +93,12 @@ async def promote_once(
     """One attempt of :func:`promote`."""
     leader = leader_of(cluster)
     if any(learner == member.ID and not member.name for member in cluster.members):
-        raise LearnerNotReadyError  # it may have the log already, but it does not serve clients yet
+        raise LearnerNotReadyError  # The learner may have the log already, but it does not serve clients yet.
     check_not_replica(cluster.members, learner)
     async with channel.only(via or leader) as server:
         try:
             return await server.unary(methods.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=learner))
-        except NotLearnerError:  # an earlier request succeeded, but its response was lost
+        except NotLearnerError:  # An earlier request succeeded, but its response was lost.
             response = await server.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
             return pb.MemberPromoteResponse(header=response.header, members=response.members)
 
@@ -131,7 +131,7 @@ async def remove(
 async def remove_once(channel: Channel, old: pb.Member, via: Endpoint | None = None) -> pb.MemberRemoveResponse:
     """One attempt of :func:`remove`. It succeeds if the member has been removed already."""
     cluster = await checked_status(channel)
-    if reason := removal_danger(cluster, old):  # worth a retry: a new member may still be starting
+    if reason := removal_danger(cluster, old):  # The error is retried, because a new member may still be starting.
         raise RPCError(Code.UNAVAILABLE, f"cannot remove {name_of(old)}: {reason}")
     if cluster.leader == old.ID:
         others = [voter.ID for voter in cluster.voters if voter.ID != old.ID and voter.ID in cluster.answers]
@@ -142,7 +142,7 @@ async def remove_once(channel: Channel, old: pb.Member, via: Endpoint | None = N
     async with channel.only(via or leader_of(cluster)) as server:
         try:
             return await server.unary(methods.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=old.ID))
-        except MemberNotFoundError:  # an earlier request succeeded, but its response was lost
+        except MemberNotFoundError:  # An earlier request succeeded, but its response was lost.
             response = await server.unary(methods.MEMBER_LIST, pb.MemberListRequest())
             return pb.MemberRemoveResponse(header=response.header, members=response.members)
 
@@ -179,7 +179,7 @@ def find_member(members: Sequence[pb.Member], text: str, owner: pb.Member | None
     """The member with this ID or name, or None.
 
     Args:
-        owner: ignored if several members have the name.
+        owner: a member to ignore if several members have the name.
     """
     found = [member for member in members if f"{member.ID:x}" == text.lower()]
     found = found or [member for member in members if member.name == text]

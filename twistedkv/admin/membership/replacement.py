@@ -42,8 +42,8 @@ from twistedkv.errors import (
 )
 from twistedkv.pb import rpc_pb2 as pb
 
-_DISCONNECT_S: Final = 15.0  # for the leader to notice that a machine is down
-_SETTLE_S: Final = 60.0  # for the cluster to accept the next change
+_DISCONNECT_S: Final = 15.0  # The leader has this long to notice that a machine is down.
+_SETTLE_S: Final = 60.0  # The cluster has this long to accept the next change.
 _V2_KEYS: Final = "gets no data until the v2 keys are deleted"
 _V2_COMMANDS: Final = "`tkv v2 export`, then `tkv v2 delete`"
 _PEERS: Final = "etcd_network_active_peers"
@@ -53,8 +53,8 @@ _PEERS: Final = "etcd_network_active_peers"
 class ReplacementPlan:
     """The steps of a member's replacement that are left to do."""
 
-    old: pb.Member | None  # to be removed; None if it has been removed
-    new: pb.Member | None  # replaces the old one; None if it must be added
+    old: pb.Member | None  # The member to remove; None if it has already been removed.
+    new: pb.Member | None  # The member that replaces it; None if it has yet to be added.
 
     @classmethod
     def of(cls, cluster: ClusterStatus, old_text: str, new_name: str, urls: Sequence[str]) -> ReplacementPlan:
@@ -72,7 +72,7 @@ class ReplacementPlan:
             raise MembershipError(f"these peer URLs belong to several members: {names_of(owners)}")
         owner = owners[0] if owners else None
         old = find_member(cluster.members, old_text, owner)
-        if old is None and old_text != new_name:  # it may be a typing error
+        if old is None and old_text != new_name:  # The name may be a typo.
             command = _resuming_command(cluster.members, new_name, urls)
             raise MembershipError(
                 f"no member has the ID or name {old_text}; the members are {names_of(cluster.members)}. If it has "
@@ -80,7 +80,7 @@ class ReplacementPlan:
             )
         if old is not None and old == owner:
             if old.isLearner and (not old.name or old.ID in cluster.answers):
-                return cls(None, old)  # an earlier attempt has added it
+                return cls(None, old)  # An earlier attempt has added this learner.
             if old.ID in cluster.answers:
                 raise MembershipError(
                     f"{name_of(old)} is running at this peer URL; stop it first, or use another URL for the new member"
@@ -113,7 +113,8 @@ def with_defaults(
     if old is not None and old.name:
         return old_text, new_name or plain_name(old.name), urls or list(old.peerURLs)
     is_id = re.fullmatch("[0-9a-fA-F]{10,}", old_text) is not None
-    if old is None and not is_id and _has_learner_at(members, urls):  # an earlier attempt has got that far
+    # An earlier attempt has removed the old member and added the new one.
+    if old is None and not is_id and _has_learner_at(members, urls):
         return old_text, old_text, urls
     name = new_name or ("NAME" if is_id else old_text)
     waiting = [member.peerURLs for member in members if not member.name and member.isLearner]
@@ -138,9 +139,9 @@ def _resuming_command(members: Sequence[pb.Member], name: str, urls: Sequence[st
 class ReplacementResult(NamedTuple):
     """The result of replacing a member."""
 
-    response: pb.MemberPromoteResponse | pb.MemberRemoveResponse  # to the last change
+    response: pb.MemberPromoteResponse | pb.MemberRemoveResponse  # The response to the last change.
     new: pb.Member
-    removed: pb.Member | None  # None if an earlier attempt has removed the old member
+    removed: pb.Member | None  # The old member; None if an earlier attempt has removed it.
 
 
 async def replace_member(
@@ -174,7 +175,7 @@ async def replace_member(
         if reason := replacement_danger(cluster, plan):
             raise MembershipError(f"cannot replace {name_of(old) if old else old_text}: {reason}")
         if old is not None and old in cluster.unreachable:
-            # Without it, the quorum is smaller and a member can be added.
+            # Remove the old member first: without it, the quorum is smaller and a member can be added.
             await retry(channel, _DISCONNECT_S, partial(_check_down, channel, old))
             await retry(channel, _SETTLE_S, partial(remove_once, channel, old))
             report(f"Removed {name_of(old)}, which does not respond")
@@ -192,7 +193,8 @@ async def replace_member(
         response = await retry(channel, _SETTLE_S, partial(remove_once, channel, old))
         removed = old
     voters = [member.ID for member in response.members if not member.isLearner]
-    if new.ID not in voters or (removed is not None and removed.ID in voters):  # somebody else has changed them, too
+    # Somebody else has changed the members, too.
+    if new.ID not in voters or (removed is not None and removed.ID in voters):
         raise MembershipError(f"{old_text} was not replaced; the members are {names_of(response.members)}")
     return ReplacementResult(response, new, removed)
 
@@ -214,7 +216,7 @@ async def _add(
 
 async def _add_or_find(channel: Channel, new: pb.Member | None, urls: Sequence[str]) -> pb.MemberAddResponse:
     if new is None:
-        with suppress(PeerURLExistsError):  # an earlier request succeeded, but its response was lost
+        with suppress(PeerURLExistsError):  # An earlier request succeeded, but its response was lost.
             return await add(channel, urls, is_learner=True, timeout_s=0)
     listed = await channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
     for member in listed.members:
@@ -265,7 +267,7 @@ async def _check_down(channel: Channel, old: pb.Member) -> None:
         try:
             metrics = (await probe(leader)).metrics
         except KVError:
-            return  # the metrics may be on another port
+            return  # The metrics may be on another port.
     if is_connected(metrics, old):
         text = f"{name_of(old)} does not respond here, but the leader is connected to it; stop it first"
         raise RPCError(Code.UNAVAILABLE, text)
@@ -284,7 +286,7 @@ def replacement_danger(cluster: ClusterStatus, plan: ReplacementPlan) -> str | N
     if votes - len(unreachable) < quorum:
         return f"{quorum} of {votes} members must respond, but these do not: {names_of(unreachable)}"
     others = [voter for voter in unreachable if voter != old]
-    if others:  # the cluster would reject the new member, too
+    if others:  # The cluster would reject the new member, too.
         return f"{names_of(others)} does not respond, so the cluster could lose its quorum; start or remove it first"
     # A cluster with replicas probably allows more learners. If not, the new member can be added after that is changed.
     learners = [

@@ -24,7 +24,7 @@ class NewUser:
     """A user to create or to complete.
 
     Attributes:
-        grants: for the role with the user's name. Without any, no role is created.
+        grants: the permissions for the role with the user's name. Without any, no role is created.
         report: gets each line about what was done, and each warning.
     """
 
@@ -38,7 +38,7 @@ class NewUser:
         await self._check_role()
         # This comes first, so that nothing is created if the cluster cannot invite the user.
         invitation = await issue_invitation(self.channel, InviteRequest(name=self.name))
-        if self.name != ROOT:  # which needs a password for the day on which its certificate is lost
+        if self.name != ROOT:  # root is not created here, because it needs a password in case its certificate is lost.
             with suppress(UserExistsError):
                 await self._add_user("")
         await self._grant()
@@ -84,9 +84,12 @@ class NewUser:
         await self._warn_of_earlier_certificates()
 
     async def _warn_of_earlier_certificates(self) -> None:
-        """Warn if a new user has certificates: made by hand, or left when an earlier release deleted its namesake."""
+        """Warn if a new user already has certificates.
+
+        They were made by hand, or were left behind when an earlier release deleted a user with the same name.
+        """
         now_s = datetime.now(UTC).timestamp()
-        with suppress(KVError):  # the invitation has to be shown in any case
+        with suppress(KVError):  # The invitation has to be shown in any case.
             for cert in (await self.channel.unary(methods.LIST_CERTIFICATES, ListRequest())).issued:
                 is_of_user = cert.name == self.name and cert.use == Issued.CLIENT and not cert.member
                 if is_of_user and not cert.is_revoked and cert.expires > now_s:
@@ -111,7 +114,8 @@ class NewUser:
         for grant in self.grants:
             had = earlier.pop(grant.keys, None)
             if had not in (grant.kind, Permission.READWRITE):
-                kind = grant.kind if had is None else Permission.READWRITE  # it replaces the one for the same keys
+                # The new permission replaces the existing one for the same keys.
+                kind = grant.kind if had is None else Permission.READWRITE
                 permission = Permission(permType=kind, key=grant.prefix, range_end=grant.keys[1])
                 request = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
                 await channel.unary(methods.ROLE_GRANT_PERMISSION, request)
@@ -126,7 +130,7 @@ class NewUser:
             self.report(f"The role keeps its other permissions: {', '.join(kept)}")
 
     async def _warn_of_other_access(self) -> None:
-        """Report whatever keeps the team from being separate from the others."""
+        """Report the user's other roles, other roles with access to the team's keys, and disabled authentication."""
         if roles := [role for role in await self._roles_of(self.name) if role != self.name]:
             self.report(f"The user keeps its other roles: {', '.join(roles)}")
         for role in (await self.channel.unary(methods.ROLE_LIST, pb.AuthRoleListRequest())).roles:

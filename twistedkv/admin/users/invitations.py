@@ -14,7 +14,7 @@ from twistedkv.pb import methods
 if TYPE_CHECKING:  # slow to import
     from twistedkv.client.transport.channel import Channel
 
-_TIMEOUT_S: Final = 30.0  # the first invitation waits for all members
+_TIMEOUT_S: Final = 30.0  # The timeout is long, because the first invitation waits for all members.
 
 
 async def issue_invitation(channel: Channel, request: pb.InviteRequest) -> pb.Invitation:
@@ -25,13 +25,16 @@ async def issue_invitation(channel: Channel, request: pb.InviteRequest) -> pb.In
     request.public_key = secret.public_key().public_bytes_raw()
     invitation = (await channel.unary(methods.INVITE, request, max(channel.timeout_s, _TIMEOUT_S))).invitation
     invitation.secret = secret.private_bytes_raw()
-    if channel.verifies:  # otherwise the members' certificates may not be valid there
+    if channel.verifies:  # Without verification, the members' certificates may not be valid for the proxy's address.
         invitation.proxies.extend(proxies_among(channel.known_endpoints, invitation.endpoints))
     return invitation
 
 
 def proxies_among(used: Sequence[Endpoint], advertised: Sequence[str]) -> list[str]:
-    """The URLs of a load balancer through which this command has reached the cluster, as the invited machine may."""
+    """The URLs of a load balancer through which this command has reached the cluster.
+
+    The invited machine may have to use them, too.
+    """
     urls = [f"https://{endpoint.authority}" for endpoint in used if endpoint.secure and not endpoint.socket]
     if not set(urls).isdisjoint(advertised):
         return []

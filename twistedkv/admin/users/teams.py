@@ -15,7 +15,7 @@ from twistedkv.pb.auth_pb2 import Permission
 from twistedkv.pb.keys import FROM_KEY, prefix_end
 
 _DISCOVERY: Final = (SERVICES, STATUSES)
-_SHARED: Final = (*_DISCOVERY, RESTARTS.encode())  # each team has only a part of these
+_SHARED: Final = (*_DISCOVERY, RESTARTS.encode())  # Each team gets only a part of these prefixes.
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ def team_grants(prefixes: Sequence[str], services: Sequence[str]) -> list[TeamGr
 def _prefix_grants(text: str) -> Iterator[TeamGrant]:
     if not text.strip("/ "):
         raise ValueError(f"the prefix {text!r} would include the keys of other teams; use one such as teams/shop/")
-    if may_lack_slash(text.encode()):  # shop is not shopping/
+    if may_lack_slash(text.encode()):  # Without the slash, the prefix shop would also cover shopping/.
         text += "/"
     prefix = text.encode()
     for shared in _SHARED:
