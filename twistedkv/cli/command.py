@@ -253,6 +253,6 @@ def complete_variable(name: str) -> str:
     return f"_{name}_COMPLETE".upper()
 
 
-def settings() -> GlobalSettings:
+def current_settings() -> GlobalSettings:
     """The global options of the current command line."""
     return click.get_current_context().find_object(GlobalSettings) or GlobalSettings()

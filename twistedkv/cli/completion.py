@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.shell_completion import CompletionItem, get_completion_class
 
-from twistedkv.cli.command import PROGRAM_NAMES, Command, complete_variable, settings
+from twistedkv.cli.command import PROGRAM_NAMES, Command, complete_variable, current_settings
 from twistedkv.cli.failures import CommandError
 
 if TYPE_CHECKING:  # slow to import
@@ -78,11 +78,11 @@ def quietly(context: click.Context, find: Callable[[Channel], Coroutine[Any, Any
     from twistedkv.errors import KVError
 
     with context.scope(cleanup=False):
-        chosen = settings()
-        if chosen.user and ":" not in chosen.user and chosen.password is None:
+        settings = current_settings()
+        if settings.user and ":" not in settings.user and settings.password is None:
             return []  # A password prompt would garble the shell's prompt, too.
         try:
-            chosen.command_timeout = _TIMEOUT_S
+            settings.command_timeout = _TIMEOUT_S
             return run_connected(find)
         except (KVError, CommandError):
             return []

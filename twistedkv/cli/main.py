@@ -179,9 +179,9 @@ def run(arguments: Sequence[str] | None = None) -> None:
     called = os.path.basename(sys.argv[0])
     # The default also applies to `python -m twistedkv.cli`.
     name = called if called in PROGRAM_NAMES else PROGRAM_NAMES[0]
-    chosen = GlobalSettings()
+    settings = GlobalSettings()
     try:
-        status = _invoke(name, sys.argv[1:] if arguments is None else arguments, chosen)
+        status = _invoke(name, sys.argv[1:] if arguments is None else arguments, settings)
         sys.stdout.flush()
     except KeyboardInterrupt:
         _end_by(signal.SIGINT)
@@ -193,7 +193,7 @@ def run(arguments: Sequence[str] | None = None) -> None:
         # A command that succeeds starts faster without this import.
         from twistedkv.config.redaction import without_secrets
 
-        if chosen.debug:
+        if settings.debug:
             import traceback  # seldom needed
 
             sys.stderr.write(without_secrets(traceback.format_exc()))
@@ -201,7 +201,7 @@ def run(arguments: Sequence[str] | None = None) -> None:
         with suppress(OSError):
             click.echo(f"Error: {without_secrets(text)}", err=True)
             action = error.action if isinstance(error, PermissionDeniedError) else ""
-            if advice := (isinstance(error, CommandError) and error.hint) or hint(text, chosen, action):
+            if advice := (isinstance(error, CommandError) and error.hint) or hint(text, settings, action):
                 click.echo(f"Hint: {without_secrets(advice)}", err=True)
     except click.Abort as error:
         if isinstance(error.__context__, KeyboardInterrupt):  # Click turns a KeyboardInterrupt at a prompt into Abort.
@@ -219,13 +219,13 @@ def run(arguments: Sequence[str] | None = None) -> None:
     sys.exit(int(status))
 
 
-def _invoke(name: str, arguments: Sequence[str], chosen: GlobalSettings) -> int:
+def _invoke(name: str, arguments: Sequence[str], settings: GlobalSettings) -> int:
     """Run a command and return its status. Unlike click's ``main``, this lets a BrokenPipeError through."""
     for variable in map(complete_variable, PROGRAM_NAMES):
         if os.environ.get(variable):
             main.main(prog_name=name, complete_var=variable)  # This prints completions for the shell, and exits.
     try:
-        with main.make_context(name, list(arguments), obj=chosen) as context:
+        with main.make_context(name, list(arguments), obj=settings) as context:
             return main.invoke(context) or ExitStatus.OK
     except click.exceptions.Exit as ended:
         return ended.exit_code

@@ -193,13 +193,13 @@ GLOBAL_OPTIONS: Final = (
 )
 
 
-def print_settings(chosen: GlobalSettings) -> None:
+def print_settings(settings: GlobalSettings) -> None:
     """Print all global options as environment variables on standard error, as etcdctl does. Passwords are hidden."""
     for name in sorted(option.setting for option in GLOBAL_OPTIONS):
-        click.echo(f"ETCDCTL_{name.upper()}={_setting_text(name, getattr(chosen, name))}", err=True)
+        click.echo(f"ETCDCTL_{name.upper()}={_setting_text(name, getattr(settings, name))}", err=True)
 
 
-def cluster_options(chosen: GlobalSettings, with_variables: bool = True) -> list[str]:
+def cluster_options(settings: GlobalSettings, with_variables: bool = True) -> list[str]:
     """The options that another command needs to reach the same cluster as the same user. They have no password.
 
     Args:
@@ -207,19 +207,19 @@ def cluster_options(chosen: GlobalSettings, with_variables: bool = True) -> list
             user from a variable is never included, because ``--user`` would override the password in the variable.
     """
     values = {
-        "profile": chosen.profile,
-        "endpoints": _without_passwords(chosen.endpoints),
-        "discovery_srv": chosen.discovery_srv,
-        "discovery_srv_name": chosen.discovery_srv_name,
-        "cacert": chosen.cacert,
-        "cert": chosen.cert,
-        "key": chosen.key,
-        "user": chosen.user.partition(":")[0],
+        "profile": settings.profile,
+        "endpoints": _without_passwords(settings.endpoints),
+        "discovery_srv": settings.discovery_srv,
+        "discovery_srv_name": settings.discovery_srv_name,
+        "cacert": settings.cacert,
+        "cert": settings.cert,
+        "key": settings.key,
+        "user": settings.user.partition(":")[0],
     }
     return [
         f"--{name.replace('_', '-')}={value}"
         for name, value in values.items()
-        if name in chosen.given and ((with_variables and name != "user") or not _is_in_environment(name, value))
+        if name in settings.given and ((with_variables and name != "user") or not _is_in_environment(name, value))
     ]
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from twistedkv.cli.command import settings
+from twistedkv.cli.command import current_settings
 from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
 from twistedkv.cli.options import FORMATS
 from twistedkv.gocompat.words import quote
@@ -43,7 +43,7 @@ def show(
         value: the result for the format "json", if it is not the message.
         fields: the names and values for the format "fields".
     """
-    format_name = settings().write_out
+    format_name = current_settings().write_out
     if format_name == "simple":
         write_lines(simple)
     elif format_name == "json":
@@ -128,7 +128,7 @@ def show_confirmation(response: Any, text: Line) -> None:
 
 def id_value(identity: int, hex_format: str = "x") -> object:
     """An ID for the format "fields", in hexadecimal digits with ``--hex``."""
-    return UnquotedText(format(identity, hex_format)) if settings().hex else identity
+    return UnquotedText(format(identity, hex_format)) if current_settings().hex else identity
 
 
 def header_fields(header: pb.ResponseHeader) -> Fields:
@@ -199,7 +199,7 @@ def pair_fields(pair: KeyValue, prefix: str = "") -> Fields:
 
 def _format_bytes(data: bytes) -> bytes:
     """The bytes, each written as ``\\x…`` with ``--hex``."""
-    return b"".join(b"\\x%02x" % byte for byte in data) if settings().hex else data
+    return b"".join(b"\\x%02x" % byte for byte in data) if current_settings().hex else data
 
 
 def _response_lines(response: KeyResponse, value_only: bool) -> Iterable[Line]:

@@ -14,7 +14,7 @@ from functools import partial, wraps
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, cast
 
-from twistedkv.cli.command import settings
+from twistedkv.cli.command import current_settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import SignalError
 from twistedkv.cli.options import GlobalSettings
@@ -59,14 +59,14 @@ def ask_first_server(method: Method[Q, R], request: Q) -> R | None:
     Raises:
         KVError: the server's refusal.
     """
-    chosen = settings()
-    if chosen.debug or chosen.discovery_srv:
+    settings = current_settings()
+    if settings.debug or settings.discovery_srv:
         return None
-    target = CommandTarget.of(chosen)
+    target = CommandTarget.of(settings)
     if target.user or is_check_due(target.tls):  # Only a channel can log a user in, or renew the certificate.
         return None
     try:
-        return _ask_directly(target, method, request, chosen.command_timeout)
+        return _ask_directly(target, method, request, settings.command_timeout)
     except KeyboardInterrupt:
         raise SignalError(signal.SIGINT) from None
 
@@ -123,19 +123,19 @@ def run_connected(work: Callable[[Channel], Coroutine[Any, Any, T]]) -> T:
     """
     from twisted.logger import globalLogBeginner, globalLogPublisher, textFileLogObserver
 
-    chosen, reactor = settings(), process_reactor()
-    if chosen.debug:
+    settings, reactor = current_settings(), process_reactor()
+    if settings.debug:
         globalLogBeginner.beginLoggingTo([textFileLogObserver(sys.stderr)], redirectStandardIO=False)
     else:
         globalLogPublisher.addObserver(_print_failed_renewal)  # type: ignore[arg-type]
 
     async def connect_and_work() -> T:
-        if chosen.discovery_srv:
+        if settings.discovery_srv:
             from twistedkv.cli.connections.discovery import discover  # slow to import
 
-            chosen.endpoints = await discover(chosen)
-            chosen.given.add("endpoints")  # This keeps a profile from replacing the discovered endpoints.
-        async with open_channel(chosen, reactor) as channel:
+            settings.endpoints = await discover(settings)
+            settings.given.add("endpoints")  # This keeps a profile from replacing the discovered endpoints.
+        async with open_channel(settings, reactor) as channel:
             return await work(channel)
 
     return run_reactor(connect_and_work, reactor)
@@ -160,12 +160,12 @@ def connected(command: Callable[Concatenate[Channel, P], Coroutine[Any, Any, T]]
     return run
 
 
-def open_channel(chosen: GlobalSettings, reactor: Reactor, wait_for_ready: bool = True) -> Channel:
+def open_channel(settings: GlobalSettings, reactor: Reactor, wait_for_ready: bool = True) -> Channel:
     """A channel that is configured by the global options, or else by the profile."""
     from twistedkv.client.transport.channel import PING_INTERVAL_S, Channel
     from twistedkv.client.transport.endpoints import SettingNames
 
-    target = CommandTarget.of(chosen)
+    target = CommandTarget.of(settings)
     return Channel(
         target.endpoints,
         reactor,
@@ -174,13 +174,13 @@ def open_channel(chosen: GlobalSettings, reactor: Reactor, wait_for_ready: bool 
         user=target.user,
         password=target.password,
         token=target.token,
-        timeout_s=chosen.command_timeout,
-        connect_timeout_s=min(chosen.dial_timeout, chosen.command_timeout),
+        timeout_s=settings.command_timeout,
+        connect_timeout_s=min(settings.dial_timeout, settings.command_timeout),
         wait_for_ready=wait_for_ready,
         # grpc-go has the same minimum, because servers reject frequent pings.
-        ping_interval_s=max(chosen.keepalive_time, PING_INTERVAL_S),
-        ping_timeout_s=chosen.keepalive_timeout,
-        find_certificates=partial(own_certificates_now, chosen) if lacks_certificates(chosen) else None,
+        ping_interval_s=max(settings.keepalive_time, PING_INTERVAL_S),
+        ping_timeout_s=settings.keepalive_timeout,
+        find_certificates=partial(own_certificates_now, settings) if lacks_certificates(settings) else None,
         setting_names=SettingNames("--cacert", "--cert and --key"),
         members=target.members,
     )

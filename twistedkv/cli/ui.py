@@ -13,7 +13,7 @@ import click
 from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.session import connected
@@ -58,7 +58,9 @@ async def ui(channel: Channel, port: int, no_open: bool, read_only: bool) -> Non
     def log_failure(error: BaseException, path: str) -> None:
         click.echo(f"{path} failed: {error!r}", err=True)
 
-    session = ConsoleSession(channel, user_of(CommandTarget.of(settings())), read_only, name=profile_name(settings()))
+    session = ConsoleSession(
+        channel, user_of(CommandTarget.of(current_settings())), read_only, name=profile_name(current_settings())
+    )
     server = ConsoleServer(session, channel.reactor, wall_time, log_failure)
     try:
         server.start(port)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from twistedkv.cli.admin import clustercerts
-from twistedkv.cli.command import Group, settings
+from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.connections.target import DEFAULT_ENDPOINT, fill_in
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import UserPath
@@ -301,13 +301,13 @@ def show_certificates(places: tuple[str, ...]) -> None:
 
 def _current_sources() -> Iterator[str]:
     """The files and URLs of the current connection's certificates."""
-    chosen = settings()
-    fill_in(chosen)
-    secure = bool(chosen.cacert or chosen.cert)
-    for text in chosen.endpoints or (DEFAULT_ENDPOINT,):
+    settings = current_settings()
+    fill_in(settings)
+    secure = bool(settings.cacert or settings.cert)
+    for text in settings.endpoints or (DEFAULT_ENDPOINT,):
         if Endpoint.parse(text, secure).secure:
             yield text if "://" in text else f"https://{text}"
-    yield from filter(None, (chosen.cert, chosen.cacert))
+    yield from filter(None, (settings.cert, settings.cacert))
 
 
 def load_certificates(source: str) -> Iterator[tuple[str, x509.Certificate]]:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import click
 
 from twistedkv.admin.users.invitations import is_only_local, issue_invitation
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError, ExitStatus, as_command_error
 from twistedkv.cli.options import Duration, UserPath
@@ -393,7 +393,7 @@ async def adopt(channel: Channel, directory: str | None) -> None:
     DIRECTORY contains ca.key, which is sent to the members. You can omit it if the member already has that key. All
     members must be running.
     """
-    if not all(endpoint.secure for endpoint in channel.endpoints) or settings().insecure_skip_tls_verify:
+    if not all(endpoint.secure for endpoint in channel.endpoints) or current_settings().insecure_skip_tls_verify:
         raise CommandError("the CA's key is only sent over TLS, to a verified server", ExitStatus.BAD_ARGUMENTS)
     key = Path(directory, "ca.key").read_bytes() if directory else b""
     response = await _ask(channel, methods.ADOPT, pb.AdoptRequest(private_key=key))
@@ -428,7 +428,7 @@ async def rotate_ca(channel: Channel, force: bool, restarted: bool, yes: bool, t
     """
     rotation = RotationMonitor(
         channel,
-        cert_file=CommandTarget.of(settings()).tls.cert_file,
+        cert_file=CommandTarget.of(current_settings()).tls.cert_file,
         is_forced=force,
         timeout_s=timeout_s,
         confirm=_confirm if not yes and sys.stdin.isatty() else None,
@@ -555,7 +555,7 @@ def _confirm() -> None:
 @connected
 async def renew_connection(channel: Channel, force: bool) -> None:
     """Renew the certificate of the current connection, if it is due."""
-    files = CommandTarget.of(settings()).tls
+    files = CommandTarget.of(current_settings()).tls
     if not files.cert_file:
         raise CommandError(
             "this connection has no certificate; specify --cert, --key and --cacert", ExitStatus.BAD_ARGUMENTS

@@ -24,7 +24,7 @@ from twistedkv.cli.arguments import (
     password_command_option,
     storage_option,
 )
-from twistedkv.cli.command import Command, Group, settings
+from twistedkv.cli.command import Command, Group, current_settings
 from twistedkv.cli.failures import CommandError, ExitStatus, file_error
 from twistedkv.cli.files import STREAM, is_device, open_output
 from twistedkv.cli.memberoptions import (
@@ -238,8 +238,8 @@ async def _download(server: Channel, file: IO[bytes]) -> str:
 
     version, done = "", 0
     stream = await server.stream(methods.SNAPSHOT)
-    if "command_timeout" in settings().given:
-        server.reactor.callLater(settings().command_timeout, stream.cancel)
+    if "command_timeout" in current_settings().given:
+        server.reactor.callLater(current_settings().command_timeout, stream.cancel)
     with progress("Saving") as report:
         async for response in checked_chunks(stream):
             file.write(response.blob)

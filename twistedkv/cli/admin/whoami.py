@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from twistedkv.cli.admin.certs import load_certificates, subject_text
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.output import show
 from twistedkv.cli.session import run_connected
@@ -28,7 +28,7 @@ def whoami() -> None:
 
     The user comes from --user. Without it, a server with --client-cert-auth uses the common name of your certificate.
     """
-    target = CommandTarget.of(settings())
+    target = CommandTarget.of(current_settings())
     certificate, certificate_name = target.tls.cert_file, _certificate_name(target)
     user = user_of(target)
 

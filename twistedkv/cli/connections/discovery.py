@@ -19,10 +19,10 @@ from twistedkv.protocols import srv
 _TIMEOUTS_S: Final = (1, 3)  # A query has one attempt for each of these timeouts.
 
 
-async def discover(chosen: GlobalSettings, resolver: IResolver | None = None) -> tuple[str, ...]:
-    """The URLs in the SRV records of the domain ``chosen.discovery_srv``, sorted by priority."""
+async def discover(settings: GlobalSettings, resolver: IResolver | None = None) -> tuple[str, ...]:
+    """The URLs in the SRV records of the domain ``settings.discovery_srv``, sorted by priority."""
     resolver = resolver or createResolver()
-    names = srv.names_by_scheme("etcd-client", chosen.discovery_srv_name, chosen.discovery_srv)
+    names = srv.names_by_scheme("etcd-client", settings.discovery_srv_name, settings.discovery_srv)
     urls: list[str] = []
     errors = []
     for scheme, name in names.items():
@@ -33,7 +33,7 @@ async def discover(chosen: GlobalSettings, resolver: IResolver | None = None) ->
             errors.append(f"{name}: {reason}")
     if len(errors) == len(names):
         raise CommandError(f"dns lookup errors: {' and '.join(errors)}")
-    if chosen.insecure_discovery:
+    if settings.insecure_discovery:
         return tuple(urls)
     for url in urls:
         if url.startswith("http://"):

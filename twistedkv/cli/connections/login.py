@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from twistedkv.cli.admin.certs import load_certificates, subject_text
-from twistedkv.cli.command import Command, Group, settings
+from twistedkv.cli.command import Command, Group, current_settings
 from twistedkv.cli.connections.invitation import accept, invitation_in, pinned_ids
 from twistedkv.cli.connections.profilecheck import authority_ids_of, check_replaceable
 from twistedkv.cli.connections.target import ask_password_command, get_profile, load_profiles, save_profiles
@@ -65,13 +65,16 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str, k
       tkv login https://db1:2379 --user=root --password-command='pass show etcd'
     """
     reactor = process_reactor()
-    chosen = settings()
-    chosen.is_complete = True  # Do not apply the current profile.
-    auto_sync, chosen.auto_sync = chosen.auto_sync is not False, False  # The login itself tests only the given URLs.
+    settings = current_settings()
+    settings.is_complete = True  # Do not apply the current profile.
+    auto_sync, settings.auto_sync = (
+        settings.auto_sync is not False,
+        False,
+    )  # The login itself tests only the given URLs.
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
         invitation = invitation_in(urls)
-        via = (_with_tls(chosen.endpoints) or list(invitation.proxies)) if invitation else []
-        name = chosen.profile or (invitation.name if invitation else Endpoint.parse(urls[0]).host)
+        via = (_with_tls(settings.endpoints) or list(invitation.proxies)) if invitation else []
+        name = settings.profile or (invitation.name if invitation else Endpoint.parse(urls[0]).host)
     if name == LOCAL:
         raise CommandError(f"{LOCAL!r} is reserved for the member on this machine; use another --profile")
     profiles = load_profiles()
@@ -85,7 +88,7 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str, k
     elif directory:
         raise CommandError("--directory requires a token from `tkv user invite`", ExitStatus.BAD_ARGUMENTS)
     else:
-        attempt = _Login(chosen, urls, password_command)
+        attempt = _Login(settings, urls, password_command)
         members = run_reactor(lambda: attempt.run(reactor), reactor)
         new = attempt.profile()
         endpoints = [*new.endpoints, *_public_urls(members)]
@@ -118,39 +121,41 @@ def _public_urls(members: Sequence[pb.Member]) -> list[str]:
 class _Login:
     """Tries to connect, and prompts for one missing setting after each attempt."""
 
-    def __init__(self, chosen: GlobalSettings, urls: tuple[str, ...], password_command: str) -> None:
-        self._chosen = chosen
+    def __init__(self, settings: GlobalSettings, urls: tuple[str, ...], password_command: str) -> None:
+        self._settings = settings
         self._password_command = password_command
-        chosen.endpoints = tuple(url if "://" in url else f"https://{url}" for url in urls)
+        settings.endpoints = tuple(url if "://" in url else f"https://{url}" for url in urls)
         self._guessed_scheme = any("://" not in url for url in urls)
-        if not (chosen.cacert or chosen.cert or chosen.key):
-            use_own_certificates(chosen)
+        if not (settings.cacert or settings.cert or settings.key):
+            use_own_certificates(settings)
 
     def profile(self) -> Profile:
         """The settings that have worked."""
-        chosen = self._chosen
-        user, _, password = chosen.user.partition(":")
-        cacert, cert, key = (file and str(Path(file).absolute()) for file in (chosen.cacert, chosen.cert, chosen.key))
+        settings = self._settings
+        user, _, password = settings.user.partition(":")
+        cacert, cert, key = (
+            file and str(Path(file).absolute()) for file in (settings.cacert, settings.cert, settings.key)
+        )
         return Profile(
-            endpoints=chosen.endpoints,
+            endpoints=settings.endpoints,
             cacert=cacert,
             cert=cert,
             key=key,
             user=user,
-            password="" if self._password_command else chosen.password or password,
+            password="" if self._password_command else settings.password or password,
             password_command=self._password_command,
-            insecure_skip_tls_verify=chosen.insecure_skip_tls_verify,
+            insecure_skip_tls_verify=settings.insecure_skip_tls_verify,
         )
 
     async def run(self, reactor: Reactor) -> Sequence[pb.Member]:
         """Connect, and return the members."""
         while True:
-            user, self._chosen.user = self._chosen.user, ""  # First find out whether authentication is enabled.
-            channel = open_channel(self._chosen, reactor, wait_for_ready=False)
-            self._chosen.user = user
+            user, self._settings.user = self._settings.user, ""  # First find out whether authentication is enabled.
+            channel = open_channel(self._settings, reactor, wait_for_ready=False)
+            self._settings.user = user
             try:
                 await self._log_in(channel)
-                async with open_channel(self._chosen, reactor) as channel_of_user:
+                async with open_channel(self._settings, reactor) as channel_of_user:
                     return (await channel_of_user.unary(methods.MEMBER_LIST, pb.MemberListRequest())).members
             except ConnectError as error:
                 self._prompt_for(error)
@@ -158,7 +163,7 @@ class _Login:
                 await channel.close()
 
     async def _log_in(self, channel: Channel) -> None:
-        chosen = self._chosen
+        settings = self._settings
         try:
             has_users = (await channel.unary(methods.AUTH_STATUS, pb.AuthStatusRequest())).enabled
         except UserEmptyError:  # etcd requires authentication for this request, too.
@@ -166,35 +171,35 @@ class _Login:
         except KVError as error:
             if error.code != Code.UNIMPLEMENTED:  # etcd has this call only since 3.5.
                 raise
-            has_users = bool(chosen.user)
+            has_users = bool(settings.user)
         if not has_users:
-            if chosen.user:
+            if settings.user:
                 click.echo("Authentication is disabled; ignoring the user.", err=True)
-            chosen.user, chosen.password = "", None
+            settings.user, settings.password = "", None
             return
-        if not chosen.user and chosen.cert and await self._certificate_is_of_user(channel):
+        if not settings.user and settings.cert and await self._certificate_is_of_user(channel):
             return
         while True:
-            if not chosen.user:
-                chosen.user = _prompt("User", "authentication is enabled; specify --user")
+            if not settings.user:
+                settings.user = _prompt("User", "authentication is enabled; specify --user")
             if self._password_command:
-                chosen.password = ask_password_command(self._password_command)
-            name, colon, password = chosen.user.partition(":")
-            if chosen.password is None and not colon:
-                chosen.password = _prompt("Password", "a password is required; specify --password", hide=True)
+                settings.password = ask_password_command(self._password_command)
+            name, colon, password = settings.user.partition(":")
+            if settings.password is None and not colon:
+                settings.password = _prompt("Password", "a password is required; specify --password", hide=True)
             try:
-                request = pb.AuthenticateRequest(name=name, password=chosen.password or password)
+                request = pb.AuthenticateRequest(name=name, password=settings.password or password)
                 await channel.unary(methods.AUTHENTICATE, request)
                 return
             except AuthFailedError:
                 if not sys.stdin.isatty() or self._password_command:
                     raise
                 click.echo("Wrong user or password.", err=True)
-                chosen.user, chosen.password = "", None
+                settings.user, settings.password = "", None
 
     async def _certificate_is_of_user(self, channel: Channel) -> bool:
         """Whether the server takes the user from the certificate, so that no password is needed."""
-        name = subject_text(next(load_certificates(self._chosen.cert))[1])
+        name = subject_text(next(load_certificates(self._settings.cert))[1])
         try:
             await channel.unary(methods.USER_GET, pb.AuthUserGetRequest(name=name))
         except (UserEmptyError, UserNotFoundError, PermissionDeniedError):
@@ -203,21 +208,21 @@ class _Login:
 
     def _prompt_for(self, error: ConnectError) -> None:
         """Prompt for what the last attempt lacked, or raise its error."""
-        chosen = self._chosen
-        if error.missing == "cacert" and not chosen.cacert:
+        settings = self._settings
+        if error.missing == "cacert" and not settings.cacert:
             click.echo("The server's certificate is signed by an unknown authority.", err=True)
-            chosen.cacert = _prompt_for_file("CA certificate file", error.text)
-        elif error.missing == "cert" and not chosen.cert:
+            settings.cacert = _prompt_for_file("CA certificate file", error.text)
+        elif error.missing == "cert" and not settings.cert:
             click.echo("The server requires a client certificate.", err=True)
-            chosen.cert = _prompt_for_file("Client certificate file", error.text)
-            beside = Path(chosen.cert).with_suffix(".key")
-            chosen.key = _prompt_for_file("Private key file", error.text, str(beside) if beside.exists() else None)
+            settings.cert = _prompt_for_file("Client certificate file", error.text)
+            beside = Path(settings.cert).with_suffix(".key")
+            settings.key = _prompt_for_file("Private key file", error.text, str(beside) if beside.exists() else None)
         elif error.missing == "http" and self._guessed_scheme:
             click.echo("Warning: the server does not use TLS. Others on the network can read your data.", err=True)
-            chosen.endpoints = tuple(url.replace("https://", "http://") for url in chosen.endpoints)
+            settings.endpoints = tuple(url.replace("https://", "http://") for url in settings.endpoints)
         elif error.missing == "https":
             click.echo("The server uses TLS; switching to https://.", err=True)
-            chosen.endpoints = tuple(url.replace("http://", "https://") for url in chosen.endpoints)
+            settings.endpoints = tuple(url.replace("http://", "https://") for url in settings.endpoints)
         else:
             raise error
 

@@ -14,12 +14,12 @@ import click
 
 from twistedkv.cli.failures import BAD_FORMAT, CommandError, ExitStatus
 from twistedkv.cli.options import FORMATS, GlobalSettings, print_settings
-from twistedkv.client.config import profiles as stored
-from twistedkv.client.config import target as finding
+from twistedkv.client.config import profiles as client_profiles
+from twistedkv.client.config import target as client_target
 from twistedkv.client.config.options import SetupError
 from twistedkv.client.config.profiles import ProfileStore, profiles_file
 
-DEFAULT_ENDPOINT: Final = finding.DEFAULT_ENDPOINT
+DEFAULT_ENDPOINT: Final = client_target.DEFAULT_ENDPOINT
 _STATUSES: Final = {
     "setting": ExitStatus.BAD_ARGUMENTS,
     "endpoints": ExitStatus.BAD_CONNECTION,
@@ -36,31 +36,31 @@ def _with_status() -> Iterator[None]:
         raise CommandError(str(error), _STATUSES[error.about]) from None
 
 
-load_profiles = _with_status()(stored.load_profiles)
+load_profiles = _with_status()(client_profiles.load_profiles)
 get_profile = _with_status()(ProfileStore.get)
-ask_password_command = _with_status()(stored.ask_password_command)
+ask_password_command = _with_status()(client_profiles.ask_password_command)
 
 
-class CommandTarget(finding.ConnectionTarget):
+class CommandTarget(client_target.ConnectionTarget):
     """The servers and credentials of a command."""
 
     @classmethod
-    def of(cls, chosen: GlobalSettings) -> CommandTarget:
+    def of(cls, settings: GlobalSettings) -> CommandTarget:
         """The target that the options specify, or else the profile. Prompts for a missing password."""
-        if chosen.write_out not in FORMATS:
+        if settings.write_out not in FORMATS:
             raise CommandError(BAD_FORMAT, ExitStatus.BAD_FEATURE)
         # An empty --endpoints must not be replaced by the profile's endpoints.
-        if chosen.endpoints or "endpoints" not in chosen.given:
-            fill_in(chosen)
+        if settings.endpoints or "endpoints" not in settings.given:
+            fill_in(settings)
         with _with_status():
-            return cls.find(chosen, _prompt_for_password)
+            return cls.find(settings, _prompt_for_password)
 
 
 def fill_in(settings: GlobalSettings) -> None:
     """Complete the connection settings that the user has left open, and print them for ``--debug``."""
     if not settings.is_complete:
         with _with_status():
-            finding.fill_in(settings)
+            client_target.fill_in(settings)
         if settings.debug:
             print_settings(settings)
 
@@ -84,7 +84,7 @@ def save_profiles(profiles: ProfileStore) -> None:
     from twistedkv.cli.files import open_output  # slow to import
 
     path = profiles_file()
-    defaults = asdict(stored.Profile())
+    defaults = asdict(client_profiles.Profile())
     saved = {
         name: {key: value for key, value in asdict(profile).items() if value != defaults[key]}
         for name, profile in profiles.saved.items()

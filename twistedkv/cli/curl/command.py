@@ -19,7 +19,7 @@ from urllib.parse import quote, unquote
 import click
 from click.shell_completion import CompletionItem
 
-from twistedkv.cli.command import settings
+from twistedkv.cli.command import current_settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.curl.arguments import KEYS_PATH, CurlOperation, CurlOptions, parse_operations
@@ -80,9 +80,9 @@ def curl(words: tuple[str, ...]) -> None:
     # A command such as --version needs no server.
     if not any(operation.paths or "--config" in operation.names for operation in operations):
         _become(program, words)
-    chosen = settings()
-    target = find_target(chosen)
-    endpoint = choose_endpoint(target, chosen.dial_timeout)
+    settings = current_settings()
+    target = find_target(settings)
+    endpoint = choose_endpoint(target, settings.dial_timeout)
     first = words[0]
     # curl honors --disable only as the first argument.
     arguments = ["--disable"] if first == "--disable" or first.startswith("-q") else []
@@ -91,7 +91,7 @@ def curl(words: tuple[str, ...]) -> None:
             arguments.append("--next")
         arguments += _default_options(operation)
         arguments += _tls_options(operation, target) if endpoint.secure else []
-        arguments += _login_options(operation, target, endpoint, chosen.command_timeout)
+        arguments += _login_options(operation, target, endpoint, settings.command_timeout)
         arguments += _addressed(operation, endpoint)
     _become(program, arguments)
 

@@ -31,16 +31,16 @@ class _Health(Enum):
     UNREACHABLE = auto()
 
 
-def find_target(chosen: GlobalSettings) -> CommandTarget:
+def find_target(settings: GlobalSettings) -> CommandTarget:
     """The servers and credentials. This connects only if DNS names the servers, or if certificates are due or missing.
 
     Raises:
         CommandError: no certificates were found, and no server answers without them.
     """
-    target = CommandTarget.of(chosen)
+    target = CommandTarget.of(settings)
     # Without certificates, an address means http://. But its member may be starting, or belong to another user.
-    is_guess = lacks_certificates(chosen) and any("://" not in endpoint.text for endpoint in target.endpoints)
-    if not (is_guess or chosen.discovery_srv or is_check_due(target.tls)):
+    is_guess = lacks_certificates(settings) and any("://" not in endpoint.text for endpoint in target.endpoints)
+    if not (is_guess or settings.discovery_srv or is_check_due(target.tls)):
         return target
 
     async def connect(channel: Channel) -> None:
@@ -51,7 +51,9 @@ def find_target(chosen: GlobalSettings) -> CommandTarget:
                 raise CommandError(error.text, CANNOT_CONNECT) from None
 
     run_connected(connect)
-    return CommandTarget.of(chosen)  # The new target includes the servers and certificates that the channel has found.
+    return CommandTarget.of(
+        settings
+    )  # The new target includes the servers and certificates that the channel has found.
 
 
 def choose_endpoint(target: CommandTarget, timeout_s: float) -> Endpoint:

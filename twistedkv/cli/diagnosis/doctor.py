@@ -18,7 +18,7 @@ from twistedkv.admin.facts import Finding, Severity, collect_facts
 from twistedkv.admin.hashes import compare_data
 from twistedkv.admin.production import check_exposure, check_production
 from twistedkv.admin.v2 import serving_v2
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.diagnosis.health import diagnose_with_health, may_health_explain, survey
 from twistedkv.cli.options import cluster_options
 from twistedkv.cli.output import show
@@ -117,7 +117,7 @@ async def _has_users(channel: Channel) -> bool | None:
 
 def _finding_lines(findings: Sequence[Finding]) -> Iterator[str]:
     width = get_terminal_size().columns if is_rich() else sys.maxsize
-    command = shlex.join(["tkv", *cluster_options(settings(), with_variables=False)])
+    command = shlex.join(["tkv", *cluster_options(current_settings(), with_variables=False)])
     for finding in findings:
         first, *others = _wrapped(finding.text, width)
         yield f"{styled(f'{finding.level.value:8}', fg=_COLOURS[finding.level], bold=True)} {first}"

@@ -25,7 +25,7 @@ from twisted.internet.protocol import ProcessProtocol
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
-from twistedkv.cli.command import settings
+from twistedkv.cli.command import current_settings
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import quoted
 from twistedkv.cli.session import open_channel, process_reactor, run_reactor
@@ -145,7 +145,7 @@ async def generate(reactor: Reactor, load: LoadSpec, on_progress: Callable[[Load
     command = [sys.executable, "-m", __name__]
     processes = [reactor.spawnProcess(worker, sys.executable, command, None) for worker in workers]
     for process, share in zip(processes, shares, strict=True):
-        process.write(pickle.dumps((settings(), share)))
+        process.write(pickle.dumps((current_settings(), share)))
         process.closeStdin()
     try:
         with PeriodicCall(reactor, _REPORT_INTERVAL_S, report):
@@ -241,8 +241,8 @@ async def _send_all(channel: Channel, load: LoadSpec, measured: LoadResults) -> 
 def run_load_process() -> None:
     """Generate the load that standard input describes, and print measurements as lines of JSON."""
     reactor = process_reactor()
-    chosen, load = pickle.load(sys.stdin.buffer)
-    channel = open_channel(chosen, reactor)
+    settings, load = pickle.load(sys.stdin.buffer)
+    channel = open_channel(settings, reactor)
     measured = LoadResults()
 
     def report() -> None:

@@ -17,7 +17,7 @@ from twisted.internet.task import LoopingCall, deferLater
 from twisted.python.failure import Failure
 
 from twistedkv.cli.arguments import separator_option
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.listing import split_key
 from twistedkv.cli.options import Duration
@@ -167,7 +167,7 @@ async def _follow_users(channel: Channel, interval_s: float, count: int | None) 
             if not is_enabled:
                 hint = "`tkv top` shows the busiest keys; `tkv help security` shows how to enable authentication"
                 raise CommandError("authentication is disabled, so requests have no users", hint=hint)
-            if settings().write_out == "simple":
+            if current_settings().write_out == "simple":
                 rows = max(get_terminal_size().lines - 4, 1) if is_rich() else _MAX_ROWS
                 display(user_lines(users[:rows]) if users else ["No users yet."])
             else:

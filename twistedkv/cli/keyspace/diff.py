@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import click
 
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.keyspace.revisions import parse_point, resolve_point
 from twistedkv.cli.keyspace.scan import RangeScan
@@ -68,10 +68,10 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
       tkv diff /config/ --from=1200 --to=2026-12-17T14:00
       tkv diff /config/ --with=test
     """
-    chosen = settings()
-    if chosen.write_out not in ("simple", "json"):
+    settings = current_settings()
+    if settings.write_out not in ("simple", "json"):
         show(None, [])  # This raises the error for an unsupported format.
-    second = _settings_of(other, chosen) if other else chosen
+    second = _settings_of(other, settings) if other else settings
 
     async def print_differences(channel: Channel) -> int:
         count = 0
@@ -93,13 +93,13 @@ def diff(left: str, right: str | None, left_point: str, right_point: str, other:
         raise CommandError(str(error), _FAILED, error.hint) from None
 
 
-def _settings_of(other: str, chosen: GlobalSettings) -> GlobalSettings:
+def _settings_of(other: str, settings: GlobalSettings) -> GlobalSettings:
     """The settings for the other cluster. For a URL, keep certificates and user."""
     if "://" not in other:
         return replace(
-            GlobalSettings(profile=other), command_timeout=chosen.command_timeout, dial_timeout=chosen.dial_timeout
+            GlobalSettings(profile=other), command_timeout=settings.command_timeout, dial_timeout=settings.dial_timeout
         )
-    return replace(chosen, endpoints=(other,), given=chosen.given | {"endpoints"}, is_complete=False)
+    return replace(settings, endpoints=(other,), given=settings.given | {"endpoints"}, is_complete=False)
 
 
 @contextmanager
@@ -108,7 +108,7 @@ def _printer(prefix: bytes, names_only: bool) -> Iterator[Callable[[KeyDifferenc
 
     Keys are shown without ``prefix``. In text output, a key that equals the prefix is shown in full instead of empty.
     """
-    if settings().write_out == "json":
+    if current_settings().write_out == "json":
         with json_array() as add:
             yield lambda diff: add(_difference_value(diff))
     else:

@@ -12,7 +12,7 @@ from typing import IO, Any, Final
 import click
 
 from twistedkv.admin.auditsearch import MAX_REVISIONS, known_authors
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.keyspace.diff import VALUE_WIDTH, shortened, value_changes
 from twistedkv.cli.output import json_array, write_lines
@@ -51,10 +51,10 @@ def history(key: str, with_changes: bool, full: bool) -> None:
       tkv history /config/theme --diff
     """
     name = os.fsencode(key)
-    if settings().write_out == "json":
+    if current_settings().write_out == "json":
         with json_array() as add:
             _read(name, lambda revision, author: add(_revision_value(revision, author)), sys.stdout)
-    elif with_changes and settings().write_out == "simple":
+    elif with_changes and current_settings().write_out == "simple":
         found: list[list[str]] = []
         _read(name, lambda revision, author: found.append(list(_revision_lines(revision, author))))
         write_lines(line for lines in reversed(found) for line in lines)
@@ -82,7 +82,7 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
                 report(count, 0)
             revisions = [change.event.kv.mod_revision for change in newest]
             # Piped text has no column for authors, because scripts count its columns.
-            has_room = settings().write_out == "json" or sys.stdout.isatty()
+            has_room = current_settings().write_out == "json" or sys.stdout.isatty()
             authors = await known_authors(channel, key, revisions) if has_room else {}
             for change in newest:
                 use(change, printable(authors.get(change.event.kv.mod_revision, "").encode()))

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 import click
 
 from twistedkv.cli.arguments import revision_option, separator_option
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.keyspace.scan import RangeScan, count_keys
 from twistedkv.cli.output import show
@@ -135,7 +135,7 @@ async def _readable_parts(channel: Channel, prefix: bytes) -> list[tuple[bytes, 
     from twistedkv.console.permissions import readable_ranges
 
     try:
-        readable = await readable_ranges(_Login(channel, user_of(CommandTarget.of(settings()))))
+        readable = await readable_ranges(_Login(channel, user_of(CommandTarget.of(current_settings()))))
     except (PermissionDeniedError, UserNotFoundError):
         return []
     first, last = prefix_range(prefix)

@@ -12,7 +12,7 @@ import click
 from twisted.internet.task import deferLater
 
 from twistedkv.cli.arguments import exact_arguments
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.scan import RangeScan
 from twistedkv.cli.kv.prefixes import warn_of_joined_names, warn_of_later_keys
@@ -82,13 +82,13 @@ def make_mirror(
         warn_of_joined_names(os.fsencode(prefix), os.fsencode(new_prefix))
 
     async def work(source: Channel) -> None:
-        chosen = replace(
-            settings(),
+        settings = replace(
+            current_settings(),
             endpoints=(address,),
-            auto_sync=bool(settings().auto_sync),  # As always when endpoints are given, this is off by default.
+            auto_sync=bool(current_settings().auto_sync),  # As always when endpoints are given, this is off by default.
             **{name.removeprefix("dest_"): value for name, value in destination.items()},
         )
-        async with open_channel(chosen, source.reactor) as copy:
+        async with open_channel(settings, source.reactor) as copy:
             await copy.unary(methods.STATUS, pb.StatusRequest())  # Fail immediately if the address is wrong.
             await _PrefixCopier(source, copy, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops).run(revision)
 

@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from twistedkv.cli.command import settings
+from twistedkv.cli.command import current_settings
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.preview import change_lines, omitted_names, warning_lines
 from twistedkv.cli.options import cluster_options
@@ -135,7 +135,7 @@ class PlanReview:
                 channel=channel,
                 leases=LeasePolicy(live=self.flags.live_leases, ended=bool(self.flags.with_leases)),
                 limit_bytes=None if self.spills else sys.maxsize,
-                request_bytes=settings().max_request_bytes,
+                request_bytes=current_settings().max_request_bytes,
                 on_change=self.note,
                 report=report,
             )
@@ -264,7 +264,7 @@ async def _can_revert(channel: Channel, plan: Plan) -> bool:
 def _revert_command(plan: Plan, revision: int, has_leases: bool) -> str:
     """The command that undoes a plan. It has no --yes, because it also reverts later changes in the folder."""
     path = plan.place.decode()
-    words = ["tkv", *cluster_options(settings()), "revert", f"--to={revision}"]
+    words = ["tkv", *cluster_options(current_settings()), "revert", f"--to={revision}"]
     if has_leases:
         words.append("--live-leases")
     if plan.count > 1:

@@ -20,7 +20,7 @@ from twistedkv.cli.arguments import (
     prev_kv_option,
     revision_option,
 )
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, ExitStatus, SignalError, as_command_error
 from twistedkv.cli.options import complete_words
@@ -147,9 +147,9 @@ def get(
             response = ask_first_server(methods.RANGE, request)
     if response is None:
         response = run_connected(lambda channel: _get(channel, request, at, stream, unseen))
-    if count_only and settings().write_out != "fields":
+    if count_only and current_settings().write_out != "fields":
         raise CommandError("--count-only is only for `--write-out=fields`", ExitStatus.BAD_ARGUMENTS)
-    if print_value_only and settings().write_out != "simple":
+    if print_value_only and current_settings().write_out != "simple":
         raise CommandError("print-value-only is only for `--write-out=simple`", ExitStatus.BAD_ARGUMENTS)
     show_response(response, print_value_only)
 

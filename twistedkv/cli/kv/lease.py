@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from twistedkv.cli.arguments import exact_arguments, ignored_arguments
-from twistedkv.cli.command import Group, settings
+from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.failures import ExitStatus, as_command_error
 from twistedkv.cli.output import Fields, Line, header_fields, id_value, json_fields, show, show_confirmation
 from twistedkv.cli.session import ask, run_connected
@@ -106,7 +106,7 @@ def keep_alive(text: str, once: bool) -> None:
                 show(response, [line], value, _lease_fields(response))
             elif once:
                 raise LeaseNotFoundError
-            elif settings().write_out == "simple":
+            elif current_settings().write_out == "simple":
                 click.echo(f"lease {lease_id:016x} expired or revoked.")
             if once:
                 return

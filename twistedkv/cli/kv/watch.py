@@ -16,7 +16,7 @@ from zope.interface import implementer
 
 from twistedkv.agent.supervisor import KILL_AFTER_S, Program, reaping_orphans
 from twistedkv.cli.arguments import prefix_option, prev_kv_option
-from twistedkv.cli.command import Command, arguments_after_dashes, settings
+from twistedkv.cli.command import Command, arguments_after_dashes, current_settings
 from twistedkv.cli.completion import complete_key
 from twistedkv.cli.failures import CommandError, ExitStatus, hint
 from twistedkv.cli.output import Fields, Line, UnquotedText, header_fields, pair_fields, pair_lines, quoted, show
@@ -80,7 +80,7 @@ def watch(arguments: tuple[str, ...], interactive: bool, **options: Any) -> None
     request, program, signals_group = parse_watch(arguments, **options)
     reason = _run_reaping(lambda channel: follow(channel, Watcher(channel, request), program, signals_group))
     raise CommandError(
-        "watch is canceled by the server", ExitStatus.INTERRUPTED, hint(reason, settings(), action_of(request))
+        "watch is canceled by the server", ExitStatus.INTERRUPTED, hint(reason, current_settings(), action_of(request))
     )
 
 

@@ -8,7 +8,7 @@ from typing import Final
 import click
 from google.protobuf.message import Message
 
-from twistedkv.cli.command import settings
+from twistedkv.cli.command import current_settings
 from twistedkv.cli.output import Fields, header_fields, id_value, json_fields, quoted, show
 from twistedkv.config.joining import start_settings
 from twistedkv.pb import rpc_pb2 as pb
@@ -94,7 +94,7 @@ def _member_fields(response: pb.MemberListResponse) -> Fields:
 
 def _with_hex_ids(response: MemberResponse) -> object:
     """The response for the format "json"; with ``--hex``, its IDs are hexadecimal."""
-    if not settings().hex:
+    if not current_settings().hex:
         return response
     value: dict[str, object] = {"header": _in_hex(response.header, "cluster_id", "member_id")}
     if isinstance(response, pb.MemberAddResponse):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 from click.shell_completion import CompletionItem
 
-from twistedkv.cli.command import Group, settings
+from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.completion import complete_key, quietly
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.output import show
@@ -205,7 +205,7 @@ def _subject_of(arguments: Sequence[str], users: Sequence[str], every_user: bool
     named = len(arguments) + len(users) + every_user
     if named != 1:
         text = f"name {'only ' if named else ''}one of these: a prefix, --user NAME or --every-user"
-        if users or (not named and "user" in settings().given):
+        if users or (not named and "user" in current_settings().given):
             raise _usage_error(text, f"--user after `set` or `remove` names the user with the quota; {_LOGIN}")
         raise _usage_error(text, "write an amount without a space, as in 100MB" if len(arguments) > 1 else "")
     if arguments:

@@ -12,7 +12,7 @@ import click
 from twistedkv.admin.ages import age_text
 from twistedkv.agent.http.catalog import described_status
 from twistedkv.agent.messages import say
-from twistedkv.cli.command import Command, settings
+from twistedkv.cli.command import Command, current_settings
 from twistedkv.cli.failures import CommandError
 from twistedkv.cli.services.log import log_to_terminal
 from twistedkv.cli.session import connected
@@ -69,7 +69,7 @@ async def list_instances(channel: Channel, name: str, tags: Sequence[str], state
         everything = statuses_of(await read_entries(channel, name, on_denied))
     tagged = [status for status in everything if wanted_tags.issubset(status.instance.tags)]
     # JSON lists only passing instances by default, because scripts assume that they can use its addresses.
-    wanted = state or (State.PASSING if settings().write_out == "json" else _ANY)
+    wanted = state or (State.PASSING if current_settings().write_out == "json" else _ANY)
     shown = [status for status in tagged if wanted in (_ANY, status.state)]
     _show(shown)
     if not everything and name:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogBeginner
 
 from twistedkv.agent.messages import say
-from twistedkv.cli.command import settings
+from twistedkv.cli.command import current_settings
 from twistedkv.client.transport.renewal import RENEWAL_LOG
 
 
@@ -19,5 +19,5 @@ def log_to_terminal() -> None:
         if event.get("log_level", LogLevel.debug) >= (LogLevel.info if is_ours else LogLevel.error):
             say(formatEvent(event) + (f": {event['log_failure'].value!r}" if "log_failure" in event else ""))
 
-    if not settings().debug:  # --debug already prints everything.
+    if not current_settings().debug:  # --debug already prints everything.
         globalLogBeginner.beginLoggingTo([observe], redirectStandardIO=False)  # type: ignore[list-item]

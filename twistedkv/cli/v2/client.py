@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from twistedkv.cli.admin.servers import newest_server
-from twistedkv.cli.command import settings
+from twistedkv.cli.command import current_settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.client import methods
 from twistedkv.client.transport.channel import Channel
@@ -206,7 +206,7 @@ async def current_endpoint(channel: Channel) -> Endpoint:
 
 def v2_client(channel: Channel, endpoint: Endpoint) -> V2Client:
     """A client with the user of the global options."""
-    return V2Client(channel, endpoint, CommandTarget.of(settings()))
+    return V2Client(channel, endpoint, CommandTarget.of(current_settings()))
 
 
 async def has_v2_keys(channel: Channel, endpoint: Endpoint) -> bool:

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import click
 
 from twistedkv.admin.servers import get_cluster_status
-from twistedkv.cli.command import Group, settings
+from twistedkv.cli.command import Group, current_settings
 from twistedkv.cli.connections.target import CommandTarget
 from twistedkv.cli.failures import CommandError, ExitStatus
 from twistedkv.cli.keyspace.review import (
@@ -117,7 +117,7 @@ async def import_(channel: Channel, /, prefix: str, **chosen: Any) -> ExitStatus
       tkv v2 import --prefix=/old
     """
     endpoint = await current_endpoint(channel)
-    connect = partial(V2Client, channel, endpoint, CommandTarget.of(settings()))
+    connect = partial(V2Client, channel, endpoint, CommandTarget.of(current_settings()))
     skipped = SkippedKeys()
     review = _review("import", skipped, **chosen)
     async with aclosing(V2Importer(channel, connect, _without_slash(prefix), review, skipped)) as importer:
