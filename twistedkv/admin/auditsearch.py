@@ -30,9 +30,9 @@ async def known_authors(
     found: dict[int, str] = {}
     wanted = sorted(revisions)[-MAX_REVISIONS:]
 
-    async def ask(server: Channel) -> AuthorsResponse:
+    async def ask(server_channel: Channel) -> AuthorsResponse:
         missing = [revision for revision in wanted if revision not in found]
-        return await server.unary(AUTHORS, AuthorsRequest(key=key, revisions=missing))
+        return await server_channel.unary(AUTHORS, AuthorsRequest(key=key, revisions=missing))
 
     if not wanted:
         return found

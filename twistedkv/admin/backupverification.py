@@ -45,7 +45,9 @@ async def verify_backups(channel: Channel, members: Sequence[MemberFacts], wait_
         return [Finding(Severity.WARNING, text, "Run this again in a minute. If the warning remains, the logs say why")]
     request = RehearseRequest(patience_seconds=wait_s)
     timeout_s = wait_s + _REPLY_S if wait_s else _LONGEST_S
-    answers, errors = await ask_all(channel, chosen, lambda server: server.unary(methods.REHEARSE, request, timeout_s))
+    answers, errors = await ask_all(
+        channel, chosen, lambda server_channel: server_channel.unary(methods.REHEARSE, request, timeout_s)
+    )
     findings = [
         finding for endpoint, response in answers for finding in verification_findings(chosen[endpoint], response)
     ]

@@ -208,7 +208,9 @@ async def _probe_members(channel: Channel, cluster: ClusterStatus) -> Sequence[M
         for member in cluster.members
         if member.ID in cluster.answers
     }
-    probes, errors = await ask_all(channel, urls, lambda server: probe(server, urls[server.endpoints[0]]))
+    probes, errors = await ask_all(
+        channel, urls, lambda server_channel: probe(server_channel, urls[server_channel.endpoints[0]])
+    )
     return [_member_facts(member, cluster, dict(probes), dict(errors)) for member in cluster.members]
 
 
@@ -227,7 +229,9 @@ async def collect_facts(channel: Channel, timeout_s: float | None = None) -> Clu
         members = [replace(member, write_error=writes.errors.get(member.member_id, "")) for member in members]
     members = await _inspect(channel, members)
     errors = cluster.errors
-    states, _ = await ask_all(channel, errors, lambda server: standby_state(server, errors[server.endpoints[0]]))
+    states, _ = await ask_all(
+        channel, errors, lambda server_channel: standby_state(server_channel, errors[server_channel.endpoints[0]])
+    )
     standbys = {endpoint: state for endpoint, state in states if state}
     # Advertised URLs do not count, because a member may have some for other networks.
     unreachable = {
@@ -253,8 +257,8 @@ async def _client_expiry_times(channel: Channel, facts: ClusterFacts, timeout_s:
     working = _working_members(facts)
     if working and any(member.metrics.get(RENEWAL_ENABLED, 0) for member in facts.members):
         with suppress(KVError):
-            async with channel.only(next(iter(working.values()))) as server:
-                registry = await server.unary(methods.LIST_CERTIFICATES, ListRequest(), timeout_s)
+            async with channel.only(next(iter(working.values()))) as server_channel:
+                registry = await server_channel.unary(methods.LIST_CERTIFICATES, ListRequest(), timeout_s)
             for issued in registry.issued:
                 is_valid = not issued.is_revoked and issued.expires > facts.now.timestamp()
                 if is_valid and issued.use == Issued.CLIENT and not issued.member and issued.expires not in connected:
@@ -287,7 +291,10 @@ async def _inspect(channel: Channel, members: Sequence[MemberFacts]) -> list[Mem
     """Have each member with a status test its links, and report the IDs of its encryption keys."""
     ids = {member.endpoints[0]: member.member_id for member in members if member.status is not None}
     answers, errors = await ask_all(
-        channel, ids, lambda server: server.unary(methods.INSPECT, InspectRequest(), _INSPECT_S), wait_for_ready=False
+        channel,
+        ids,
+        lambda server_channel: server_channel.unary(methods.INSPECT, InspectRequest(), _INSPECT_S),
+        wait_for_ready=False,
     )
     found = {ids[url]: response for url, response in answers if response.header.member_id == ids[url]}
     reasons = {ids[url]: "another member responds at its client URL" for url, _ in answers if ids[url] not in found}
@@ -318,7 +325,7 @@ async def _try_writes(channel: Channel, members: Sequence[MemberFacts], timeout_
     }
     request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
     answers, errors = await ask_all(
-        channel, ids, lambda server: server.unary(methods.ALARM, request), timeout_s=timeout_s
+        channel, ids, lambda server_channel: server_channel.unary(methods.ALARM, request), timeout_s=timeout_s
     )
     alarms = next((answer.alarms for _, answer in answers), None)
     return _Writes(alarms, {ids[endpoint]: error.text for endpoint, error in errors if error.code in _WRITE_FAILED})

@@ -82,7 +82,7 @@ async def _ask_round(channel: Channel, members: Sequence[MemberFacts], is_first:
     revision = 0 if len(revisions) == 1 and is_first else min(revisions, default=0)
     request = pb.HashKVRequest(revision=revision)
     hashes, errors = await _ask_members(
-        channel, members, lambda server: server.unary(methods.HASH_KV, request, _HASH_TIMEOUT_S)
+        channel, members, lambda server_channel: server_channel.unary(methods.HASH_KV, request, _HASH_TIMEOUT_S)
     )
     after, _ = await _ask_members(channel, members, get_status)
     return HashRound(before, hashes, after, errors, revision)

@@ -84,7 +84,7 @@ class MetricsResponse:
     certificate: bytes | None = None  # The server's certificate in DER; None without TLS.
 
 
-async def probe(server: Channel, others: Iterable[Endpoint] = ()) -> MetricsResponse:
+async def probe(server_channel: Channel, others: Iterable[Endpoint] = ()) -> MetricsResponse:
     """Request the metrics of the channel's first endpoint.
 
     Args:
@@ -94,18 +94,18 @@ async def probe(server: Channel, others: Iterable[Endpoint] = ()) -> MetricsResp
         RPCError: the server does not return them.
     """
     try:
-        return await _probe_at(server, server.endpoints[0])
+        return await _probe_at(server_channel, server_channel.endpoints[0])
     except RPCError:
         for other in others:
             with suppress(RPCError):
-                return await _probe_at(server, other)
+                return await _probe_at(server_channel, other)
         raise
 
 
-async def _probe_at(server: Channel, endpoint: Endpoint) -> MetricsResponse:
+async def _probe_at(server_channel: Channel, endpoint: Endpoint) -> MetricsResponse:
     sent = datetime.now(UTC)
     try:
-        response = await HTTPClient(server, endpoint).request("GET", "/metrics")
+        response = await HTTPClient(server_channel, endpoint).request("GET", "/metrics")
     except KVError as error:
         raise RPCError(error.code, f"cannot read the metrics: {error.text}") from error
     received = datetime.now(UTC)
@@ -145,12 +145,12 @@ def leaderless_status(metrics: ScrapedMetrics) -> pb.StatusResponse | None:
     )
 
 
-async def standby_state(server: Channel, error: KVError) -> str:
+async def standby_state(server_channel: Channel, error: KVError) -> str:
     """What the server is doing, if it has refused a call with ``error`` because it is a standby; otherwise empty."""
     if error.text != NotServingError.text:
         return ""
     with suppress(KVError):
-        response = await HTTPClient(server, server.endpoints[0]).request("GET", "/readyz")
+        response = await HTTPClient(server_channel, server_channel.endpoints[0]).request("GET", "/readyz")
         if state := response.body.decode("utf-8", "replace").partition("standby: ")[2].strip():
             return state
     return STANDBY_WAITS  # With --listen-client-http-urls, this port serves only gRPC.

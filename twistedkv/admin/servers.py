@@ -21,8 +21,8 @@ ALARM: Final = re.compile(r"memberID:(\d+) +alarm:(\w+)")
 """An alarm among the errors of a status: the member's ID, and the kind. etcd 3.7 writes one space or two."""
 
 
-async def get_status(server: Channel) -> pb.StatusResponse:
-    return await server.unary(methods.STATUS, pb.StatusRequest())
+async def get_status(server_channel: Channel) -> pb.StatusResponse:
+    return await server_channel.unary(methods.STATUS, pb.StatusRequest())
 
 
 def newest_of(answers: Answers[pb.StatusResponse]) -> Endpoint:

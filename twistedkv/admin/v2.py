@@ -23,9 +23,11 @@ _TIMEOUT_S: Final = 2.0
 async def serving_v2(channel: Channel, endpoints: Iterable[Endpoint]) -> set[Endpoint]:
     """Those of the endpoints at which the v2 API answers."""
 
-    async def answers_v2(server: Channel) -> bool:
+    async def answers_v2(server_channel: Channel) -> bool:
         # This request needs no user, and adds no entry to the log, which etcd 3.6 and later would crash on.
-        response = await HTTPClient(server, server.endpoints[0], _TIMEOUT_S).request("GET", "/v2/members")
+        response = await HTTPClient(server_channel, server_channel.endpoints[0], _TIMEOUT_S).request(
+            "GET", "/v2/members"
+        )
         return response.status == 200
 
     answers, _ = await ask_all(channel, set(endpoints), answers_v2)

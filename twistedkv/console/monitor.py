@@ -280,12 +280,12 @@ class ClusterMonitor:
         self._state = describe_cluster(members, self._numbers) | {"standbys": standbys}
         return samples
 
-    async def _measure_latency(self, server: Channel) -> float:
+    async def _measure_latency(self, server_channel: Channel) -> float:
         """The milliseconds that a server needs for a read that a majority has to confirm.
 
         The connection is kept, because TLS handshakes with other members at the same time would increase the latency.
         """
-        endpoint = server.endpoints[0]
+        endpoint = server_channel.endpoints[0]
         if endpoint not in self._connections:
             self._connections[endpoint] = self._channel.only(endpoint, wait_for_ready=False)
         connection = self._connections[endpoint]
@@ -323,11 +323,11 @@ async def _ask_quietly(channel: Channel) -> Sequence[MemberFacts]:
 async def _find_standbys(channel: Channel, members: Sequence[MemberFacts]) -> Sequence[object]:
     """The standbys among the user's endpoints, with what each is doing. The cluster itself does not know them."""
 
-    async def ask(server: Channel) -> str:
+    async def ask(server_channel: Channel) -> str:
         try:
-            await server.unary(methods.MEMBER_LIST, pb.MemberListRequest())
+            await server_channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())
         except KVError as error:
-            return await standby_state(server, error)
+            return await standby_state(server_channel, error)
         return ""
 
     known = {member.endpoints[0] for member in members if member.status is not None}

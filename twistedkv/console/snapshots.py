@@ -83,8 +83,8 @@ class SnapshotDownload:
         answers, errors = await ask_all(self._channel, self._channel.known_endpoints, get_status, wait_for_ready=False)
         if not answers:
             raise errors[0][1]
-        async with self._channel.only(newest_of(answers)) as server:
-            stream = await server.stream(methods.SNAPSHOT)
+        async with self._channel.only(newest_of(answers)) as server_channel:
+            stream = await server_channel.stream(methods.SNAPSHOT)
             try:
                 async for response in checked_chunks(stream):
                     yield response

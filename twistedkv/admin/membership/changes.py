@@ -95,11 +95,11 @@ async def promote_once(
     if any(learner == member.ID and not member.name for member in cluster.members):
         raise LearnerNotReadyError  # The learner may have the log already, but it does not serve clients yet.
     check_not_replica(cluster.members, learner)
-    async with channel.only(via or leader) as server:
+    async with channel.only(via or leader) as server_channel:
         try:
-            return await server.unary(methods.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=learner))
+            return await server_channel.unary(methods.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=learner))
         except NotLearnerError:  # An earlier request succeeded, but its response was lost.
-            response = await server.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
+            response = await server_channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
             return pb.MemberPromoteResponse(header=response.header, members=response.members)
 
 
@@ -139,11 +139,11 @@ async def remove_once(channel: Channel, old: pb.Member, via: Endpoint | None = N
         cluster = await checked_status(channel)
     if cluster.leader in (0, old.ID):
         raise NoLeaderError
-    async with channel.only(via or leader_of(cluster)) as server:
+    async with channel.only(via or leader_of(cluster)) as server_channel:
         try:
-            return await server.unary(methods.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=old.ID))
+            return await server_channel.unary(methods.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=old.ID))
         except MemberNotFoundError:  # An earlier request succeeded, but its response was lost.
-            response = await server.unary(methods.MEMBER_LIST, pb.MemberListRequest())
+            response = await server_channel.unary(methods.MEMBER_LIST, pb.MemberListRequest())
             return pb.MemberRemoveResponse(header=response.header, members=response.members)
 
 

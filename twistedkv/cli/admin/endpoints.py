@@ -95,7 +95,7 @@ def endpoint_status() -> None:
 def endpoint_hashkv(revision: int) -> None:
     """Show a hash of each server's keys and their history. Members must have equal hashes at equal revisions."""
     request = pb.HashKVRequest(revision=revision)
-    answers, error = _ask_selected("hash", lambda server: server.unary(methods.HASH_KV, request))
+    answers, error = _ask_selected("hash", lambda server_channel: server_channel.unary(methods.HASH_KV, request))
     rows = [(name, str(response.hash), str(response.hash_revision)) for name, response in answers]
     show(
         None,
@@ -113,13 +113,13 @@ def _ask_selected(
 ) -> tuple[Sequence[tuple[str, T]], KVError | None]:
     """Ask each selected server. Returns the answers with their endpoints, and the last error, which is printed."""
 
-    async def ask_and_explain(server: Channel) -> T:
+    async def ask_and_explain(server_channel: Channel) -> T:
         try:
-            return await ask(server)
+            return await ask(server_channel)
         except KVError as error:
             from twistedkv.cli.diagnosis.health import explained  # slow to import
 
-            text = await explained(server, error)
+            text = await explained(server_channel, error)
             if text == error.text:
                 raise
             raise RPCError(error.code, text) from error
@@ -132,47 +132,47 @@ def _ask_selected(
     return [(endpoint.text, answer) for endpoint, answer in answers], errors[-1][1] if errors else None
 
 
-async def _status(server: Channel) -> pb.StatusResponse:
+async def _status(server_channel: Channel) -> pb.StatusResponse:
     try:
-        return await get_status(server)
+        return await get_status(server_channel)
     except KVError as error:
         from twistedkv.admin.probe import leaderless_status, probe  # slow to import
         from twistedkv.cli.diagnosis.health import may_health_explain
 
         if may_health_explain(error) or error.text == UserEmptyError.text:
             with suppress(KVError):
-                if status := leaderless_status((await probe(server)).metrics):
+                if status := leaderless_status((await probe(server_channel)).metrics):
                     return status
         raise
 
 
-async def _check_health(server: Channel) -> tuple[str, str]:
+async def _check_health(server_channel: Channel) -> tuple[str, str]:
     """How long the server took to answer, and why it is not healthy, or ""."""
-    began_s = server.reactor.seconds()
+    began_s = server_channel.reactor.seconds()
     refused = None
     try:
-        await server.unary(methods.RANGE, pb.RangeRequest(key=b"health"))
+        await server_channel.unary(methods.RANGE, pb.RangeRequest(key=b"health"))
     except PermissionDeniedError:
         pass  # This error also shows that a majority of the members responds.
     except KVError as error:
         refused = error
-    took = duration_text(server.reactor.seconds() - began_s)
-    return took, await (_alarm_text(server) if refused is None else _refusal_text(server, refused))
+    took = duration_text(server_channel.reactor.seconds() - began_s)
+    return took, await (_alarm_text(server_channel) if refused is None else _refusal_text(server_channel, refused))
 
 
-async def _refusal_text(server: Channel, error: KVError) -> str:
+async def _refusal_text(server_channel: Channel, error: KVError) -> str:
     """Why the server has not carried out a call."""
     from twistedkv.admin.probe import standby_state  # slow to import
     from twistedkv.cli.diagnosis.health import explained
 
-    state = await standby_state(server, error)
-    return _STANDBY + state if state else await explained(server, error)
+    state = await standby_state(server_channel, error)
+    return _STANDBY + state if state else await explained(server_channel, error)
 
 
-async def _alarm_text(server: Channel) -> str:
+async def _alarm_text(server_channel: Channel) -> str:
     """The server's alarms as an error, or ""."""
     try:
-        response = await server.unary(methods.ALARM, pb.AlarmRequest())
+        response = await server_channel.unary(methods.ALARM, pb.AlarmRequest())
     except KVError:
         return "Unable to fetch the alarm list"
     names = "".join(f"{_ALARM_NAMES.get(alarm.alarm, 'UNKNOWN')} " for alarm in response.alarms)

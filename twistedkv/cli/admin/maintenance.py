@@ -81,9 +81,9 @@ def defrag(data_dir: str | None, storage: str, storage_password_command: str) ->
         for endpoint in await selected_endpoints(channel):
             began_s = channel.reactor.seconds()
             error = ""
-            async with channel.only(endpoint) as server:
+            async with channel.only(endpoint) as server_channel:
                 try:
-                    await server.unary(methods.DEFRAGMENT, pb.DefragmentRequest())
+                    await server_channel.unary(methods.DEFRAGMENT, pb.DefragmentRequest())
                 except KVError as refused:
                     error = refused.text
             took = duration_text(channel.reactor.seconds() - began_s)

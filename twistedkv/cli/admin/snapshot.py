@@ -183,9 +183,9 @@ def _save_to_location(location: BackupLocation, keep: RetentionPolicy | None, ke
     from twistedkv.server.backup.store import BackupError
 
     async def download(channel: Channel) -> tuple[ResponseHeader, str]:
-        async with channel.only(await _choose_server(channel)) as server:
-            status = await get_status(server)
-            return status.header, await _download(server, file)
+        async with channel.only(await _choose_server(channel)) as server_channel:
+            status = await get_status(server_channel)
+            return status.header, await _download(server_channel, file)
 
     archive = BackupArchive(location.store, keyring)
     # The series is known only once the snapshot is complete, so the snapshot goes to a temporary file first.
@@ -214,8 +214,8 @@ def _show_saved(name: str, version: str) -> None:
 
 async def _save_newest(channel: Channel, file: IO[bytes]) -> str:
     """Write a snapshot of the server with the newest data to ``file``, and return the server's version."""
-    async with channel.only(await _choose_server(channel)) as server:
-        return await _download(server, file)
+    async with channel.only(await _choose_server(channel)) as server_channel:
+        return await _download(server_channel, file)
 
 
 async def _choose_server(channel: Channel) -> Endpoint:
@@ -231,15 +231,15 @@ async def _choose_server(channel: Channel) -> Endpoint:
     return endpoint
 
 
-async def _download(server: Channel, file: IO[bytes]) -> str:
+async def _download(server_channel: Channel, file: IO[bytes]) -> str:
     """Write a snapshot of this server to ``file``, and return the server's version."""
     from twistedkv.client import methods
     from twistedkv.client.kv.snapshots import checked_chunks
 
     version, done = "", 0
-    stream = await server.stream(methods.SNAPSHOT)
+    stream = await server_channel.stream(methods.SNAPSHOT)
     if "command_timeout" in current_settings().given:
-        server.reactor.callLater(current_settings().command_timeout, stream.cancel)
+        server_channel.reactor.callLater(current_settings().command_timeout, stream.cancel)
     with progress("Saving") as report:
         async for response in checked_chunks(stream):
             file.write(response.blob)

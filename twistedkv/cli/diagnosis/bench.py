@@ -223,6 +223,6 @@ async def _resident_bytes(channel: Channel) -> float:
 async def _defragment(channel: Channel) -> None:
     for endpoint in channel.endpoints:
         click.echo(f"Defragmenting {quoted(endpoint.text)}")
-        async with channel.only(endpoint) as server:
-            await server.unary(methods.DEFRAGMENT, pb.DefragmentRequest(), CLEANUP_TIMEOUT_S)
+        async with channel.only(endpoint) as server_channel:
+            await server_channel.unary(methods.DEFRAGMENT, pb.DefragmentRequest(), CLEANUP_TIMEOUT_S)
         click.echo(f"Defragmented {quoted(endpoint.text)}")

@@ -82,8 +82,8 @@ async def diagnose(channel: Channel, *, production: bool) -> list[Finding]:
     findings, healthy = await survey(channel)
     if healthy is not None:
         try:
-            async with channel.only(healthy) as server:
-                return await _check_all(server, production)
+            async with channel.only(healthy) as server_channel:
+                return await _check_all(server_channel, production)
         except KVError as error:
             # The error may be a wrong password, for example, which only a healthy member notices.
             if not may_health_explain(error):

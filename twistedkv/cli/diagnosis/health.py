@@ -33,14 +33,14 @@ def may_health_explain(error: KVError) -> bool:
     return error.code in (*SERVER_FAILED, Code.RESOURCE_EXHAUSTED)
 
 
-async def ask_health(server: Channel) -> str:
+async def ask_health(server_channel: Channel) -> str:
     """Why the channel's first endpoint is unhealthy; empty if it is healthy.
 
     Raises:
         RPCError: the server does not say.
     """
-    endpoint = server.endpoints[0]
-    response = await HTTPClient(server, endpoint, TIMEOUT_S).request("GET", "/health")
+    endpoint = server_channel.endpoints[0]
+    response = await HTTPClient(server_channel, endpoint, TIMEOUT_S).request("GET", "/health")
     try:
         reason = str(json.loads(response.body)["reason"])
     except _NOT_JSON:
@@ -48,11 +48,11 @@ async def ask_health(server: Channel) -> str:
     return reason.partition("; tkv doctor")[0]
 
 
-async def explained(server: Channel, error: KVError) -> str:
+async def explained(server_channel: Channel, error: KVError) -> str:
     """The text of the error of a call, and the reason that the server's ``/health`` gives, if any."""
     if may_health_explain(error):
         with suppress(KVError):
-            if reason := await ask_health(server):
+            if reason := await ask_health(server_channel):
                 return f"{error.text}; /health says {reason}"
     return error.text
 
@@ -142,9 +142,9 @@ async def survey(channel: Channel) -> tuple[list[Finding], Endpoint | None]:
     return list(dict.fromkeys(findings)), healthy
 
 
-async def _ask_names(server: Channel) -> dict[Endpoint, str]:
+async def _ask_names(server_channel: Channel) -> dict[Endpoint, str]:
     """The names of the members by their client URLs, from the v2 API, which needs no user; empty if it is off."""
-    response = await HTTPClient(server, server.endpoints[0], TIMEOUT_S).request("GET", "/v2/members")
+    response = await HTTPClient(server_channel, server_channel.endpoints[0], TIMEOUT_S).request("GET", "/v2/members")
     try:
         members = json.loads(response.body)["members"]
         return {Endpoint.parse(url): member["name"] for member in members for url in member["clientURLs"]}

@@ -214,7 +214,7 @@ async def _send_all(channel: Channel, load: LoadSpec, measured: LoadResults) -> 
     async def client(number: int) -> None:
         nonlocal next_s, left
         endpoints = channel.selected_endpoints
-        async with channel.only(endpoints[number % len(endpoints)]) as server:
+        async with channel.only(endpoints[number % len(endpoints)]) as server_channel:
             while left > 0:
                 left -= 1
                 next_s = max(next_s, clock.seconds()) + 1 / load.rate
@@ -225,9 +225,9 @@ async def _send_all(channel: Channel, load: LoadSpec, measured: LoadResults) -> 
                 sent_s = clock.seconds()
                 try:
                     if load.is_read:
-                        await server.unary(methods.RANGE, pb.RangeRequest(key=load.prefix))
+                        await server_channel.unary(methods.RANGE, pb.RangeRequest(key=load.prefix))
                     else:
-                        await server.unary(methods.PUT, pb.PutRequest(key=key, value=value))
+                        await server_channel.unary(methods.PUT, pb.PutRequest(key=key, value=value))
                 except KVError as error:
                     measured.errors[error.text] = measured.errors.get(error.text, 0) + 1
                 else:

@@ -199,8 +199,8 @@ async def current_endpoint(channel: Channel) -> Endpoint:
     later crash on it.
     """
     endpoint = await newest_server(channel)
-    async with channel.only(endpoint) as server:
-        await server.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
+    async with channel.only(endpoint) as server_channel:
+        await server_channel.unary(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
     return endpoint
 
 

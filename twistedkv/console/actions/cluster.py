@@ -108,9 +108,9 @@ async def defragment(session: ConsoleSession, parameters: Mapping[str, Any]) -> 
             )
         endpoint, before = cluster.answers[member_id]
         yield {"id": text, "size": before.dbSize}
-        async with session.channel.only(endpoint) as server:
-            await server.unary(methods.DEFRAGMENT, pb.DefragmentRequest(), _NO_LIMIT)
-            after = await get_status(server)
+        async with session.channel.only(endpoint) as server_channel:
+            await server_channel.unary(methods.DEFRAGMENT, pb.DefragmentRequest(), _NO_LIMIT)
+            after = await get_status(server_channel)
         yield {"id": text, "size": before.dbSize, "newSize": after.dbSize}
 
 
