@@ -297,24 +297,24 @@ def _check_quotas(facts: ClusterFacts) -> Iterator[Finding]:
     for name, why in report.unanswered.items():
         text = f"the use of quotas at {label_of(name)} is unknown: {why}"
         yield Finding(Severity.WARNING, text, "Run this again, or check that member's log")
-    meters = [
-        (subject, meter)
+    usages = [
+        (subject, usage)
         for subject in report.subjects
         if subject.kind is not QuotaKind.EVERY_USER
-        for meter in subject.limited
+        for usage in subject.limited
     ]
-    high = sorted((pair for pair in meters if pair[1].is_high), key=lambda pair: -pair[1].share)
-    for subject, meter in high[:_MAX_QUOTA_WARNINGS]:
-        amounts = f"{meter.amount_text(meter.used)} of {meter.amount_text(meter.limit or 0)}"
-        where = f" at {label_of(meter.member)}" if meter.member else ""
-        text = f"{subject.text} has used {meter.percent}% of its limit of {meter.label}{where}: {amounts}"
+    high = sorted((pair for pair in usages if pair[1].is_high), key=lambda pair: -pair[1].share)
+    for subject, usage in high[:_MAX_QUOTA_WARNINGS]:
+        amounts = f"{usage.amount_text(usage.used)} of {usage.amount_text(usage.limit or 0)}"
+        where = f" at {label_of(usage.member)}" if usage.member else ""
+        text = f"{subject.text} has used {usage.percent}% of its limit of {usage.label}{where}: {amounts}"
         remedy = "Delete keys" if subject.kind is QuotaKind.PREFIX else "Check that user's clients"
         advice = f"{remedy}, or raise the limit with `tkv quota set`"
-        yield Finding(Severity.WARNING, f"{text}; the quota only warns" if meter.only_warns else text, advice)
+        yield Finding(Severity.WARNING, f"{text}; the quota only warns" if usage.only_warns else text, advice)
     if len(high) > _MAX_QUOTA_WARNINGS:
         text = f"{HIGH:.0%} or more is also used of {len(high) - _MAX_QUOTA_WARNINGS:,} other limits"
         yield Finding(Severity.WARNING, text, "Run `tkv quota list`")
-    if meters and not high:
+    if usages and not high:
         # Without the role root, the members show only some quotas.
         text = f"all prefixes and users that you may see are below {HIGH:.0%} of their limits"
         yield Finding(

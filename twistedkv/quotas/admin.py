@@ -93,7 +93,7 @@ class QuotaSubject:
     kind: QuotaKind
     name: bytes  # The prefix or the user's name; empty for the default quota of users.
     # The use of everything that can be limited for this kind of subject, with or without a limit.
-    meters: Sequence[QuotaUsage]
+    usages: Sequence[QuotaUsage]
     has_quota: bool  # Whether the subject has a quota of its own.
     warn: bool  # Whether all its limits only count and log.
     is_exempt: bool = False  # Whether there are limits for this user that do not apply, because it has the role root.
@@ -110,7 +110,7 @@ class QuotaSubject:
     @property
     def limited(self) -> list[QuotaUsage]:
         """The subject's usage figures that have a limit."""
-        return [meter for meter in self.meters if meter.limit is not None]
+        return [usage for usage in self.usages if usage.limit is not None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -245,7 +245,7 @@ def _subject(
     kind = QuotaKind(quota.WhichOneof("subject"))
     limits, own_limits = limits_of(quota), limits_of(own or Quota())
 
-    def meters() -> Iterator[QuotaUsage]:
+    def usages() -> Iterator[QuotaUsage]:
         first = next(iter(uses), "")
         for name in PREFIX_LIMITS if kind is QuotaKind.PREFIX else USER_LIMITS:
             amounts = {member: getattr(use, name) for member, use in uses.items()}
@@ -257,13 +257,13 @@ def _subject(
             source = (default if is_default else own) or quota
             yield QuotaUsage(name, used, limits.get(name), is_default, source.warn, member if is_named else "")
 
-    found = list(meters())
+    found = list(usages())
     return QuotaSubject(
         kind,
         quota.prefix or quota.user.encode(),
         found,
         has_quota=own is not None,
-        warn=bool(limits) and all(meter.only_warns for meter in found if meter.limit is not None),
+        warn=bool(limits) and all(usage.only_warns for usage in found if usage.limit is not None),
         is_exempt=not limits and bool(limits_of(expected)),
         refused=sum(use.refused for use in uses.values()),
         warned=sum(use.warned for use in uses.values()),

@@ -300,14 +300,14 @@ def _show_removal(subject: Quota, notes: Sequence[str]) -> None:
 
 
 def _sentence(subject: QuotaSubject) -> str:
-    limits = _listed([_amount(meter, meter.limit or 0) for meter in subject.limited], "and")
+    limits = _listed([_amount(usage, usage.limit or 0) for usage in subject.limited], "and")
     text = f"{subject.text[0].upper()}{subject.text[1:]} is limited to {limits}."
     return f"{text} The quota only warns." if subject.warn else text
 
 
-def _amount(meter: QuotaUsage, amount: float) -> str:
-    limit = _LIMITS[meter.name]
-    return f"{meter.amount_text(amount)} {limit.one if amount == 1 else limit.several}".rstrip()
+def _amount(usage: QuotaUsage, amount: float) -> str:
+    limit = _LIMITS[usage.name]
+    return f"{usage.amount_text(amount)} {limit.one if amount == 1 else limit.several}".rstrip()
 
 
 def _listed(words: Sequence[str], conjunction: str) -> str:
@@ -315,12 +315,12 @@ def _listed(words: Sequence[str], conjunction: str) -> str:
 
 
 def _limit_notes(subject: QuotaSubject) -> Iterator[str]:
-    for meter in subject.limited:
-        if meter.limit == 0:
-            yield f"A limit of 0 allows nothing; {_LIMITS[meter.name].option} {NONE} lifts it."
-        if meter.is_over and meter.name in PREFIX_LIMITS:
+    for usage in subject.limited:
+        if usage.limit == 0:
+            yield f"A limit of 0 allows nothing; {_LIMITS[usage.name].option} {NONE} lifts it."
+        if usage.is_over and usage.name in PREFIX_LIMITS:
             outcome = "only logged" if subject.warn else "refused"
-            yield f"The prefix already has {_amount(meter, meter.used)}, so writes that add to that are {outcome}."
+            yield f"The prefix already has {_amount(usage, usage.used)}, so writes that add to that are {outcome}."
 
 
 async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
@@ -331,7 +331,7 @@ async def _prefix_notes(channel: Channel, subject: QuotaSubject) -> list[str]:
         return (await channel.unary(methods.RANGE, pb.RangeRequest(key=start, range_end=end, count_only=True))).count
 
     prefix = subject.name
-    keys = int(next(meter.used for meter in subject.meters if meter.name == "keys"))
+    keys = int(next(usage.used for usage in subject.usages if usage.name == "keys"))
     notes = [] if keys else [f"No key starts with {quoted_name(prefix)} yet."]
     with suppress(KVError):  # The quota has been set, so the command must not fail now.
         if not keys:

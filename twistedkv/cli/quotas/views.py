@@ -23,9 +23,9 @@ def show_report(report: QuotaReport) -> None:
     rows: list[Sequence[str]] = []
     colours: list[str] = []
     for subject in subjects:
-        for at, meter in enumerate(subject.limited):
-            rows.append(_row(subject, meter, is_first=at == 0))
-            colours.append("red" if meter.share >= 1 or meter.is_over else "yellow" if meter.is_high else "")
+        for at, usage in enumerate(subject.limited):
+            rows.append(_row(subject, usage, is_first=at == 0))
+            colours.append("red" if usage.share >= 1 or usage.is_over else "yellow" if usage.is_high else "")
         if subject.is_exempt:
             rows.append((_name(subject), "", "", "", "", "exempt, because it has the role root"))
             colours.append("")
@@ -51,10 +51,10 @@ def subject_value(subject: QuotaSubject) -> dict[str, object]:
     value: dict[str, object] = {
         subject.kind.value: True if is_default else subject.name.decode("utf-8", "backslashreplace"),
         "warn": subject.warn,
-        "limits": {meter.name: meter.limit for meter in subject.limited},
+        "limits": {usage.name: usage.limit for usage in subject.limited},
     }
     if not is_default:
-        value["use"] = {meter.name: round(meter.used, 1) for meter in subject.meters}
+        value["use"] = {usage.name: round(usage.used, 1) for usage in subject.usages}
         value |= {"refused": subject.refused, "warned": subject.warned}
     return value | ({"exempt": True} if subject.is_exempt else {})
 
@@ -63,7 +63,7 @@ def busiest_users(report: QuotaReport) -> list[QuotaSubject]:
     """The users, those with the most requests first."""
 
     def order(user: QuotaSubject) -> tuple[float, float]:
-        writes, reads, watches, _ = (meter.used for meter in user.meters)
+        writes, reads, watches, _ = (usage.used for usage in user.usages)
         return -writes - reads, -watches
 
     return sorted((subject for subject in report.subjects if subject.kind is QuotaKind.USER), key=order)
@@ -72,41 +72,41 @@ def busiest_users(report: QuotaReport) -> list[QuotaSubject]:
 def user_lines(users: Sequence[QuotaSubject]) -> Iterator[str]:
     """A table with a line for each user."""
     rows = [
-        (printable(user.name), *map(_used_of_limit, user.meters), f"{user.refused:,}", f"{user.warned:,}")
+        (printable(user.name), *map(_used_of_limit, user.usages), f"{user.refused:,}", f"{user.warned:,}")
         for user in users
     ]
     lines = table_lines(_USER_TITLES, rows, numbers=range(1, len(_USER_TITLES)))
     yield next(lines)
     for user, line in zip(users, lines, strict=True):
-        yield styled(line, fg="yellow") if any(meter.is_high for meter in user.meters) else line
+        yield styled(line, fg="yellow") if any(usage.is_high for usage in user.usages) else line
 
 
-def _used_of_limit(meter: QuotaUsage) -> str:
-    used = meter.amount_text(meter.used)
-    return used if meter.limit is None else f"{used} of {meter.amount_text(meter.limit)}"
+def _used_of_limit(usage: QuotaUsage) -> str:
+    used = usage.amount_text(usage.used)
+    return used if usage.limit is None else f"{used} of {usage.amount_text(usage.limit)}"
 
 
 def _name(subject: QuotaSubject) -> str:
     return "every user" if subject.kind is QuotaKind.EVERY_USER else f"{subject.kind.value} {printable(subject.name)}"
 
 
-def _row(subject: QuotaSubject, meter: QuotaUsage, *, is_first: bool) -> tuple[str, ...]:
+def _row(subject: QuotaSubject, usage: QuotaUsage, *, is_first: bool) -> tuple[str, ...]:
     """A row of the table. A subject's first row also has its request counts, which cover all its limits."""
-    limit = meter.amount_text(meter.limit or 0)
+    limit = usage.amount_text(usage.limit or 0)
     scope = " (all limits)" if len(subject.limited) > 1 else ""
     notes = [
-        "only warns" if meter.only_warns else "",
-        "default" if meter.is_default else "",
-        f"at {printable(meter.member.encode())}" if meter.member else "",
+        "only warns" if usage.only_warns else "",
+        "default" if usage.is_default else "",
+        f"at {printable(usage.member.encode())}" if usage.member else "",
         f"{subject.refused:,} refused{scope}" if is_first and subject.refused else "",
         f"{subject.warned:,} warned{scope}" if is_first and subject.warned else "",
     ]
-    used, share = ("", "") if subject.kind is QuotaKind.EVERY_USER else (meter.amount_text(meter.used), _bar(meter))
-    return _name(subject), meter.label, used, limit, share, ", ".join(filter(None, notes))
+    used, share = ("", "") if subject.kind is QuotaKind.EVERY_USER else (usage.amount_text(usage.used), _bar(usage))
+    return _name(subject), usage.label, used, limit, share, ", ".join(filter(None, notes))
 
 
-def _bar(meter: QuotaUsage) -> str:
-    if meter.limit == 0:
+def _bar(usage: QuotaUsage) -> str:
+    if usage.limit == 0:
         return "allows none"
-    filled = min(int(meter.share * _BAR_WIDTH), _BAR_WIDTH)
-    return f"{'█' * filled}{'░' * (_BAR_WIDTH - filled)} {meter.percent:>3}%"
+    filled = min(int(usage.share * _BAR_WIDTH), _BAR_WIDTH)
+    return f"{'█' * filled}{'░' * (_BAR_WIDTH - filled)} {usage.percent:>3}%"

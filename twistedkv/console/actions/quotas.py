@@ -34,13 +34,13 @@ def _describe(subject: QuotaSubject) -> object:
         "warned": subject.warned,
         "meters": [
             {
-                "name": meter.name,
-                "used": meter.used,
-                "limit": meter.limit,
-                "isHigh": meter.is_high,
-                "isDefault": meter.is_default,
-                "member": meter.member,
+                "name": usage.name,
+                "used": usage.used,
+                "limit": usage.limit,
+                "isHigh": usage.is_high,
+                "isDefault": usage.is_default,
+                "member": usage.member,
             }
-            for meter in subject.meters
+            for usage in subject.usages
         ],
     }
