@@ -55,10 +55,10 @@ class Command(click.Command):
                 from twistedkv.gocompat.forms import parse_bool  # seldom needed
 
                 try:
-                    chosen = parse_bool(value)
+                    is_set = parse_bool(value)
                 except ValueError:
                     raise click.UsageError(f"invalid argument {value!r} for {name!r}: not true or false") from None
-                if chosen:
+                if is_set:
                     normalized.append(name)
                 else:
                     normalized += option.secondary_opts[:1]

@@ -275,8 +275,8 @@ def _print_member_files(files: CertificateFiles, before: dict[str, bytes]) -> No
 
 
 @certs.command("show")
-@click.argument("places", nargs=-1, metavar="[FILE|DIRECTORY|URL]...")
-def show_certificates(places: tuple[str, ...]) -> None:
+@click.argument("sources", nargs=-1, metavar="[FILE|DIRECTORY|URL]...")
+def show_certificates(sources: tuple[str, ...]) -> None:
     """Show the names, hosts and expiry dates of certificates.
 
     Without arguments, shows the server, client and CA certificates of the current connection.
@@ -290,7 +290,7 @@ def show_certificates(places: tuple[str, ...]) -> None:
     now = datetime.now(UTC)
     rows = [
         _certificate_row(name, certificate, now)
-        for source in places or _current_sources()
+        for source in sources or _current_sources()
         for name, certificate in load_certificates(source)
     ]
     if not rows:

@@ -32,7 +32,7 @@ series_option = click.option(
 @click.command("list", cls=Command, example="snapshot list s3://backups/kv -w table")
 @exact_arguments("LOCATION", "snapshot list requires a directory or s3://BUCKET/PREFIX")
 @ignored_timeout_option
-def list_windows(place: str) -> None:
+def list_windows(location: str) -> None:
     """Show the time ranges that can be restored from a backup location.
 
     LOCATION is a directory or s3://BUCKET/PREFIX. You can restore any point in time within a range. The list shows
@@ -48,9 +48,11 @@ def list_windows(place: str) -> None:
 
     use_installed_member()
     with as_command_error(BackupError):
-        windows = recovery_windows(BackupArchive(open_store(place), keyring=None))  # Listing the backups needs no key.
+        windows = recovery_windows(
+            BackupArchive(open_store(location), keyring=None)
+        )  # Listing the backups needs no key.
     if not windows:
-        raise CommandError(f"{place} has no backups", hint="check the name: it is the members' --backup-dir")
+        raise CommandError(f"{location} has no backups", hint="check the name: it is the members' --backup-dir")
     rows, values = [], []
     for window in windows:
         rows.append(
@@ -105,8 +107,8 @@ def asking_if_ambiguous(
         except AmbiguousError as error:
             if not _can_ask():
                 raise
-            choice = _ask(error)
-            target, series = choice.target, choice.series
+            candidate = _ask(error)
+            target, series = candidate.target, candidate.series
 
 
 def _can_ask() -> bool:
@@ -115,8 +117,8 @@ def _can_ask() -> bool:
 
 def _ask(error: AmbiguousError) -> RestoreCandidate:
     click.echo(f"{error.reason}:", err=True)
-    for number, choice in enumerate(error.candidates, 1):
-        click.echo(f"  {number}) {choice.options}: {choice.description}", err=True)
+    for number, candidate in enumerate(error.candidates, 1):
+        click.echo(f"  {number}) {candidate.options}: {candidate.description}", err=True)
     with prompting():
         answer: int = click.prompt("Which one", type=click.IntRange(1, len(error.candidates)), err=True)
     return error.candidates[answer - 1]

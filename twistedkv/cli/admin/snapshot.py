@@ -386,7 +386,7 @@ def restore(
 @member_options(*KEY_OPTIONS)
 @unwinding_on_signals()
 def verify(
-    place: str,
+    location: str,
     at: str | None,
     rev: int | None,
     index: int | None,
@@ -405,7 +405,7 @@ def verify(
     """
     if max_age_s is not None and (at is not None or rev or index):
         raise CommandError("--max-age cannot be used with --at, --rev or --index", ExitStatus.BAD_ARGUMENTS)
-    source = _backup_source(place, at, rev, index, series)
+    source = _backup_source(location, at, rev, index, series)
     from twistedkv.cli.admin.restoreoutput import verify_and_report
 
     with file_errors():

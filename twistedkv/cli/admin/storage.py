@@ -208,18 +208,18 @@ def check(url: str, storage_password_command: str, **keys: str) -> None:
         backend, keyring = open_backend(*with_member_login(url, storage_password_command)), keyring_from(keys)
 
         def attempt() -> tuple[DatabaseSummary | None, FaultCollector]:
-            found = FaultCollector()
-            return check_database(name, backend, found, report, keyring), found
+            collector = FaultCollector()
+            return check_database(name, backend, collector, report, keyring), collector
 
-        content, faults = _repeated_if_aborted(attempt)
+        summary, faults = _repeated_if_aborted(attempt)
     if faults.count:
         write_lines(faults.lines())
         raise CommandError(f"{name} has {counted(faults.count, 'fault')}")
-    if content is not None:
+    if summary is not None:
         write_lines(
             [
-                f"{name} has no faults: {counted(content.keys, 'key')} at revision {content.revision:,}, "
-                f"{content.rows:,} changes, {size_text(content.size_bytes)}"
+                f"{name} has no faults: {counted(summary.keys, 'key')} at revision {summary.revision:,}, "
+                f"{summary.rows:,} changes, {size_text(summary.size_bytes)}"
             ]
         )
 

@@ -99,10 +99,10 @@ def curl(words: tuple[str, ...]) -> None:
 def _options_of(program: str) -> CurlOptions:
     command = [program, "--disable", "--help", "all"]
     environment = {**os.environ, "COLUMNS": "200"}  # curl fits its help to the terminal.
-    done = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    if done.returncode:
-        raise CommandError(f"{program} cannot list its options: {os.fsdecode(done.stderr).strip()}")
-    return CurlOptions(os.fsdecode(done.stdout))
+    completed = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    if completed.returncode:
+        raise CommandError(f"{program} cannot list its options: {os.fsdecode(completed.stderr).strip()}")
+    return CurlOptions(os.fsdecode(completed.stdout))
 
 
 def _default_options(operation: CurlOperation) -> list[str]:

@@ -65,46 +65,46 @@ def bench(operation: str, duration_s: float, clients: int, rate: float, value_si
       tkv bench put --rate=500 --duration=1m
     """
     start = os.fsencode(prefix)
-    load = LoadSpec(start, 16, value_size, clients, rate=rate, duration_s=duration_s, is_read=operation == "get")
+    spec = LoadSpec(start, 16, value_size, clients, rate=rate, duration_s=duration_s, is_read=operation == "get")
 
-    def progress_lines(measured: LoadResults) -> Iterator[str]:
-        yield styled(f"{min(measured.elapsed_s, duration_s):.0f} of {duration_s:.0f} s", dim=True)
-        yield from _result_lines(operation, measured)
+    def progress_lines(results: LoadResults) -> Iterator[str]:
+        yield styled(f"{min(results.elapsed_s, duration_s):.0f} of {duration_s:.0f} s", dim=True)
+        yield from _result_lines(operation, results)
 
     async def measure(channel: Channel) -> LoadResults:
         async with temporary_keys(channel, start):
-            if load.is_read:
+            if spec.is_read:
                 await channel.unary(methods.PUT, pb.PutRequest(key=start, value=bytes(value_size)))
             with live(otherwise=lambda lines: None, transient=True) as display:
-                return await generate(channel.reactor, load, lambda measured: display(progress_lines(measured)))
+                return await generate(channel.reactor, spec, lambda results: display(progress_lines(results)))
 
-    measured = run_connected(measure)
-    value = {"per_second": measured.rate, "answered": measured.answered, "errors": measured.errors}
-    quantiles = {f"ms_{share * 100:.4g}": measured.quantile_ms(share) for share in _QUANTILES}
-    show(None, _result_lines(operation, measured), value | quantiles)
-    return ExitStatus.ERROR if measured.errors else ExitStatus.OK
+    results = run_connected(measure)
+    value = {"per_second": results.rate, "answered": results.answered, "errors": results.errors}
+    quantiles = {f"ms_{share * 100:.4g}": results.quantile_ms(share) for share in _QUANTILES}
+    show(None, _result_lines(operation, results), value | quantiles)
+    return ExitStatus.ERROR if results.errors else ExitStatus.OK
 
 
-def _result_lines(operation: str, measured: LoadResults) -> Iterator[str]:
-    if measured.answered or measured.errors:
-        times = ", ".join(f"{share * 100:.4g} % {_time_text(measured.quantile_ms(share))}" for share in _QUANTILES)
-        yield styled(f"{measured.rate:,.0f} {operation}s per second", bold=True)
+def _result_lines(operation: str, results: LoadResults) -> Iterator[str]:
+    if results.answered or results.errors:
+        times = ", ".join(f"{share * 100:.4g} % {_time_text(results.quantile_ms(share))}" for share in _QUANTILES)
+        yield styled(f"{results.rate:,.0f} {operation}s per second", bold=True)
         yield f"Latency: {times}"
-        yield from (styled(f"{count:,} errors: {error}", fg="red") for error, count in measured.errors.items())
+        yield from (styled(f"{count:,} errors: {error}", fg="red") for error, count in results.errors.items())
     else:
         yield "No responses yet."
     yield ""
-    yield from _bars(measured)
+    yield from _bars(results)
 
 
 def _time_text(time_ms: float) -> str:
     return f"{time_ms:.3g} ms" if time_ms < 100 else f"{time_ms:,.0f} ms"
 
 
-def _bars(measured: LoadResults) -> Iterator[str]:
+def _bars(results: LoadResults) -> Iterator[str]:
     """A histogram. The limit of each row is twice that of the previous one."""
     rows: Counter[int] = Counter()
-    for bucket, count in measured.histogram.items():
+    for bucket, count in results.histogram.items():
         rows[-(-int(bucket) // BUCKETS_PER_OCTAVE)] += count
     most = max(rows.values(), default=1)
     width = min(_BAR, max(10, get_terminal_size().columns - 30)) if is_rich() else _BAR
@@ -133,17 +133,15 @@ _defrag_option = click.option("--auto-defrag", is_flag=True, help="Release unuse
 def perf(load: str, prefix: str, duration_s: float, auto_compact: bool, auto_defrag: bool) -> None:
     """Check whether the cluster keeps up with 150, 1000, 8000 or 15000 puts per second."""
     clients, rate = _RATES[_parse_size(load)]
-    wanted = LoadSpec(os.fsencode(prefix), 256, 1024, clients, rate=rate, duration_s=duration_s)
+    spec = LoadSpec(os.fsencode(prefix), 256, 1024, clients, rate=rate, duration_s=duration_s)
 
     async def measure(channel: Channel) -> LoadResults:
-        async with temporary_keys(channel, wanted.prefix, auto_compact):
+        async with temporary_keys(channel, spec.prefix, auto_compact):
             with progress("Putting", "seconds") as report:
-                measured = await generate(
-                    channel.reactor, wanted, lambda now: report(int(now.elapsed_s), int(duration_s))
-                )
+                results = await generate(channel.reactor, spec, lambda now: report(int(now.elapsed_s), int(duration_s)))
         if auto_defrag:
             await _defragment(channel)
-        return measured
+        return results
 
     passed, lines = verdict(run_connected(measure), rate)
     write_lines([*lines, "PASS" if passed else "FAIL"])
@@ -163,46 +161,46 @@ def datascale(load: str, prefix: str, auto_compact: bool, auto_defrag: bool) -> 
     Measures the first server in --endpoints.
     """
     clients, count = _COUNTS[_parse_size(load)]
-    wanted = LoadSpec(os.fsencode(prefix), 512, 512, clients, count=count)
+    spec = LoadSpec(os.fsencode(prefix), 512, 512, clients, count=count)
 
     async def measure(channel: Channel) -> tuple[LoadResults, float]:
-        async with temporary_keys(channel, wanted.prefix, auto_compact):
+        async with temporary_keys(channel, spec.prefix, auto_compact):
             before = await _resident_bytes(channel)
             click.echo(
                 f"Start data scale check for work load [{count} key-value pairs, 1024 bytes per key-value, "
                 f"{clients} concurrent clients]."
             )
             with progress("Putting", "keys") as report:
-                measured = await generate(channel.reactor, wanted, lambda now: report(now.answered, count))
+                results = await generate(channel.reactor, spec, lambda now: report(now.answered, count))
             used = await _resident_bytes(channel) - before
         if auto_defrag:
             await _defragment(channel)
-        return measured, used
+        return results, used
 
-    measured, used = run_connected(measure)
-    if measured.errors:
-        write_lines(_error_lines(measured))
+    results, used = run_connected(measure)
+    if results.errors:
+        write_lines(_error_lines(results))
         click.get_current_context().exit(ExitStatus.ERROR)
     write_lines([f"PASS: Approximate system memory used : {used / _MIB:.2f} MB."])
 
 
-def verdict(measured: LoadResults, rate: float) -> tuple[bool, Sequence[str]]:
+def verdict(results: LoadResults, rate: float) -> tuple[bool, Sequence[str]]:
     """Whether the cluster has kept up with ``rate`` puts per second, and a line for each requirement."""
-    is_fast = measured.rate > _MIN_SHARE * rate
-    is_prompt = measured.slowest_s <= _MAX_SLOWEST_S
-    is_steady = measured.deviation_s <= _MAX_DEVIATION_S
-    puts = int(measured.rate) + 1
+    is_fast = results.rate > _MIN_SHARE * rate
+    is_prompt = results.slowest_s <= _MAX_SLOWEST_S
+    is_steady = results.deviation_s <= _MAX_DEVIATION_S
+    puts = int(results.rate) + 1
     lines = [
-        *_error_lines(measured),
+        *_error_lines(results),
         f"PASS: Throughput is {puts} writes/s" if is_fast else f"FAIL: Throughput too low: {puts} writes/s",
-        ("PASS: Slowest request took" if is_prompt else "Slowest request took too long:") + f" {measured.slowest_s:f}s",
-        ("PASS: Stddev is" if is_steady else "Stddev too high:") + f" {measured.deviation_s:f}s",
+        ("PASS: Slowest request took" if is_prompt else "Slowest request took too long:") + f" {results.slowest_s:f}s",
+        ("PASS: Stddev is" if is_steady else "Stddev too high:") + f" {results.deviation_s:f}s",
     ]
-    return is_fast and is_prompt and is_steady and not measured.errors, lines
+    return is_fast and is_prompt and is_steady and not results.errors, lines
 
 
-def _error_lines(measured: LoadResults) -> Sequence[str]:
-    errors = [f"FAIL: ERROR({text}) -> {count}" for text, count in measured.errors.items()]
+def _error_lines(results: LoadResults) -> Sequence[str]:
+    errors = [f"FAIL: ERROR({text}) -> {count}" for text, count in results.errors.items()]
     return ["FAIL: too many errors", *errors] if errors else []
 
 

@@ -134,13 +134,13 @@ class LoadResults:
         return math.sqrt(max(0.0, self.squares / self.answered - mean_s * mean_s))
 
 
-async def generate(reactor: Reactor, load: LoadSpec, on_progress: Callable[[LoadResults], None]) -> LoadResults:
+async def generate(reactor: Reactor, spec: LoadSpec, on_progress: Callable[[LoadResults], None]) -> LoadResults:
     """Generate the load. Regularly calls ``on_progress`` with the measurements so far."""
-    shares = load.shares()
+    shares = spec.shares()
     workers = [_LoadProcess() for _ in shares]
 
     def report() -> None:
-        on_progress(LoadResults.sum([worker.measured for worker in workers]))
+        on_progress(LoadResults.sum([worker.results for worker in workers]))
 
     command = [sys.executable, "-m", __name__]
     processes = [reactor.spawnProcess(worker, sys.executable, command, None) for worker in workers]
@@ -156,7 +156,7 @@ async def generate(reactor: Reactor, load: LoadSpec, on_progress: Callable[[Load
             with suppress(ProcessExitedAlready):
                 process.signalProcess("TERM")
     report()
-    return LoadResults.sum([worker.measured for worker in workers])
+    return LoadResults.sum([worker.results for worker in workers])
 
 
 @asynccontextmanager
@@ -183,13 +183,13 @@ class _LoadProcess(ProcessProtocol):
 
     def __init__(self) -> None:
         self._unread = b""
-        self.measured = LoadResults()
+        self.results = LoadResults()
         self.ended: Deferred[None] = Deferred()
 
     def outReceived(self, data: bytes) -> None:
         *lines, self._unread = (self._unread + data).split(b"\n")
         if lines:
-            self.measured = LoadResults(**json.loads(lines[-1]))
+            self.results = LoadResults(**json.loads(lines[-1]))
 
     def errReceived(self, data: bytes) -> None:
         sys.stderr.buffer.write(data)
@@ -203,13 +203,13 @@ class _LoadProcess(ProcessProtocol):
             self.ended.errback(CommandError(f"a load process failed: {reason.getErrorMessage()}"))
 
 
-async def _send_all(channel: Channel, load: LoadSpec, measured: LoadResults) -> None:
-    """Send the requests of this process, and add the results to ``measured``."""
+async def _send_all(channel: Channel, spec: LoadSpec, results: LoadResults) -> None:
+    """Send the requests of this process, and add the measurements to ``results``."""
     clock = channel.reactor
     began_s = clock.seconds()
     next_s = began_s
-    left = load.count
-    value = bytes(load.value_size)
+    left = spec.count
+    value = bytes(spec.value_size)
 
     async def client(number: int) -> None:
         nonlocal next_s, left
@@ -217,40 +217,40 @@ async def _send_all(channel: Channel, load: LoadSpec, measured: LoadResults) -> 
         async with channel.only(endpoints[number % len(endpoints)]) as server_channel:
             while left > 0:
                 left -= 1
-                next_s = max(next_s, clock.seconds()) + 1 / load.rate
-                if next_s - began_s > load.duration_s:
+                next_s = max(next_s, clock.seconds()) + 1 / spec.rate
+                if next_s - began_s > spec.duration_s:
                     return
                 await deferLater(clock, max(0.0, next_s - clock.seconds()))
-                key = load.prefix + os.urandom(_RANDOM_BYTES).ljust(load.key_size, b"\0")
+                key = spec.prefix + os.urandom(_RANDOM_BYTES).ljust(spec.key_size, b"\0")
                 sent_s = clock.seconds()
                 try:
-                    if load.is_read:
-                        await server_channel.unary(methods.RANGE, pb.RangeRequest(key=load.prefix))
+                    if spec.is_read:
+                        await server_channel.unary(methods.RANGE, pb.RangeRequest(key=spec.prefix))
                     else:
                         await server_channel.unary(methods.PUT, pb.PutRequest(key=key, value=value))
                 except KVError as error:
-                    measured.errors[error.text] = measured.errors.get(error.text, 0) + 1
+                    results.errors[error.text] = results.errors.get(error.text, 0) + 1
                 else:
-                    measured.add(clock.seconds() - sent_s)
-                measured.elapsed_s = clock.seconds() - began_s
+                    results.add(clock.seconds() - sent_s)
+                results.elapsed_s = clock.seconds() - began_s
 
-    for working in [Deferred.fromCoroutine(client(number)) for number in range(load.clients)]:
+    for working in [Deferred.fromCoroutine(client(number)) for number in range(spec.clients)]:
         await working
 
 
 def run_load_process() -> None:
     """Generate the load that standard input describes, and print measurements as lines of JSON."""
     reactor = process_reactor()
-    settings, load = pickle.load(sys.stdin.buffer)
+    settings, spec = pickle.load(sys.stdin.buffer)
     channel = open_channel(settings, reactor)
-    measured = LoadResults()
+    results = LoadResults()
 
     def report() -> None:
-        print(json.dumps(asdict(measured)), flush=True)
+        print(json.dumps(asdict(results)), flush=True)
 
     async def work() -> None:
         with PeriodicCall(reactor, _REPORT_INTERVAL_S, report):
-            await _send_all(channel, load, measured)
+            await _send_all(channel, spec, results)
         await channel.close()
 
     try:

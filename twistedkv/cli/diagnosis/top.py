@@ -119,17 +119,17 @@ async def top(
         with suppress(CancelledError):  # Ctrl-C cancels the command.
             await _follow_users(channel, interval_s, count)
         return
-    activity = ChangeCounter(os.fsencode(prefix), separator.encode(), depth, interval_s)
+    counter = ChangeCounter(os.fsencode(prefix), separator.encode(), depth, interval_s)
 
-    start, end = prefix_range(activity.prefix)
+    start, end = prefix_range(counter.prefix)
     watcher = Watcher(channel, pb.WatchCreateRequest(key=start, range_end=end))
     shown = 0
 
     def update() -> None:
         nonlocal shown
-        rows = activity.rows(get_terminal_size().lines - 4 if is_rich() else _MAX_ROWS)
+        rows = counter.rows(get_terminal_size().lines - 4 if is_rich() else _MAX_ROWS)
         display(table_lines(_TITLES, rows, numbers=(1, 2, 3, 4)) if rows else ["No changes yet."])
-        activity.end_interval()
+        counter.end_interval()
         shown += 1
         if shown == count:
             watcher.cancel()
@@ -146,7 +146,7 @@ async def top(
             async for response in watcher:
                 if response.created:
                     updating.start(interval_s, now=is_rich()).addErrback(give_up)
-                activity.add(response.events)
+                counter.add(response.events)
         except CancelledError:
             return  # Ctrl-C or --count has cancelled the watch.
         finally:

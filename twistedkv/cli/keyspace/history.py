@@ -70,11 +70,11 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
     """Call ``use`` for each revision and its author, oldest first. ``output`` is where it prints, if it does."""
 
     async def read(channel: Channel) -> None:
-        past = KeyHistory(channel, key)
+        key_history = KeyHistory(channel, key)
         count = 0
         newest: deque[KeyRevision] = deque()  # These revisions are held back until their authors have been looked up.
         with progress("Reading", "revisions", output) as report:
-            async for page in past.pages():
+            async for page in key_history.pages():
                 newest.extend(page)
                 while len(newest) > MAX_REVISIONS:
                     use(newest.popleft(), "")
@@ -86,10 +86,10 @@ def _read(key: bytes, use: Callable[[KeyRevision, str], None], output: IO[Any] |
             authors = await known_authors(channel, key, revisions) if has_room else {}
             for change in newest:
                 use(change, printable(authors.get(change.event.kv.mod_revision, "").encode()))
-        if past.compacted:
-            times = await known_times(channel, [past.compacted])
-            when = f" ({time_text(times[past.compacted])})" if times else ""
-            click.echo(f"Revisions before {past.compacted}{when} have been compacted.", err=True)
+        if key_history.compacted:
+            times = await known_times(channel, [key_history.compacted])
+            when = f" ({time_text(times[key_history.compacted])})" if times else ""
+            click.echo(f"Revisions before {key_history.compacted}{when} have been compacted.", err=True)
         if not count:
             click.echo(_NO_HISTORY, err=True)
 
@@ -136,6 +136,6 @@ def _value_width() -> int:
 def _show_rows(rows: Sequence[Sequence[str]]) -> None:
     """Print the table, without the columns of times and authors if none are known."""
     columns = [at for at in range(len(_TITLES)) if at not in _OPTIONAL or any(row[at] for row in rows)]
-    chosen = [[row[at] for at in columns] for row in (_TITLES, *rows)]
+    cells = [[row[at] for at in columns] for row in (_TITLES, *rows)]
     numbers = [at for at, column in enumerate(columns) if column in _NUMBERS]
-    show_table(chosen[0], chosen[1:], None, numbers)
+    show_table(cells[0], cells[1:], None, numbers)

@@ -48,11 +48,11 @@ class TreeNode:
 
     def path(self, parts: Iterable[bytes]) -> Iterator[TreeNode]:
         """This node and the nodes that ``parts`` lead to, which are created if necessary."""
-        branch = self
-        yield branch
+        node = self
+        yield node
         for part in parts:
-            branch = branch.parts.setdefault(part, TreeNode())
-            yield branch
+            node = node.parts.setdefault(part, TreeNode())
+            yield node
 
 
 class _Login(NamedTuple):
@@ -75,7 +75,7 @@ def split_key(key: bytes, separator: bytes, depth: int) -> list[bytes]:
     return parts
 
 
-async def read_branch(
+async def read_tree(
     channel: Channel, prefix: bytes, separator: bytes, depth: int, revision: int = 0, sizes: bool | None = None
 ) -> TreeNode:
     """Count the keys that start with ``prefix``, down to ``depth`` levels below it.
@@ -94,8 +94,8 @@ async def read_branch(
         for start, end in ranges:
             # A permitted prefix is shown even if it has no keys.
             if start > (prefix or FROM_KEY) and end == prefix_end(start):
-                for branch in root.path(split_key(start[len(prefix) :], separator, depth)):
-                    branch.add(0, 0 if has_sizes else None)
+                for node in root.path(split_key(start[len(prefix) :], separator, depth)):
+                    node.add(0, 0 if has_sizes else None)
             scan = RangeScan.between(channel, start, end, at, keys_only=not has_sizes)
             await add_keys(root, scan, end, has_sizes)
             at = scan.revision
@@ -107,14 +107,14 @@ async def read_branch(
             async for page in scan.pages():
                 for pair in page:
                     parts = split_key(pair.key[len(prefix) :], separator, depth)
-                    for branch in root.path(parts):
-                        branch.add(1, len(pair.key) + len(pair.value) if has_sizes else None)
+                    for node in root.path(parts):
+                        node.add(1, len(pair.key) + len(pair.value) if has_sizes else None)
                 last = prefix + b"".join(parts)
                 if not has_sizes and not scan.is_done and len(last) < len(pair.key):
                     rest = pair.key + b"\0", _earlier(prefix_end(last), end)
                     missing = await count_keys(channel, *rest, scan.revision)
-                    for branch in root.path(parts):
-                        branch.add(missing, None)
+                    for node in root.path(parts):
+                        node.add(missing, None)
                     scan.skip_past(last)
                 report(root.keys - before, scan.count)
 
@@ -164,10 +164,10 @@ def ls(prefix: str, revision: int, separator: str, sizes: bool | None) -> None:
     _, root = _read_directory(prefix, separator, 1, revision, sizes)
     titles = ("NAME", "KEYS", "SIZE") if root.size is not None else ("NAME", "KEYS")
     rows = [
-        (printable(name), f"{branch.keys:,}", *(() if branch.size is None else (size_text(branch.size),)))
-        for name, branch in root.parts.items()
+        (printable(name), f"{node.keys:,}", *(() if node.size is None else (size_text(node.size),)))
+        for name, node in root.parts.items()
     ]
-    show_table(titles, rows, [_branch_value(name, branch) for name, branch in root.parts.items()], numbers=(1, 2))
+    show_table(titles, rows, [_node_value(name, node) for name, node in root.parts.items()], numbers=(1, 2))
 
 
 @click.command(cls=Command)
@@ -186,7 +186,7 @@ def tree(prefix: str, revision: int, separator: str, sizes: bool | None, depth: 
     """
     directory, root = _read_directory(prefix, separator, depth, revision, sizes)
     lines = _tree_lines(printable(directory) or "all keys", root, separator)
-    show(None, lines, _branch_value(directory, root))
+    show(None, lines, _node_value(directory, root))
 
 
 def _read_directory(
@@ -195,22 +195,22 @@ def _read_directory(
     """Count the keys below ``prefix``, which gets a separator at its end if it has none."""
     directory = os.fsencode(prefix if not prefix or prefix.endswith(separator) else prefix + separator)
     return directory, run_connected(
-        lambda channel: read_branch(channel, directory, separator.encode(), depth, revision, sizes)
+        lambda channel: read_tree(channel, directory, separator.encode(), depth, revision, sizes)
     )
 
 
-def _branch_value(name: bytes, branch: TreeNode) -> dict[str, object]:
-    below = [_branch_value(name, part) for name, part in branch.parts.items()]
-    value: dict[str, object] = {"name": name.decode("utf-8", "backslashreplace"), "keys": branch.keys}
-    if branch.size is not None:
-        value["size"] = branch.size
+def _node_value(name: bytes, node: TreeNode) -> dict[str, object]:
+    below = [_node_value(name, part) for name, part in node.parts.items()]
+    value: dict[str, object] = {"name": name.decode("utf-8", "backslashreplace"), "keys": node.keys}
+    if node.size is not None:
+        value["size"] = node.size
     return {**value, "below": below} if below else value
 
 
 def _tree_lines(name: str, root: TreeNode, separator: str) -> Iterator[str]:
-    def lines(branch: TreeNode, indent: str) -> Iterator[str]:
-        for at, (name, part) in enumerate(branch.parts.items(), 1):
-            is_last = at == len(branch.parts)
+    def lines(node: TreeNode, indent: str) -> Iterator[str]:
+        for at, (name, part) in enumerate(node.parts.items(), 1):
+            is_last = at == len(node.parts)
             is_branch = part.keys > 1 or name.endswith(separator.encode())
             yield f"{indent}{'└── ' if is_last else '├── '}{_label(printable(name), part, is_branch)}"
             yield from lines(part, indent + ("    " if is_last else "│   "))
@@ -219,9 +219,9 @@ def _tree_lines(name: str, root: TreeNode, separator: str) -> Iterator[str]:
     yield from lines(root, "")
 
 
-def _label(name: str, branch: TreeNode, is_branch: bool) -> str:
-    facts = [counted(branch.keys, "key")] if is_branch else []
-    if branch.size is not None:
-        facts.append(size_text(branch.size))
+def _label(name: str, node: TreeNode, is_branch: bool) -> str:
+    facts = [counted(node.keys, "key")] if is_branch else []
+    if node.size is not None:
+        facts.append(size_text(node.size))
     shown = styled(name, fg="blue", bold=True) if is_branch else name
     return f"{shown}  {styled(', '.join(facts), dim=True)}" if facts else shown

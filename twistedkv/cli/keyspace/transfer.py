@@ -79,11 +79,11 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
             advice = "use a file name that ends with .json or .yaml, or add --json or --yaml"
             raise CommandError("export writes JSON or YAML, not .env files", ExitStatus.BAD_ARGUMENTS, hint=advice)
         as_yaml = output.lower().endswith((".yaml", ".yml"))
-    style = yaml_format() if as_yaml else json_format()
+    export_format = yaml_format() if as_yaml else json_format()
     try:
         with open_output(output) as file:
             count, leased, at = run_connected(
-                lambda channel: _write_all(channel, os.fsencode(prefix), revision, time, style, file)
+                lambda channel: _write_all(channel, os.fsencode(prefix), revision, time, export_format, file)
             )
     except BrokenPipeError:  # The reader of standard output has exited.
         raise
@@ -95,7 +95,7 @@ def export(prefix: str, output: str, as_yaml: bool | None, revision: int, time: 
 
 
 async def _write_all(
-    channel: Channel, prefix: bytes, revision: int, time: str | None, style: ExportFormat, file: BinaryIO
+    channel: Channel, prefix: bytes, revision: int, time: str | None, export_format: ExportFormat, file: BinaryIO
 ) -> tuple[int, int, int]:
     """Write the export. Returns the number of keys, how many of them have a lease, and the revision."""
     if time is not None:
@@ -104,7 +104,7 @@ async def _write_all(
     overlap = PrefixOverlap(prefix)
     count = leased = 0
     with progress("Exporting", "keys", file) as report:
-        async for text, page in export_keys(scan, style):
+        async for text, page in export_keys(scan, export_format):
             file.write(text.encode())
             count += len(page)
             leased += sum(1 for pair in page if pair.lease)
@@ -177,7 +177,7 @@ class _ImportMessages(ReviewMessages):
 @live_leases_option
 @show_all_option
 @show_secrets_option
-def import_(file: str, old: str, new: str | None, prune: bool, nested: str | None, **chosen: Any) -> ExitStatus:
+def import_(file: str, old: str, new: str | None, prune: bool, nested: str | None, **flags: Any) -> ExitStatus:
     """Import keys from a JSON, YAML, TOML, INI or .env file.
 
     Reads the output of `tkv export`, `etcdctl get -w json` and `consul kv export`, or settings with names and
@@ -220,7 +220,7 @@ def import_(file: str, old: str, new: str | None, prune: bool, nested: str | Non
         hint = "name it with its final slash, as in --to=shop/, or as in --from=shop/ if the file's keys begin with it"
         raise CommandError("--prune needs the folder whose other keys it may delete", ExitStatus.BAD_ARGUMENTS, hint)
     warn_of_joined_names(source.old, source.new)
-    review = PlanReview(_ImportMessages(source, scope.prefix), ReviewFlags(can_ask=file != STREAM, **chosen))
+    review = PlanReview(_ImportMessages(source, scope.prefix), ReviewFlags(can_ask=file != STREAM, **flags))
 
     async def work(channel: Channel) -> ExitStatus:
         with ExitStack() as stack:

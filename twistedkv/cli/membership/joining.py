@@ -92,13 +92,13 @@ async def offer_to_join(
     offer = JoinOffer(name, urls, instructions=await join_instructions(channel, name))
     try:
         # This fails if the cluster does not have its own CA.
-        register = await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())
+        registry = await channel.unary(methods.LIST_CERTIFICATES, pb.ListRequest())
     except KVError as error:
         return replace(offer, refusal=_reason(error) if error.code == Code.PERMISSION_DENIED else "")
     if not all(url.secure and not url.is_socket for url in urls):
         return replace(offer, refusal="this cluster uses TLS, so the peer URLs must begin with https://")
     if promotes is None:
-        promotes = is_to_vote(name, register.issued)
+        promotes = is_to_vote(name, registry.issued)
     request = pb.InviteRequest(name=name, is_member=True, allows_loopback=all(map(is_local, urls)), promotes=promotes)
     try:
         return replace(offer, invitation=await create_invitation(channel, request))

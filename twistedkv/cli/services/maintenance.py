@@ -57,12 +57,12 @@ async def disable(channel: Channel, name: str, addresses: Sequence[str], reason:
     """
     if len(reason) > MAX_REASON_LENGTH:
         raise CommandError(f"a reason can have {MAX_REASON_LENGTH} characters", ExitStatus.BAD_ARGUMENTS)
-    chosen = await _chosen(channel, name, addresses)
-    for status in chosen:
+    statuses = await _matching_statuses(channel, name, addresses)
+    for status in statuses:
         await begin_maintenance(channel, status, printable(reason.encode(errors="replace")))
-    entries = await _after_reaction(channel, name, chosen, _has_yet_to_leave)
-    _show(chosen, entries)
-    for status in chosen:
+    entries = await _after_reaction(channel, name, statuses, _has_yet_to_leave)
+    _show(statuses, entries)
+    for status in statuses:
         for key in _keys_listing(status.instance, entries):
             say(
                 f"{printable(key)} still exists, so readers that know only such keys, as Go's resolver does, still find"
@@ -76,10 +76,10 @@ async def disable(channel: Channel, name: str, addresses: Sequence[str], reason:
 @connected
 async def enable(channel: Channel, name: str, addresses: Sequence[str]) -> None:
     """Take instances out of maintenance. They receive requests again if their checks pass."""
-    chosen = await _chosen(channel, name, addresses)
-    for status in chosen:
+    statuses = await _matching_statuses(channel, name, addresses)
+    for status in statuses:
         await end_maintenance(channel, status.instance)
-    _show(chosen, await _after_reaction(channel, name, chosen, _has_yet_to_return))
+    _show(statuses, await _after_reaction(channel, name, statuses, _has_yet_to_return))
 
 
 async def _read(channel: Channel, name: str) -> Entries:
@@ -90,7 +90,7 @@ async def _read(channel: Channel, name: str) -> Entries:
         return await read_entries(channel, name, refuse)
 
 
-async def _chosen(channel: Channel, name: str, addresses: Sequence[str]) -> list[Status]:
+async def _matching_statuses(channel: Channel, name: str, addresses: Sequence[str]) -> list[Status]:
     """The instances with these addresses. Each address has to match, so that a typo does not look like success."""
     if not name:
         raise CommandError("the name of the service is empty", ExitStatus.BAD_ARGUMENTS)
@@ -112,14 +112,14 @@ def _matches(pattern: Instance, instance: Instance) -> bool:
 
 
 async def _after_reaction(
-    channel: Channel, name: str, chosen: Sequence[Status], is_awaited: Callable[[Instance, Entries], bool]
+    channel: Channel, name: str, statuses: Sequence[Status], is_awaited: Callable[[Instance, Entries], bool]
 ) -> Entries:
     """Poll the service's entries until ``is_awaited`` is false for every instance, or for at most ``REACTION_S``."""
     clock = channel.reactor
     until_s = clock.seconds() + REACTION_S
     while True:
         entries = await _read(channel, name)
-        if clock.seconds() >= until_s or not any(is_awaited(status.instance, entries) for status in chosen):
+        if clock.seconds() >= until_s or not any(is_awaited(status.instance, entries) for status in statuses):
             return entries
         await deferLater(clock, _POLL_S)
 
@@ -145,11 +145,11 @@ def _keys_listing(instance: Instance, entries: Entries) -> list[bytes]:
     return [key for key, entry in entries.items() if isinstance(entry, Instance) and entry.address == instance.address]
 
 
-def _show(chosen: Sequence[Status], entries: Entries) -> None:
+def _show(statuses: Sequence[Status], entries: Entries) -> None:
     """Print the current state of the instances."""
     now = {status.instance.address: status for status in statuses_of(entries)}
     lines, described = [], []
-    for instance in (status.instance for status in chosen):
+    for instance in (status.instance for status in statuses):
         status = now.get(instance.address)
         lines.append(f"{instance.service} {instance.address} is {_state_text(status)}")
         if status is not None:

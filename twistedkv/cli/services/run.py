@@ -111,8 +111,8 @@ def run(
 
         async def work(channel: Channel) -> int:
             log_to_terminal()
-            turn = RestartLock(channel, group, SPREAD_PAUSES * timing.pause_s)
-            action = on_change if isinstance(on_change, signal.Signals) else turn
+            restart_lock = RestartLock(channel, group, SPREAD_PAUSES * timing.pause_s)
+            action = on_change if isinstance(on_change, signal.Signals) else restart_lock
             return await supervise(source(channel), program, action, settle_s, timing, signals_group)
 
         raise click.exceptions.Exit(run_connected(work))

@@ -186,20 +186,20 @@ async def serve(
         raise CommandError("specify --dns, --http or both, such as --dns=127.0.0.1:8600", ExitStatus.BAD_ARGUMENTS)
     if len(domain) > 150 or not re.fullmatch(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*", domain):
         raise CommandError(f"{domain!r} cannot be a domain in DNS", ExitStatus.BAD_ARGUMENTS)
-    chosen = _HTTPOptions(**options)
-    _check_http_options(http, chosen)
+    http_options = _HTTPOptions(**options)
+    _check_http_options(http, http_options)
     reactor, catalog, limits = channel.reactor, Catalog(channel), reserve_descriptors()
     registry = None
-    if chosen.consul_register:
-        own_address = chosen.advertise_address or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
-        registry = AgentRegistry(channel, catalog, chosen.node or default_node(), own_address)
-    keys = ExposedKeys(channel, chosen.consul_kv) if chosen.consul_kv else None
+    if http_options.consul_register:
+        own_address = http_options.advertise_address or next(iter(own_addresses("0.0.0.0")), "127.0.0.1")
+        registry = AgentRegistry(channel, catalog, http_options.node or default_node(), own_address)
+    keys = ExposedKeys(channel, http_options.consul_kv) if http_options.consul_kv else None
     servers: list[ListeningService] = []
     if dns:
         servers.append(DNSService(reactor, dns, limits.dns, catalog, domain))
     if http:
-        consul = ConsulSettings(datacenter, registry, _token(chosen.consul_token_file), keys)
-        cert_file, key_file = chosen.http_cert_file, chosen.http_key_file
+        consul = ConsulSettings(datacenter, registry, _token(http_options.consul_token_file), keys)
+        cert_file, key_file = http_options.http_cert_file, http_options.http_key_file
         tls = None if cert_file is None or key_file is None else TLSConfig(cert_file, key_file)
         with as_command_error(CertificateError, status=ExitStatus.BAD_ARGUMENTS):
             servers.append(HTTPService(reactor, http, limits.http, catalog, consul, tls))
@@ -229,15 +229,15 @@ async def serve(
         await run_until(Deferred.fromCoroutine(follow()), Deferred.fromCoroutine(signals.until_stop(None)))
 
 
-def _check_http_options(http: tuple[str, int] | None, chosen: _HTTPOptions) -> None:
-    values = chosen._asdict() | {"http": http}
+def _check_http_options(http: tuple[str, int] | None, http_options: _HTTPOptions) -> None:
+    values = http_options._asdict() | {"http": http}
     given = {f"--{name.replace('_', '-')}" for name, value in values.items() if value not in (None, False, ())}
     for option, *needed in _REQUIREMENTS:
         if option in given and given.isdisjoint(needed):
             raise CommandError(f"{option} requires {' or '.join(needed)}", ExitStatus.BAD_ARGUMENTS)
-    if http and not ip_address(http[0]).is_loopback and (chosen.consul_register or chosen.consul_kv):
+    if http and not ip_address(http[0]).is_loopback and (http_options.consul_register or http_options.consul_kv):
         if "--consul-token-file" not in given:
-            risk = "read and write keys" if chosen.consul_kv else "register"
+            risk = "read and write keys" if http_options.consul_kv else "register"
             hint = "add --consul-token-file, or listen on 127.0.0.1"
             raise CommandError(f"anyone who reaches {_shown(*http)} could {risk}", ExitStatus.BAD_ARGUMENTS, hint)
         if "--http-cert-file" not in given:

@@ -56,9 +56,9 @@ def _copy_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-def _review(verb: str, skipped: SkippedKeys, without_leases: bool, **chosen: Any) -> PlanReview:
+def _review(verb: str, skipped: SkippedKeys, without_leases: bool, **flags: Any) -> PlanReview:
     return PlanReview(
-        ReviewMessages(verb=verb), ReviewFlags(with_leases=False if without_leases else None, **chosen), skipped.report
+        ReviewMessages(verb=verb), ReviewFlags(with_leases=False if without_leases else None, **flags), skipped.report
     )
 
 
@@ -75,7 +75,7 @@ def v2() -> None:
 @click.argument("key", default="/")
 @_copy_options
 @connected
-async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> ExitStatus:
+async def export(channel: Channel, /, key: str, prefix: str, **flags: Any) -> ExitStatus:
     """Copy v2 keys to v3 keys.
 
     Copies KEY, or all keys below the directory KEY. The v2 key /a/b becomes the v3 key /a/b with the same value, as
@@ -94,7 +94,7 @@ async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> E
     async with aclosing(v2_client(channel, await current_endpoint(channel))) as client:
         skipped = SkippedKeys()
         make_plan = partial(plan_export, client.keys(top), _without_slash(prefix), skipped)
-        status = await _review("export", skipped, **chosen).run(channel, make_plan)
+        status = await _review("export", skipped, **flags).run(channel, make_plan)
         if top == "/" and not await client.lists_hidden():
             click.echo(_HIDDEN.format(verb="export"))
         return status
@@ -103,7 +103,7 @@ async def export(channel: Channel, /, key: str, prefix: str, **chosen: Any) -> E
 @v2.command("import")
 @_copy_options
 @connected
-async def import_(channel: Channel, /, prefix: str, **chosen: Any) -> ExitStatus:
+async def import_(channel: Channel, /, prefix: str, **flags: Any) -> ExitStatus:
     """Copy v3 keys to v2 keys.
 
     Copies all v3 keys whose name is a path such as /a/b after PREFIX. The path becomes the v2 key. A key with a lease
@@ -119,7 +119,7 @@ async def import_(channel: Channel, /, prefix: str, **chosen: Any) -> ExitStatus
     endpoint = await current_endpoint(channel)
     connect = partial(V2Client, channel, endpoint, CommandTarget.of(current_settings()))
     skipped = SkippedKeys()
-    review = _review("import", skipped, **chosen)
+    review = _review("import", skipped, **flags)
     async with aclosing(V2Importer(channel, connect, _without_slash(prefix), review, skipped)) as importer:
         await _check_versions(channel, importer.clients[0])
         return await importer.run()
