@@ -251,10 +251,10 @@ async def _act(action: Action, session: ConsoleSession, parameters: Any) -> byte
 async def _respond(work: Awaitable[bytes], session: ConsoleSession, writer: ResponseWriter) -> None:
     """Send the JSON that ``work`` returns, or its error."""
     try:
-        answer = CompleteResponse(200, _JSON, await work)
+        response = CompleteResponse(200, _JSON, await work)
     except KVError as error:
-        answer = error_response(*await _status_of(session, error))
-    writer.respond(answer)
+        response = error_response(*await _status_of(session, error))
+    writer.respond(response)
 
 
 async def _send_lines(stream: Stream, session: ConsoleSession, parameters: Any, writer: ResponseWriter) -> None:
@@ -357,5 +357,5 @@ def _too_long(length: int) -> CompleteResponse:
     return error_response(Code.RESOURCE_EXHAUSTED, f"the request has {length} bytes; the limit is {_MAX_BYTES}")
 
 
-def _bodiless(responder: RequestHandler) -> Route:
-    return Route(responder, NO_FIELDS, _MAX_DISCARDED_BYTES, None)
+def _bodiless(handler: RequestHandler) -> Route:
+    return Route(handler, NO_FIELDS, _MAX_DISCARDED_BYTES, None)

@@ -18,13 +18,13 @@ async def read_history(session: ConsoleSession, parameters: Mapping[str, Any]) -
 
     The last line has the revision ``compacted``, before which the history is lost. It is "0" if nothing is lost.
     """
-    past = KeyHistory(session.channel, bytes_of(parameters, "key"))
-    async with aclosing(past.pages()) as pages:
+    history = KeyHistory(session.channel, bytes_of(parameters, "key"))
+    async with aclosing(history.pages()) as pages:
         async for page in pages:
             yield [_revision_of(change) for change in page]
-    times = await known_times(session.channel, [past.compacted] if past.compacted else [])
-    when = times.get(past.compacted)
-    yield {"compacted": str(past.compacted), "time": when.timestamp() if when else 0}
+    times = await known_times(session.channel, [history.compacted] if history.compacted else [])
+    when = times.get(history.compacted)
+    yield {"compacted": str(history.compacted), "time": when.timestamp() if when else 0}
 
 
 async def read_times(session: ConsoleSession, parameters: Mapping[str, Any]) -> object:

@@ -113,16 +113,16 @@ async def disable_instance(session: ConsoleSession, parameters: Mapping[str, Any
     reason = parameter_of(parameters, "reason", str, "")
     if len(reason) > MAX_REASON_LENGTH:
         raise RPCError(Code.INVALID_ARGUMENT, f"the reason can have at most {MAX_REASON_LENGTH} characters")
-    await begin_maintenance(session.channel, await _chosen(session, parameters), reason)
+    await begin_maintenance(session.channel, await _find_status(session, parameters), reason)
 
 
 async def enable_instance(session: ConsoleSession, parameters: Mapping[str, Any]) -> None:
     """End the maintenance of the instance of a ``service`` at an ``address``."""
     session.check_may_change()
-    await end_maintenance(session.channel, (await _chosen(session, parameters)).instance)
+    await end_maintenance(session.channel, (await _find_status(session, parameters)).instance)
 
 
-async def _chosen(session: ConsoleSession, parameters: Mapping[str, Any]) -> Status:
+async def _find_status(session: ConsoleSession, parameters: Mapping[str, Any]) -> Status:
     service, address = (parameter_of(parameters, name, str) for name in ("service", "address"))
     for status in await read_statuses(session.channel, service) if is_service_name(service) else ():
         if status.instance.address == address:
@@ -155,9 +155,9 @@ async def _changes(
     async for _ in search.windows():
         times = await known_times(session.channel, {summary.revision for summary in search.found})
         changes = []
-        for moves in search.found:
-            time = times[moves.revision].timestamp() if moves.revision in times else 0
-            changes += [change | {"time": time} for change in moves.changes]
+        for summary in search.found:
+            time = times[summary.revision].timestamp() if summary.revision in times else 0
+            changes += [change | {"time": time} for change in summary.changes]
         yield search.answer(changes[:_CHANGES])
 
 

@@ -128,26 +128,26 @@ class PlanJob:
             f"Repeat it, or use `tkv revert` to return to revision {self.revision_before}."
         )
 
-    async def _run(self, application: PlanExecutor, on_ended: Callable[[PlanJob], None]) -> None:
+    async def _run(self, executor: PlanExecutor, on_ended: Callable[[PlanJob], None]) -> None:
         try:
-            await self._apply(application)
+            await self._apply(executor)
         except CancelledError:
             self.problem = _ABORTED
         except Exception as error:  # A job that stayed "running" would keep its session and its memory forever.
             _log.failure("a change in the console has failed")
             self.problem = for_client(error).text
-        self._note(application)
-        self.receipt = application.receipt
+        self._note(executor)
+        self.receipt = executor.receipt
         self.state = JobState.STOPPED if self._transactions_left else JobState.DONE
         on_ended(self)
         self.progress.fire(None)
 
-    async def _apply(self, application: PlanExecutor) -> None:
+    async def _apply(self, executor: PlanExecutor) -> None:
         try:
-            async with aclosing(application.transactions()) as transactions:
+            async with aclosing(executor.transactions()) as transactions:
                 async for _ in transactions:
                     self._transactions_left -= 1
-                    self._note(application)
+                    self._note(executor)
                     if self._transactions_left and self._stop_reason is not None:
                         self.problem = self._stop_reason
                         return
@@ -156,8 +156,8 @@ class PlanJob:
             self.is_uncertain = isinstance(error, UncertainError)
             self.problem = await describe_failure(self._channel, error)
 
-    def _note(self, application: PlanExecutor) -> None:
-        self.done = application.done
-        self.revision_before = application.receipt.revision
-        self.last_revision = application.receipt.last_revision
+    def _note(self, executor: PlanExecutor) -> None:
+        self.done = executor.done
+        self.revision_before = executor.receipt.revision
+        self.last_revision = executor.receipt.last_revision
         self.changed_s = self._channel.reactor.seconds()

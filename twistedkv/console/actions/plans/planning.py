@@ -69,13 +69,16 @@ class PlanRequest:
         self._news = DeferredGroup[None]()
 
     async def lines(
-        self, subject: JobSubject, make: Callable[[Planner], Awaitable[Plan]], past: SourceRevision | None = None
+        self,
+        subject: JobSubject,
+        make: Callable[[Planner], Awaitable[Plan]],
+        source_revision: SourceRevision | None = None,
     ) -> AsyncGenerator[object, None]:
         """Yield the progress of ``make``, and then the preview, or the states of the job.
 
         If the page hangs up before the plan is complete, the plan is cancelled.
         """
-        making = Deferred.fromCoroutine(self._make(subject, make, past))
+        making = Deferred.fromCoroutine(self._make(subject, make, source_revision))
         making.addBoth(self._finish)
         try:
             while self._outcome is None:
@@ -102,41 +105,47 @@ class PlanRequest:
         self._resize_claim()
 
     async def _make(
-        self, subject: JobSubject, make: Callable[[Planner], Awaitable[Plan]], past: SourceRevision | None
+        self, subject: JobSubject, make: Callable[[Planner], Awaitable[Plan]], source_revision: SourceRevision | None
     ) -> dict[str, Any]:
         session = self._session
         try:
-            plan = await self._make_or_advise(make, past)
+            plan = await self._make_or_advise(make, source_revision)
             preview = await describe_plan(session, subject, plan) if self._is_preview else {}
             return {**preview, "plan": session.jobs.keep(subject, plan, self._claim)}
         except BaseException:
             self._budget.release(self._claim)
             raise
 
-    async def _make_or_advise(self, make: Callable[[Planner], Awaitable[Plan]], past: SourceRevision | None) -> Plan:
+    async def _make_or_advise(
+        self, make: Callable[[Planner], Awaitable[Plan]], source_revision: SourceRevision | None
+    ) -> Plan:
         """Make the plan, or add to the error what the user can still do."""
         try:
             plan = await make(self._planner)
             self._input_bytes = 0
             self._resize_claim()
         except CompactedError as error:
-            raise RPCError(error.code, await self._describe_compaction(past)) from None
+            raise RPCError(error.code, await self._describe_compaction(source_revision)) from None
         except PlanTooLargeError as error:
-            command = "`tkv import` or `tkv del`" if past is None else f"`tkv revert --to={past.revision}`"
+            command = (
+                "`tkv import` or `tkv del`"
+                if source_revision is None
+                else f"`tkv revert --to={source_revision.revision}`"
+            )
             text = f"that is too much data for the console; choose fewer keys, or use {command}"
             raise RPCError(error.code, text) from None
         return plan
 
-    async def _describe_compaction(self, past: SourceRevision | None) -> str:
+    async def _describe_compaction(self, source_revision: SourceRevision | None) -> str:
         meanwhile = "the history was compacted while the keys were read; nothing was changed, so try again"
-        if past is None:
+        if source_revision is None:
             return meanwhile
-        gone = f"this needs the keys as they were at revision {past.revision}, which has been compacted"
+        gone = f"this needs the keys as they were at revision {source_revision.revision}, which has been compacted"
         try:
-            oldest = await oldest_revision(self._session.channel, past.key or b"\0")
+            oldest = await oldest_revision(self._session.channel, source_revision.key or b"\0")
         except KVError:
             return f"{gone}. Only later changes can still be reverted. {_BACKUPS}"
-        if oldest <= past.revision:
+        if oldest <= source_revision.revision:
             return meanwhile
         return f"{gone}. Only later changes can still be reverted, back to revision {oldest}. {_BACKUPS}"
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 from twistedkv.console.actions.folders import is_shown
@@ -27,18 +26,20 @@ Lines = AsyncGenerator[object, None]
 
 def restore_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Revert the keys below ``prefix`` to ``otherRevision``, or copy those below another ``otherPrefix`` over them."""
-    planning = PlanRequest(session, parameters)
+    request = PlanRequest(session, parameters)
     prefix, other = bytes_of(parameters, "prefix"), bytes_of(parameters, "otherPrefix")
-    revision, choice = number_of(parameters, "otherRevision"), _choice_of(parameters)
+    revision, selection = number_of(parameters, "otherRevision"), _selection_of(parameters)
     if other == prefix:
-        past = _past_of(revision, prefix, choice)
-        return planning.lines(
-            JobSubject(JobKind.REVERT), lambda planner: kinds.plan_revert(planner, prefix, revision, choice), past
+        source_revision = _source_revision_of(revision, prefix, selection)
+        return request.lines(
+            JobSubject(JobKind.REVERT),
+            lambda planner: kinds.plan_revert(planner, prefix, revision, selection),
+            source_revision,
         )
     if revision:
         raise RPCError(Code.INVALID_ARGUMENT, "keys can be copied from another folder only as they are now")
-    return planning.lines(
-        JobSubject(JobKind.COPY), lambda planner: kinds.plan_copy_over(planner, other, prefix, choice)
+    return request.lines(
+        JobSubject(JobKind.COPY), lambda planner: kinds.plan_copy_over(planner, other, prefix, selection)
     )
 
 
@@ -47,17 +48,24 @@ def bring_back(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
 
     Without ``names``, the ``lastRevision`` of a deletion leaves out the keys that were deleted after it.
     """
-    planning = PlanRequest(session, parameters)
-    prefix, revision, choice = bytes_of(parameters, "prefix"), number_of(parameters, "revision"), _choice_of(parameters)
-    subject, past = JobSubject(JobKind.BRING_BACK), _past_of(revision, prefix, choice)
-    gone_at = number_of(parameters, "lastRevision", 0) if choice.names is None else 0
-    make = partial(kinds.plan_bring_back, prefix=prefix, revision=revision, choice=choice, gone_at=gone_at)
-    return planning.lines(subject, make, past)
+    request = PlanRequest(session, parameters)
+    prefix, revision, selection = (
+        bytes_of(parameters, "prefix"),
+        number_of(parameters, "revision"),
+        _selection_of(parameters),
+    )
+    subject, source_revision = JobSubject(JobKind.BRING_BACK), _source_revision_of(revision, prefix, selection)
+    gone_at = number_of(parameters, "lastRevision", 0) if selection.names is None else 0
+    return request.lines(
+        subject,
+        lambda planner: kinds.plan_bring_back(planner, prefix, revision, selection, gone_at=gone_at),
+        source_revision,
+    )
 
 
 def import_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Import the ``content`` of the file ``name``. :class:`UploadedFile` explains ``from``, ``to`` and ``nested``."""
-    planning = PlanRequest(session, parameters)
+    request = PlanRequest(session, parameters)
     upload = UploadedFile(
         name=parameter_of(parameters, "name", str),
         content=bytes_of(parameters, "content"),
@@ -65,51 +73,51 @@ def import_file(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines
         target=bytes_of(parameters, "to"),
         nested=parameter_of(parameters, "nested", str, "") or None,
     )
-    return planning.lines(
-        JobSubject(JobKind.IMPORT), lambda planner: plan_upload(planner, session, upload, planning.reserve)
+    return request.lines(
+        JobSubject(JobKind.IMPORT), lambda planner: plan_upload(planner, session, upload, request.reserve)
     )
 
 
 def copy_keys(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Copy the key ``from`` to ``to``, or with ``isLevel`` all keys with that prefix. ``moves`` renames them."""
-    planning = PlanRequest(session, parameters)
+    request = PlanRequest(session, parameters)
     source, target = bytes_of(parameters, "from"), bytes_of(parameters, "to")
-    choice = EVERYTHING if parameter_of(parameters, "isLevel", bool, default=False) else ONLY_THE_KEY
+    selection = EVERYTHING if parameter_of(parameters, "isLevel", bool, default=False) else ONLY_THE_KEY
     moves = parameter_of(parameters, "moves", bool, default=False)
     if not target:
         raise RPCError(Code.INVALID_ARGUMENT, "the new name is empty")
     subject = JobSubject(JobKind.RENAME if moves else JobKind.COPY, source=source, target=target)
-    return planning.lines(subject, lambda planner: kinds.plan_copy(planner, source, target, choice, moves=moves))
+    return request.lines(subject, lambda planner: kinds.plan_copy(planner, source, target, selection, moves=moves))
 
 
 def delete_level(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Delete all keys with ``prefix``."""
-    planning = PlanRequest(session, parameters)
+    request = PlanRequest(session, parameters)
     prefix = bytes_of(parameters, "prefix")
-    return planning.lines(JobSubject(JobKind.DELETE), lambda planner: kinds.plan_delete(planner, prefix))
+    return request.lines(JobSubject(JobKind.DELETE), lambda planner: kinds.plan_delete(planner, prefix))
 
 
 def save_edits(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Save ``edits``. Each has a ``name``, a ``value`` or null to delete the key, and maybe ``seen`` and ``lease``."""
-    planning = PlanRequest(session, parameters)
+    request = PlanRequest(session, parameters)
     edits = {bytes_of(edit, "name"): _edit_of(edit) for edit in objects_of(parameters, "edits")}
     if b"" in edits:
         raise RPCError(Code.INVALID_ARGUMENT, "the name of a key is empty")
     kind = JobKind.DELETE if all(edit.value is None for edit in edits.values()) else JobKind.SAVE
-    return planning.lines(JobSubject(kind), lambda planner: kinds.plan_edits(planner, edits))
+    return request.lines(JobSubject(kind), lambda planner: kinds.plan_edits(planner, edits))
 
 
 def undo_job(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     """Undo the changes that a ``job`` has made. The undo of an undo is a redo."""
-    planning = PlanRequest(session, parameters)
+    request = PlanRequest(session, parameters)
     job = session.jobs.find(parameter_of(parameters, "job", str))
     receipt = session.jobs.receipt_of(job)
     subject = replace(job.subject, undone=job.subject.undone + 1, undoes=job.id)
-    past = SourceRevision(receipt.revision, next(iter(receipt.written), job.place))
-    return planning.lines(subject, lambda planner: kinds.plan_undo(planner, receipt), past)
+    source_revision = SourceRevision(receipt.revision, next(iter(receipt.written), job.place))
+    return request.lines(subject, lambda planner: kinds.plan_undo(planner, receipt), source_revision)
 
 
-def _choice_of(parameters: Mapping[str, Any]) -> KeySelection:
+def _selection_of(parameters: Mapping[str, Any]) -> KeySelection:
     """The keys with ``names``, without the prefix, or else those that the table shows for ``filter``."""
     if "names" in parameters:
         return KeySelection(names=bytes_list_of(parameters, "names"))
@@ -117,8 +125,8 @@ def _choice_of(parameters: Mapping[str, Any]) -> KeySelection:
     return KeySelection(accepts=lambda difference: is_shown(words, difference)) if words else EVERYTHING
 
 
-def _past_of(revision: int, prefix: bytes, choice: KeySelection) -> SourceRevision:
-    return SourceRevision(revision, prefix + choice.names[0] if choice.names else prefix)
+def _source_revision_of(revision: int, prefix: bytes, selection: KeySelection) -> SourceRevision:
+    return SourceRevision(revision, prefix + selection.names[0] if selection.names else prefix)
 
 
 def _edit_of(fields: Mapping[str, Any]) -> ValueEdit:
