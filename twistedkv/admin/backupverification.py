@@ -39,19 +39,19 @@ async def verify_backups(channel: Channel, members: Sequence[MemberFacts], wait_
         wait_s: see ``RehearseRequest`` in ``diagnosis.proto``; 0 waits for a new result.
     """
     with_backups = [member for member in members if member.metrics.get("twistedkv_backup_interval_seconds", 0)]
-    chosen = {member.endpoints[0]: member for member in choose_members(with_backups)}
-    if with_backups and not chosen:
+    verifiers = {member.endpoints[0]: member for member in choose_members(with_backups)}
+    if with_backups and not verifiers:
         text = f"no restore was tested, because there is no backup on {names_of(with_backups)} yet"
         return [Finding(Severity.WARNING, text, "Run this again in a minute. If the warning remains, the logs say why")]
     request = RehearseRequest(patience_seconds=wait_s)
     timeout_s = wait_s + _REPLY_S if wait_s else _LONGEST_S
     answers, errors = await ask_all(
-        channel, chosen, lambda server_channel: server_channel.unary(methods.REHEARSE, request, timeout_s)
+        channel, verifiers, lambda server_channel: server_channel.unary(methods.REHEARSE, request, timeout_s)
     )
     findings = [
-        finding for endpoint, response in answers for finding in verification_findings(chosen[endpoint], response)
+        finding for endpoint, response in answers for finding in verification_findings(verifiers[endpoint], response)
     ]
-    return findings + [_refused(chosen[endpoint], error) for endpoint, error in errors]
+    return findings + [_refused(verifiers[endpoint], error) for endpoint, error in errors]
 
 
 def choose_members(members: Sequence[MemberFacts]) -> list[MemberFacts]:

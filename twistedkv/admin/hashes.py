@@ -59,10 +59,10 @@ async def compare_data(channel: Channel, members: Sequence[MemberFacts]) -> list
     if len(asked) < 2:
         return []
     for attempt in range(_ATTEMPTS):
-        found = await _ask_round(channel, asked, is_first=attempt == 0)
-        if found.is_comparable and not found.errors:
+        hash_round = await _ask_round(channel, asked, is_first=attempt == 0)
+        if hash_round.is_comparable and not hash_round.errors:
             break
-    return list(check_hashes(found, {member.member_id: member.label for member in members}))
+    return list(check_hashes(hash_round, {member.member_id: member.label for member in members}))
 
 
 def _has_hash(member: MemberFacts) -> bool:
@@ -96,25 +96,25 @@ async def _ask_members(
     return {ids[endpoint]: answer for endpoint, answer in answers}, {ids[endpoint]: error for endpoint, error in errors}
 
 
-def check_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Finding]:
+def check_hashes(hash_round: HashRound, names: Mapping[int, str]) -> Iterator[Finding]:
     """Report which members have different data than the majority. ``names`` has all members by ID."""
-    for member_id, error in found.errors.items():
+    for member_id, error in hash_round.errors.items():
         advice = "Run this again. If authentication is enabled, use a user with the role root"
         yield Finding(Severity.WARNING, f"cannot compare the data of {names[member_id]}: {error.text}", advice)
-    if len(found.hashes) < 2:
+    if len(hash_round.hashes) < 2:
         return
-    if not found.is_comparable:
+    if not hash_round.is_comparable:
         text = "cannot compare the members' data, because it changes all the time"
         yield Finding(Severity.WARNING, text, "Run this again in a minute")
         return
-    revision = max(map(found.revision_of, found.hashes))
-    groups = _split_by_majority({member_id: response.hash for member_id, response in found.hashes.items()})
+    revision = max(map(hash_round.revision_of, hash_round.hashes))
+    groups = _split_by_majority({member_id: response.hash for member_id, response in hash_round.hashes.items()})
     # A member that lacks only the newest revisions has the same hash, so compare the revisions, too.
     if groups is None:
-        revision = max((status.header.revision for status in found.after.values()), default=0)
-        groups = _split_by_majority(_settled_revisions(found))
+        revision = max((status.header.revision for status in hash_round.after.values()), default=0)
+        groups = _split_by_majority(_settled_revisions(hash_round))
     if groups is None:
-        yield Finding(Severity.OK, f"{len(found.hashes)} members have the same data")
+        yield Finding(Severity.OK, f"{len(hash_round.hashes)} members have the same data")
         return
     others, majority = groups
     differing, usual = (_joined_names([names[member_id] for member_id in members]) for members in groups)
@@ -126,13 +126,14 @@ def check_hashes(found: HashRound, names: Mapping[int, str]) -> Iterator[Finding
     yield Finding(Severity.PROBLEM, text, advice)
 
 
-def _settled_revisions(found: HashRound) -> dict[int, int]:
+def _settled_revisions(hash_round: HashRound) -> dict[int, int]:
     """The revisions of the members that had applied all entries both before and after the hashing."""
-    newest = max((status.raftAppliedIndex for status in found.after.values()), default=0)
+    newest = max((status.raftAppliedIndex for status in hash_round.after.values()), default=0)
     return {
         member_id: status.header.revision
-        for member_id, status in found.after.items()
-        if member_id in found.before and found.before[member_id].raftAppliedIndex == status.raftAppliedIndex == newest
+        for member_id, status in hash_round.after.items()
+        if member_id in hash_round.before
+        and hash_round.before[member_id].raftAppliedIndex == status.raftAppliedIndex == newest
     }
 
 

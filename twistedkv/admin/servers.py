@@ -31,8 +31,8 @@ def newest_of(answers: Answers[pb.StatusResponse]) -> Endpoint:
     def rank(answer: tuple[Endpoint, pb.StatusResponse]) -> tuple[bool, bool, int]:
         status = answer[1]
         alarms = ALARM.findall(" ".join(status.errors))
-        is_damaged = (str(status.header.member_id), "CORRUPT") in alarms
-        return not is_damaged, status.leader != 0, status.raftAppliedIndex
+        is_corrupt = (str(status.header.member_id), "CORRUPT") in alarms
+        return not is_corrupt, status.leader != 0, status.raftAppliedIndex
 
     return max(answers, key=rank)[0]
 
