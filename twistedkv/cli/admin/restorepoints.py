@@ -48,9 +48,8 @@ def list_windows(location: str) -> None:
 
     use_installed_member()
     with as_command_error(BackupError):
-        windows = recovery_windows(
-            BackupArchive(open_store(location), keyring=None)
-        )  # Listing the backups needs no key.
+        archive = BackupArchive(open_store(location), keyring=None)  # Listing the backups needs no key.
+        windows = recovery_windows(archive)
     if not windows:
         raise CommandError(f"{location} has no backups", hint="check the name: it is the members' --backup-dir")
     rows, values = [], []

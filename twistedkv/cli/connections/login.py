@@ -67,10 +67,8 @@ def login(urls: tuple[str, ...], directory: str | None, password_command: str, k
     reactor = process_reactor()
     settings = current_settings()
     settings.is_complete = True  # Do not apply the current profile.
-    auto_sync, settings.auto_sync = (
-        settings.auto_sync is not False,
-        False,
-    )  # The login itself tests only the given URLs.
+    auto_sync = settings.auto_sync is not False
+    settings.auto_sync = False  # The login itself tests only the given URLs.
     with as_command_error(ValueError, status=ExitStatus.BAD_ARGUMENTS):
         invitation = invitation_in(urls)
         via = (_with_tls(settings.endpoints) or list(invitation.proxies)) if invitation else []

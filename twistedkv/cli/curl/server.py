@@ -51,9 +51,8 @@ def find_target(settings: GlobalSettings) -> CommandTarget:
                 raise CommandError(error.text, CANNOT_CONNECT) from None
 
     run_connected(connect)
-    return CommandTarget.of(
-        settings
-    )  # The new target includes the servers and certificates that the channel has found.
+    # The new target includes the servers and certificates that the channel has found.
+    return CommandTarget.of(settings)
 
 
 def choose_endpoint(target: CommandTarget, timeout_s: float) -> Endpoint:

@@ -49,11 +49,8 @@ def bring_back(session: ConsoleSession, parameters: Mapping[str, Any]) -> Lines:
     Without ``names``, the ``lastRevision`` of a deletion leaves out the keys that were deleted after it.
     """
     request = PlanRequest(session, parameters)
-    prefix, revision, selection = (
-        bytes_of(parameters, "prefix"),
-        number_of(parameters, "revision"),
-        _selection_of(parameters),
-    )
+    prefix, revision = bytes_of(parameters, "prefix"), number_of(parameters, "revision")
+    selection = _selection_of(parameters)
     subject, source_revision = JobSubject(JobKind.BRING_BACK), _source_revision_of(revision, prefix, selection)
     gone_at = number_of(parameters, "lastRevision", 0) if selection.names is None else 0
     return request.lines(
