@@ -6,7 +6,7 @@ from twistedkv.raft.messages import Message, MessageType
 from twistedkv.raft.quorum import VoteResult, joint_vote
 from twistedkv.raft.state import RaftState
 
-TRANSFER = b"CampaignTransfer"  # context of vote requests in a leadership transfer (etcd raft.go)
+TRANSFER = b"CampaignTransfer"  # The context of vote requests in a leadership transfer (etcd raft.go).
 
 RESPONSE_TO = {MessageType.VOTE: MessageType.VOTE_RESPONSE, MessageType.PRE_VOTE: MessageType.PRE_VOTE_RESPONSE}
 
@@ -19,7 +19,7 @@ class Candidate:
         self._state = state
         self._votes: dict[int, bool] = {}
         self._request = MessageType.PRE_VOTE if pre else MessageType.VOTE
-        self._term = state.term + pre  # a pre-vote is for the next term
+        self._term = state.term + pre  # A pre-vote is for the next term.
 
     def request_votes(self, *, transfer: bool = False) -> None:
         """Request votes from all voters, including this node, whose own vote counts when it is durable."""

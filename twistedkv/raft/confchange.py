@@ -28,9 +28,10 @@ class Configuration(NamedTuple):
 
     voters: frozenset[int] = frozenset()
     outgoing: frozenset[int] = frozenset()
-    learners: frozenset[int] = frozenset()  # disjoint from both
-    learners_next: frozenset[int] = frozenset()  # outgoing voters, to become learners at the end of the joint state
-    auto_leave: bool = False  # the leader ends the joint configuration automatically
+    learners: frozenset[int] = frozenset()  # A learner is neither in ``voters`` nor in ``outgoing``.
+    # The outgoing voters that become learners when the joint configuration ends.
+    learners_next: frozenset[int] = frozenset()
+    auto_leave: bool = False  # Whether the leader ends the joint configuration automatically.
 
     @classmethod
     def of(cls, state: ConfState) -> Configuration:
@@ -64,7 +65,7 @@ class Configuration(NamedTuple):
 
     @property
     def all_voters(self) -> frozenset[int]:
-        """The voters of both halves."""
+        """The incoming and the outgoing voters together."""
         return self.voters | self.outgoing
 
     @property
@@ -112,7 +113,7 @@ class Configuration(NamedTuple):
         for change in changes:
             node = change.node_id
             if node == 0 or change.type == raft_pb2.ConfChangeUpdateNode:
-                continue  # id 0 marks a rejected change, and updates do not affect Raft
+                continue  # The ID 0 marks a rejected change, and updates do not affect Raft.
             for group in (voters, learners, learners_next):
                 group.discard(node)
             if change.type == raft_pb2.ConfChangeAddNode:
@@ -159,7 +160,7 @@ def decode(entry: Entry) -> ConfChange:
 def _has_unknown_value(part: Message) -> bool:
     """Whether an enum field of ``part`` has an unknown value.
 
-    The parser stores such a value separately and returns the first known one instead: it would add a voter.
+    The parser stores an unknown value separately and returns the first known value instead, which would add a voter.
     """
     unknown = UnknownFieldSet(part)
     enums = {field.number for field in part.DESCRIPTOR.fields if field.enum_type is not None}

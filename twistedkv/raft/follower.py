@@ -56,7 +56,8 @@ class Follower:
                 state.send(Message(MessageType.APPEND_RESPONSE, message.sender, index=index))
             case MessageType.PROPOSE:
                 if state.leader != NO_MEMBER:
-                    self.propose(message.entries)  # under this node's ID: the sender may be the leader by now
+                    # Forward the entries under this node's ID, because the original sender may be the leader by now.
+                    self.propose(message.entries)
             case MessageType.TRANSFER_LEADER | MessageType.READ_INDEX:
                 if state.leader != NO_MEMBER:
                     message.to, message.term = state.leader, 0
@@ -65,10 +66,13 @@ class Follower:
                 if message.sender == state.leader:
                     state.answer_read(ReadState(message.index, message.entries[0].data))
             case _:
-                pass  # late responses to requests from an earlier role
+                pass  # Late responses to requests from an earlier role are ignored.
 
     def send_status(self, context: bytes = b"") -> None:
-        """Send the leader a response to a heartbeat. Without the context of one, it confirms no read."""
+        """Report this node's status to the leader, in the form of a heartbeat response.
+
+        The response confirms pending reads only if ``context`` is the context of the leader's heartbeat.
+        """
         state = self._state
         response = Message(MessageType.HEARTBEAT_RESPONSE, state.leader, context=context)
         response.index = int(not state.has_clients)
@@ -79,15 +83,18 @@ class Follower:
     def _append(self, message: Message) -> None:
         state = self._state
         if message.entries and state.is_full:
-            return  # as if it was lost: every leader repeats it, whereas a rejection would make it repeat it at once
+            # Drop the append as if it had been lost. Every leader resends it later, whereas a rejection would make the
+            # leader resend it at once.
+            return
         log = state.log
         response = Message(MessageType.APPEND_RESPONSE, message.sender, index=message.index)
         if message.index < log.committed:
-            response.index = log.committed  # committed entries are the same everywhere (Raft §5.4)
+            response.index = log.committed  # Committed entries are the same everywhere (Raft §5.4).
         elif log.maybe_append(message.index, message.log_term, message.entries):
             committed = log.committed
             response.index = message.index + len(message.entries)
-            log.commit_to(min(message.commit, response.index))  # Raft §5.3: only entries known to equal the leader's
+            # Commit only entries that are known to equal the leader's (Raft §5.3).
+            log.commit_to(min(message.commit, response.index))
             if log.committed > committed and not (message.entries or state.config.answers_commits):
                 return
         else:
@@ -103,11 +110,12 @@ class Follower:
         meta = snapshot.meta
         configuration = Configuration.of(meta.conf_state)
         if state.config.id not in configuration.members:
-            return False  # this node is not in its configuration; installing it could cost the cluster its quorum
+            # The snapshot's configuration lacks this node, so installing it could cost the cluster its quorum.
+            return False
         if meta.index <= log.last_index and log.term(meta.index) == meta.term:
-            log.commit_to(meta.index)  # Raft §7: the log already contains it
+            log.commit_to(meta.index)  # The log already contains the snapshot's last entry (Raft §7).
             return False
         log.restore(snapshot)
-        state.progress = {}  # resets the progress of all members
+        state.progress = {}  # This resets the progress of all members.
         state.set_configuration(configuration)
         return True

@@ -1,7 +1,7 @@
-"""How a voter that has lost its state gets that of a learner, when no leader can send it one.
+"""State transfer from a learner to a voter that has lost its state, when there is no leader to send a snapshot.
 
-A learner applies only committed entries. So if the voter's log has the last of them, with the same term, the learner's
-state is one that the voter had, or would have had (Raft §5.3), and the log continues it.
+A learner applies only committed entries. So if the voter's log has the last entry that the learner has applied, with
+the same term, the voter had the learner's state or would have had it (Raft §5.3), and its log continues from there.
 
 Raft has no message for this. The request and its answer are rejections of a pre-vote with a context of their own, which
 etcd and earlier releases ignore. The state follows as a snapshot with a third context, since no leader sends it.
@@ -16,8 +16,10 @@ from typing import Final
 from twistedkv.raft.messages import Message, MessageType, SnapshotMeta
 from twistedkv.raft.state import RaftState
 
-REQUEST: Final = b"StateRequest"  # its index and log term are those of the last entry before the voter's log
-PROMISE: Final = b"StatePromise"  # keeps the voter waiting, because a large state takes long to copy
+# The context of a request. The message carries the index and term of the last entry before the voter's log.
+REQUEST: Final = b"StateRequest"
+# The context of the learner's answer, which keeps the voter waiting, because a large state takes long to copy.
+PROMISE: Final = b"StatePromise"
 STATE: Final = b"StateOfLearner"
 
 ASK_EVERY_TICKS: Final = 5
@@ -28,22 +30,26 @@ def _message(context: bytes, to: int, index: int = 0, log_term: int = 0) -> Mess
 
 
 def is_request(message: Message) -> bool:
-    """Whether a voter asks for the state with this message."""
+    """Whether ``message`` is a voter's request for a learner's state."""
     return message.type is MessageType.PRE_VOTE_RESPONSE and message.context == REQUEST
 
 
 def is_state(message: Message) -> bool:
-    """Whether this is a learner's snapshot. Raft must not get it, or it would take the learner for its leader."""
+    """Whether ``message`` is a learner's snapshot. If Raft got it, it would mistake the learner for its leader."""
     return message.type is MessageType.SNAPSHOT and message.context == STATE
 
 
 def answer(node: RaftState, request: Message) -> Message | None:
-    """Promise the state, if a voter asks a learner that has applied enough. Returns the message for the snapshot."""
+    """Answer a voter's request for the state, if this node is a learner that has applied enough entries.
+
+    Sends the voter a promise and returns the message that carries the snapshot. Returns None if this node cannot help.
+    """
     configuration = node.configuration
     if node.config.id not in configuration.learners or request.sender not in configuration.all_voters:
         return None
     if request.log_term and node.log.term(request.index) == request.log_term:
-        node.log.commit_to(request.index)  # the voter has applied it, but may have failed before it could say so
+        # The voter has applied this entry, but may have failed before it could announce the commit.
+        node.log.commit_to(request.index)
     snapshot = node.take_snapshot(request.sender)
     if snapshot is None or snapshot.meta.index < request.index:
         return None
@@ -52,18 +58,20 @@ def answer(node: RaftState, request: Message) -> Message | None:
 
 
 class LearnerSearch:
-    """Searches for a learner that can send its state: asks each in turn, and stays with one while it promises to.
+    """Searches for a learner that can send its state.
+
+    It asks the learners in turn, and keeps asking the same learner as long as that learner answers with a promise.
 
     Attributes:
-        promises: how many have arrived.
+        promises: the number of promises that have arrived.
     """
 
     def __init__(self, node: RaftState, learners: Iterable[int], is_connected: Callable[[int], bool]) -> None:
         self.promises = 0
         self._node = node
-        self._learners = deque(sorted(learners))  # the first one was asked last
+        self._learners = deque(sorted(learners))  # The first learner in the queue is the one that was asked last.
         self._is_connected = is_connected
-        self._is_promised = False  # since the last request
+        self._is_promised = False  # Whether a promise has arrived since the last request.
         self._ticks = 0
 
     def tick(self) -> None:
@@ -80,7 +88,7 @@ class LearnerSearch:
         self._node.send(_message(REQUEST, self._learners[0], log.compacted, log.compacted_term))
 
     def takes(self, message: Message) -> bool:
-        """Whether this message is a promise, which is no concern of Raft."""
+        """Consume ``message`` if it is a promise, which Raft must not process. Returns whether it was a promise."""
         is_promise = message.type is MessageType.PRE_VOTE_RESPONSE and message.context == PROMISE
         if is_promise and self._learners and message.sender == self._learners[0]:
             self._is_promised = True

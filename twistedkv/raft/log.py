@@ -15,8 +15,8 @@ from twistedkv.raft.messages import Entry, Snapshot
 
 NO_LIMIT = (1 << 63) - 1
 
-ENTRY_OVERHEAD_BYTES = 12  # approximate size of term, index, type and lengths on the wire
-ENTRY_MEMORY_BYTES = 200  # approximate size of an entry in memory, without its data
+ENTRY_OVERHEAD_BYTES = 12  # The approximate size of an entry's term, index, type and lengths on the wire.
+ENTRY_MEMORY_BYTES = 200  # The approximate size of an entry in memory, without its data.
 
 
 def payload_bytes(entries: Sequence[Entry]) -> int:
@@ -53,9 +53,9 @@ class RaftLog:
         self.last_index = compacted + len(self._entries)
         self.stable = self.last_index
         self.committed = compacted
-        self._committed_alone = 0  # the last entry that commit_alone() has committed
+        self._committed_alone = 0  # The last entry that commit_alone() has committed.
         self.applied = compacted
-        self.snapshot: Snapshot | None = None  # received, but not durable yet
+        self.snapshot: Snapshot | None = None  # A snapshot that was received, but is not durable yet.
         if self._entries and (self._entries[0].index, self._entries[-1].index) != (compacted + 1, self.last_index):
             raise InvariantError(f"a log compacted at {compacted} cannot start with entry {self._entries[0].index}")
 
@@ -110,7 +110,7 @@ class RaftLog:
         return self.slice(self.stable + 1, self.last_index) if self.stable < self.last_index else ()
 
     def to_apply(self) -> Sequence[Entry]:
-        """Committed entries that are not applied yet. None while a new snapshot must be applied first."""
+        """The committed entries that are not applied yet. Empty while a new snapshot must be applied first."""
         if self.applied >= self.committed or self.snapshot is not None:
             return ()
         return self.slice(self.applied + 1, self.committed)
@@ -193,7 +193,7 @@ class RaftLog:
             if entry.index <= self.stable:
                 break
             if self.term(entry.index) == entry.term:
-                self.stable = entry.index  # and all before it (Raft §5.3, Log Matching)
+                self.stable = entry.index  # All earlier entries are then durable, too (Raft §5.3, Log Matching).
                 break
 
     def applied_to(self, index: int) -> None:
@@ -203,8 +203,9 @@ class RaftLog:
         self.applied = index
 
     def compact(self, index: int) -> None:
-        """Remove the entries up to ``index``, but keep the term of the last one. May be called again for the same
-        index.
+        """Remove the entries up to ``index``, but keep the term of the last one.
+
+        It may be called again for the same index.
 
         Raises:
             ValueError: some of them are not applied yet.

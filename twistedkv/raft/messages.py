@@ -37,8 +37,9 @@ class HardState(NamedTuple):
 
 
 class ConfState(NamedTuple):
-    """The cluster's configuration as of one log index. ``voters_outgoing`` and ``learners_next`` are only used in joint
-    consensus.
+    """The cluster's configuration as of one log index.
+
+    ``voters_outgoing`` and ``learners_next`` are only used in joint consensus.
     """
 
     voters: tuple[int, ...] = ()
@@ -88,20 +89,24 @@ class Snapshot(NamedTuple):
 
 @dataclass(slots=True)
 class Message:
-    """raftpb.Message. Do not change one after sending it. Not frozen, because that takes twice as long to create."""
+    """A message between members (raftpb.Message).
+
+    Do not change a message after sending it. The class is not frozen, because creating it would take twice as long.
+    """
 
     type: MessageType
     to: int
     sender: int = 0
-    term: int = 0  # 0 in requests forwarded to the leader, which are valid in any term
-    log_term: int = 0  # of the entry at index
-    index: int = 0  # in a response to a heartbeat, where etcd neither sets nor reads it: 1 if the sender has no clients
+    term: int = 0  # The term is 0 in requests forwarded to the leader, which are valid in any term.
+    log_term: int = 0  # The term of the entry at ``index``.
+    # In a heartbeat response, where etcd neither sets nor reads it, the index is 1 if the sender has no clients.
+    index: int = 0
     entries: Sequence[Entry] = ()
     commit: int = 0
     snapshot: Snapshot | None = None
     # In a response to a heartbeat, where etcd neither sets nor reads them, these two fields have another meaning.
-    reject: bool = False  # there: the sender is full
-    reject_hint: int = 0  # there: 1 if the sender is stuck
+    reject: bool = False  # In a heartbeat response, this says that the sender is full.
+    reject_hint: int = 0  # In a heartbeat response, this is 1 if the sender is stuck.
     context: bytes = b""
 
 
@@ -131,15 +136,15 @@ class ReadState(NamedTuple):
 class Ready(NamedTuple):
     """The work for the driver, see :meth:`~twistedkv.raft.node.RaftNode.ready`."""
 
-    soft_state: SoftState | None  # None if unchanged
-    hard_state: HardState | None  # None if unchanged
-    entries: Sequence[Entry]  # to persist
-    snapshot: Snapshot | None  # to install; replaces the log before it
-    committed: Sequence[Entry]  # to apply when entries are durable
-    messages: Sequence[Message]  # to send immediately, without waiting for the disk (Raft thesis §10.2.1)
-    responses: Sequence[Message]  # to send when entries and hard_state are durable
+    soft_state: SoftState | None  # The new soft state, or None if it is unchanged.
+    hard_state: HardState | None  # The new hard state, or None if it is unchanged.
+    entries: Sequence[Entry]  # The entries to persist.
+    snapshot: Snapshot | None  # A snapshot to install, which replaces the log before it.
+    committed: Sequence[Entry]  # The entries to apply when ``entries`` are durable.
+    messages: Sequence[Message]  # The messages to send immediately, without waiting for the disk (Raft thesis §10.2.1).
+    responses: Sequence[Message]  # The messages to send when ``entries`` and ``hard_state`` are durable.
     read_states: Sequence[ReadState]
-    must_sync: bool  # whether hard_state or entries need a sync; a new commit index alone does not
+    must_sync: bool  # Whether ``hard_state`` or ``entries`` need a sync. A new commit index alone does not.
 
 
 class ProposalDropped(Exception):

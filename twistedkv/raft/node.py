@@ -41,12 +41,14 @@ from twistedkv.raft.quorum import VoteResult
 from twistedkv.raft.state import NO_MEMBER, RaftState, StuckReason
 from twistedkv.raft.validation import is_valid
 
-_LAST_TERM: Final = (1 << 64) - 1  # the wire format has no higher one
-_DEFERENCE_TIMEOUTS: Final = 5  # election timeouts for which a member that cannot apply lets the others campaign
+_LAST_TERM: Final = (1 << 64) - 1  # The wire format cannot hold a higher term.
+# A member that cannot apply entries leaves campaigning to the others for this many election timeouts.
+_DEFERENCE_TIMEOUTS: Final = 5
 
 _VOTES = frozenset(RESPONSE_TO)
 _FROM_LEADER = frozenset({MessageType.APPEND, MessageType.HEARTBEAT, MessageType.SNAPSHOT})
-_REPEATED = frozenset({MessageType.APPEND, MessageType.HEARTBEAT})  # sent again until there is a response
+# A leader sends these messages again until there is a response.
+_REPEATED = frozenset({MessageType.APPEND, MessageType.HEARTBEAT})
 _RESPONSES = frozenset(RESPONSE_TO.values()) | {
     MessageType.APPEND_RESPONSE,
     MessageType.HEARTBEAT_RESPONSE,
@@ -66,16 +68,18 @@ class RaftNode(RaftState):
     ) -> None:
         super().__init__(config, log, hard_state, conf_state, applied)
         self.role = Role.FOLLOWER
-        self.term_is_planned = False  # the term began while a leader was known, so probably by a transfer
+        # Whether the term began while a leader was known, so probably by a leadership transfer.
+        self.term_is_planned = False
         self._as_follower = Follower(self)
-        self._as_candidate: Candidate | None = None  # only while this node is a candidate or pre-candidate
-        self._as_leader: Leader | None = None  # only while this node is the leader
-        self._election_elapsed = 0  # ticks since the last message of a leader, or vote for a candidate
+        self._as_candidate: Candidate | None = None  # This is set only while this node is a candidate or pre-candidate.
+        self._as_leader: Leader | None = None  # This is set only while this node is the leader.
+        self._election_elapsed = 0  # The ticks since the last message from a leader, or the last vote for a candidate.
         self._election_timeout = 0
-        self._leaderless_ticks = 0  # since a leader was known, or this node has campaigned
-        self._taken: Ready | None = None  # the last Ready, until advance()
-        self._delayed_snapshot: Message | None = None  # a snapshot message that must wait for advance()
-        self._hard_state = HardState(self.term, self.vote, log.committed)  # as last reported to the driver
+        self._leaderless_ticks = 0  # The ticks since a leader was last known, or since this node last campaigned.
+        self._taken: Ready | None = None  # The last Ready, until advance().
+        self._delayed_snapshot: Message | None = None  # A snapshot message that must wait for advance().
+        # The hard state as last reported to the driver.
+        self._hard_state = HardState(self.term, self.vote, log.committed)
         self._soft_state = SoftState(self.leader, self.role)
         self._become_follower(self.term, NO_MEMBER)
 
@@ -140,22 +144,23 @@ class RaftNode(RaftState):
     def _defers_to_others(self) -> bool:
         """Whether this node starts no election although its timeout has passed, because it is stuck."""
         if self.stuck is StuckReason.APPLYING:
-            # Not for ever: the others may be stuck, too, or may lack entries that only this node can give them.
-            # The election timer cannot tell for how long, because each of their new terms resets it.
+            # It does not wait forever: the others may be stuck, too, or may lack entries that only this node has. The
+            # election timer cannot measure the wait, because each of their new terms resets it.
             return self._leaderless_ticks < _DEFERENCE_TIMEOUTS * self.config.election_ticks
-        # It could not store its own vote, and its higher term would depose the leader when the disk is back.
+        # A node that cannot write could not store its own vote, and its higher term would depose the leader when the
+        # disk recovers.
         return self.stuck is StuckReason.WRITING
 
     def campaign(self, *, transfer: bool = False) -> None:
         """Start an election, unless this node leads, cannot lead, or has yet to apply a committed membership change.
 
         Args:
-            transfer: the leader has asked for it (Raft thesis §3.10).
+            transfer: whether the leader has asked for the election (Raft thesis §3.10).
         """
         if self.role is Role.LEADER or not self._is_promotable or self.term == _LAST_TERM:
             return
         if _any_changes(self.log.to_apply()):
-            return  # the current configuration is known to be outdated (etcd raft.go, hup)
+            return  # The current configuration is known to be outdated (etcd raft.go, hup).
         if self.config.pre_vote and not transfer:
             self._become_pre_candidate()
         else:
@@ -198,8 +203,9 @@ class RaftNode(RaftState):
             self._as_follower.read(context)
 
     def transfer_leader(self, target: int) -> None:
-        """Ask the leader to transfer leadership to ``target``. If it works, :attr:`leader` changes within an election
-        timeout.
+        """Ask the leader to transfer leadership to ``target``.
+
+        If the transfer succeeds, :attr:`leader` changes within an election timeout.
 
         Raises:
             ProposalDropped: there is no leader.
@@ -219,7 +225,7 @@ class RaftNode(RaftState):
         is_first = has_clients and not self.has_clients
         self.has_clients = has_clients
         if is_first and self.leader not in (NO_MEMBER, self.config.id):
-            self._as_follower.send_status()  # the clients must not wait for the next heartbeat
+            self._as_follower.send_status()  # The clients must not wait for the next heartbeat.
 
     def report_unreachable(self, member: int) -> None:
         """Report that a message to ``member`` was lost."""
@@ -242,7 +248,7 @@ class RaftNode(RaftState):
         self.set_configuration(self.configuration.changed(confchange.as_v2(change)))
         is_voter = self.config.id in self.configuration.all_voters
         if self._as_candidate is not None and not is_voter:
-            self._become_follower(self.term, NO_MEMBER)  # a member without a vote cannot be elected
+            self._become_follower(self.term, NO_MEMBER)  # A member without a vote cannot be elected.
         elif self._as_leader is not None and is_voter:
             self._as_leader.configuration_changed()
         # A leader without a vote leads until it is stopped (Raft §6). Others may not know of its removal yet: if it
@@ -357,9 +363,11 @@ class RaftNode(RaftState):
         """
         kind, sender = message.type, message.sender
         if not is_valid(message) or (sender == self.config.id and kind is not MessageType.TRANSFER_LEADER):
-            return  # forged, except for leadership transfers, whose sender is the target
+            # The message is forged. Only a leadership transfer may have this node as its sender, which is the target.
+            return
         if kind in _RESPONSES and sender not in self.progress:
-            return  # from a removed member, which must not make anyone step down (etcd raft/node.go, run)
+            # The response is from a removed member, which must not make anyone step down (etcd raft/node.go, run).
+            return
         if message.term == self.term or kind in FORWARDED:
             pass
         elif message.term > self.term:
@@ -375,7 +383,7 @@ class RaftNode(RaftState):
         if kind in _VOTES:
             self._on_vote_request(message)
         elif self._as_leader is not None:
-            with suppress(ProposalDropped):  # the proposer is a peer, which has a timeout
+            with suppress(ProposalDropped):  # The proposer is a peer, which has a timeout.
                 self._as_leader.step(message)
         elif kind in _FROM_LEADER:
             self._on_leader_message(message)
@@ -428,7 +436,7 @@ class RaftNode(RaftState):
             self.leader = message.sender
         self._election_elapsed = 0
         if message.type is MessageType.SNAPSHOT and self._taken is not None:
-            self._delayed_snapshot = message  # the driver may still be applying older membership changes
+            self._delayed_snapshot = message  # The driver may still be applying older membership changes.
         else:
             self._as_follower.step(message)
 
@@ -492,5 +500,6 @@ class RaftNode(RaftState):
         """Propose leaving a joint configuration with auto_leave, once the change that started it is applied."""
         lead, configuration = self._as_leader, self.configuration
         if lead is not None and configuration.auto_leave and self.log.applied >= lead.pending_conf_index:
-            with suppress(ProposalDropped):  # during a transfer; repeated after the next applied entry
+            # The proposal is dropped during a leadership transfer, and repeated after the next applied entry.
+            with suppress(ProposalDropped):
                 lead.propose_entries([confchange.encode(raft_pb2.ConfChangeV2())])

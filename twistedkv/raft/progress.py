@@ -33,19 +33,20 @@ class Progress:
         self.state = ProgressState.PROBE
         self.match = 0
         self.next = next_index  # match < next
-        self.sent_commit = 0  # the highest commit index sent to it
-        self.pending_snapshot = 0  # index of the snapshot being sent; only in state SNAPSHOT
-        self.recent_active = False  # it has responded since the last CheckQuorum
-        self.is_paused_by_probe = False  # probe: waiting for an answer; replicate: the window is full
-        # What its last response to a heartbeat has said. Members of etcd never change these.
-        self.is_stuck = False  # it cannot write or cannot apply
-        self.is_full = False  # it drops appends until it has written or applied earlier ones
-        self.has_clients = True  # they may wait for its entries and its commit index
+        self.sent_commit = 0  # The highest commit index that was sent to the member.
+        self.pending_snapshot = 0  # The index of the snapshot being sent; only in the state SNAPSHOT.
+        self.recent_active = False  # Whether the member has responded since the last CheckQuorum.
+        # In the state PROBE, this means that an answer is outstanding; in the state REPLICATE, that the window is full.
+        self.is_paused_by_probe = False
+        # The next three flags come from the last heartbeat response. Members of etcd never change them.
+        self.is_stuck = False  # The member cannot write or cannot apply.
+        self.is_full = False  # The member drops appends until it has written or applied earlier ones.
+        self.has_clients = True  # The member has clients, which may wait for its entries and its commit index.
         self.max_inflight = max_inflight
         self.max_inflight_bytes = max_inflight_bytes
-        # Last index and bytes of each unacknowledged append; only in state REPLICATE.
+        # The last index and the size of each unacknowledged append; only in the state REPLICATE.
         self.inflight = deque[tuple[int, int]]()
-        self.inflight_bytes = 0  # total bytes of inflight
+        self.inflight_bytes = 0  # The total size of the appends in ``inflight``.
 
     def become_probe(self) -> None:
         """Search again for the index where the member's log matches. A snapshot that was delivered counts as known."""
@@ -57,7 +58,7 @@ class Progress:
         self.sent_commit = min(self.sent_commit, self.next - 1)
 
     def become_replicate(self) -> None:
-        """The member's log is known to match up to ``match``."""
+        """Start sending appends without waiting, because the member's log is known to match up to ``match``."""
         self._enter(ProgressState.REPLICATE)
         self.next = self.match + 1
 
@@ -91,7 +92,10 @@ class Progress:
         return len(self.inflight) >= self.max_inflight or self.inflight_bytes >= self.max_inflight_bytes
 
     def sent_entries(self, last: int, size_bytes: int) -> None:
-        """Record that an append with entries up to ``last`` was sent; ``next - 1`` for one without entries."""
+        """Record that an append with entries up to ``last`` was sent.
+
+        For an append without entries, ``last`` is ``next - 1``.
+        """
         if self.state is ProgressState.REPLICATE:
             if last >= self.next:
                 self.next = last + 1
@@ -119,13 +123,15 @@ class Progress:
     def maybe_decrease(self, rejected: int, hint: int) -> bool:
         """Continue after ``hint``, because an append after ``rejected`` was rejected. False for a stale rejection."""
         if rejected <= self.match:
-            return False  # or the member has lost its log; the same append would be sent and rejected without a pause
+            # The rejection is stale, or the member has lost its log. In that case the same append would be sent and
+            # rejected again and again, without a pause.
+            return False
         if self.state is ProgressState.REPLICATE:
             self.next = self.match + 1
             self.sent_commit = min(self.sent_commit, self.next - 1)
             return True
         if self.next - 1 != rejected:
-            return False  # a response to an earlier probe
+            return False  # This is a response to an earlier probe.
         self.next = max(min(rejected, hint + 1), self.match + 1)
         self.sent_commit = min(self.sent_commit, self.next - 1)
         self.is_paused_by_probe = False

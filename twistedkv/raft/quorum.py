@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from enum import Enum
 
-EVERYTHING = (1 << 64) - 1  # the commit index of an empty set of voters
+EVERYTHING = (1 << 64) - 1  # The commit index of an empty set of voters.
 
 
 class VoteResult(Enum):
     """The result of the votes so far."""
 
-    PENDING = "pending"  # both results are still possible
+    PENDING = "pending"  # Both results are still possible.
     LOST = "lost"
     WON = "won"
 
@@ -25,7 +25,7 @@ def majority_committed(voters: Collection[int], acknowledged: Callable[[int], in
     if not voters:
         return EVERYTHING
     indexes = sorted(map(acknowledged, voters))
-    return indexes[(len(indexes) - 1) // 2]  # a majority is at or above this one
+    return indexes[(len(indexes) - 1) // 2]  # A majority is at or above this index.
 
 
 def joint_committed(incoming: Collection[int], outgoing: Collection[int], acknowledged: Callable[[int], int]) -> int:
@@ -52,7 +52,7 @@ def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteRes
 
 
 def joint_vote(incoming: Collection[int], outgoing: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
-    """Won if both sets of voters agree, lost if one rejects (Raft §6)."""
+    """The result of a vote in joint consensus: won if both sets of voters agree, lost if one rejects (Raft §6)."""
     if not outgoing:
         return majority_vote(incoming, votes)
     results = majority_vote(incoming, votes), majority_vote(outgoing, votes)

@@ -24,12 +24,14 @@ from twistedkv.raft.state import NO_MEMBER
 from twistedkv.raft.validation import is_valid
 from twistedkv.scheduling.transitions import Transitions
 
-# A leader never goes back behind what a member has acknowledged to it. Only a new term makes it forget that.
-TRANSFER_AFTER_HEARTBEATS: Final = 5  # such a leader is asked to hand over; by then, all members have connected
-NEW_TERM_AFTER_HEARTBEATS: Final = 30  # and if it still leads, it is made to step down
+# A leader never resends entries that a member has acknowledged to it; it forgets them only in a new term. After this
+# many heartbeats from such a leader, it is asked to transfer leadership. By then, all members have connected.
+TRANSFER_AFTER_HEARTBEATS: Final = 5
+NEW_TERM_AFTER_HEARTBEATS: Final = 30  # If it still leads after this many heartbeats, it is made to step down.
 
-LEADERLESS_TIMEOUTS: Final = 3  # election timeouts, in which the others would have elected a leader if they could
-LENDING_TIMEOUTS: Final = 10  # election timeouts, after which an attempt to lend the log ends
+# Within this many election timeouts, the others would have elected a leader if they could.
+LEADERLESS_TIMEOUTS: Final = 3
+LENDING_TIMEOUTS: Final = 10  # An attempt to lend the log ends after this many election timeouts.
 
 _FROM_LEADER: Final = frozenset({MessageType.APPEND, MessageType.HEARTBEAT})
 _RESPONSES: Final = frozenset({*RESPONSE_TO.values(), MessageType.APPEND_RESPONSE, MessageType.HEARTBEAT_RESPONSE})
@@ -38,7 +40,7 @@ _RESPONSES: Final = frozenset({*RESPONSE_TO.values(), MessageType.APPEND_RESPONS
 class RecoveryMode(Enum):
     """How a member that has lost its state takes part in its cluster."""
 
-    # It claims to have no entries, and never campaigns.
+    # The member claims to have no entries, and never campaigns.
     ASKING = "asking"
     # The leader's state ends before this member's log begins, because the leader does not know yet that the entries in
     # between are committed. The member stores and acknowledges entries like any follower, until the leader commits one.
@@ -81,12 +83,13 @@ class RecoveringNode(RaftNode):
         self._first_configuration = Configuration.of(conf_state)
         self._is_connected = is_connected
         self._ticks = 0
-        self._leader_heard_at: int | None = None  # in ticks
+        self._leader_heard_at: int | None = None  # The tick at which a leader was last heard.
         self._stuck_term = 0
-        self._stuck_heartbeats = 0  # of that term, from a leader that counts on entries which this member lacks
-        self._last_counted_at: int | None = None  # in ticks; when the last of them has arrived
-        self._borrower = NO_MEMBER  # only in the mode LENDING
-        self._lending_ends_at = 0  # in ticks
+        # The number of heartbeats in ``_stuck_term`` from a leader that relies on entries which this member lacks.
+        self._stuck_heartbeats = 0
+        self._last_counted_at: int | None = None  # The tick at which the last of these heartbeats was counted.
+        self._borrower = NO_MEMBER  # The member that the log is lent to; only in the mode LENDING.
+        self._lending_ends_at = 0  # The tick at which the attempt to lend the log ends.
 
     @property
     def is_complete(self) -> bool:
@@ -105,7 +108,10 @@ class RecoveringNode(RaftNode):
         return silent_ticks >= LEADERLESS_TIMEOUTS * self.config.election_ticks
 
     def accepts_snapshot(self, index: int) -> bool:
-        """Whether the member's log continues a snapshot that has arrived. If not, it works towards a later one."""
+        """Whether the member's log continues the received snapshot at ``index``.
+
+        If not, the member follows the leader, so that the leader can commit more entries and send a later snapshot.
+        """
         if index >= self.log.compacted:
             return True
         if self.mode is RecoveryMode.ASKING:
@@ -119,7 +125,7 @@ class RecoveringNode(RaftNode):
             self._stop_lending()
         super().tick()
         if self.role is Role.LEADER:
-            self.transfer_leader(self._borrower)  # takes effect when the borrower has all entries
+            self.transfer_leader(self._borrower)  # The transfer takes effect when the borrower has all entries.
 
     def step(self, message: Message) -> None:
         """Process a message from a peer. Snapshots, requests of clients and offers of leadership are ignored."""
@@ -140,7 +146,7 @@ class RecoveringNode(RaftNode):
 
     def _step_from_leader(self, message: Message) -> None:
         if message.term < self.term:
-            super().step(message)  # the answer makes the sender step down
+            super().step(message)  # The answer makes the sender step down.
             return
         self._leader_heard_at = self._ticks
         if self.mode is RecoveryMode.LENDING:
@@ -152,12 +158,12 @@ class RecoveringNode(RaftNode):
                 self._become(RecoveryMode.ASKING)
         elif message.type is MessageType.HEARTBEAT:
             self._acknowledge_leader(message, message.context)
-            if message.commit > len(self.beginning):  # a leader commits no more than it knows a member to have
+            if message.commit > len(self.beginning):  # A leader commits no more than it knows a member to have.
                 self._seek_new_term(message.sender)
         elif is_known:
             self._take_beginning(message)
         else:
-            self._acknowledge_leader(message, b"")  # the answer makes the leader repeat the append
+            self._acknowledge_leader(message, b"")  # The answer makes the leader repeat the append.
 
     def _acknowledge_leader(self, message: Message, context: bytes) -> None:
         """Treat a message like a heartbeat that commits nothing."""
@@ -177,7 +183,9 @@ class RecoveringNode(RaftNode):
 
     def _seek_new_term(self, leader: int) -> None:
         if self._last_counted_at == self._ticks:
-            return  # reads cause heartbeats, too, and would use up the leader's time to hand over in a moment
+            # Count one heartbeat per tick. Reads cause heartbeats, too, which would use up the leader's time for the
+            # transfer in a moment.
+            return
         self._last_counted_at = self._ticks
         if self._stuck_term != self.term:
             self._stuck_term = self.term
@@ -205,7 +213,9 @@ class RecoveringNode(RaftNode):
             self.set_configuration(self._first_configuration)
 
     def _knows_configuration(self) -> bool:
-        """Whether the first configuration is also the last one. Counting the votes of another one would be unsafe.
+        """Whether the configuration at the beginning of the log is still the current one.
+
+        Counting votes by an outdated configuration would be unsafe.
 
         Only the state tells whether a membership change in the log was accepted.
         """

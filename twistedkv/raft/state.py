@@ -15,7 +15,8 @@ NO_MEMBER = 0
 
 # A node takes no more entries while this much of its log is not applied. The last append or proposal may exceed it.
 MAX_BACKLOG_BYTES = 64 << 20
-# Messages that wait for the disk; about 200 bytes each. Further ones are dropped, as a network might drop them.
+# At most this many messages wait for the disk, at about 200 bytes each. Further ones are dropped, as a network might
+# drop them.
 MAX_RESPONSES = 4096
 
 # Messages that promise something durable (Raft §5.1, figure 2). That includes vote requests, which promise the log they
@@ -27,10 +28,10 @@ _AFTER_SYNC = frozenset(
 
 
 class StuckReason(Enum):
-    """What a member cannot do although it runs. The driver decides that; the value is for messages."""
+    """The reason why a running member is stuck. The driver decides it; the values are used in messages."""
 
     NO = "works"
-    APPLYING = "cannot apply changes"  # it still votes and stores entries
+    APPLYING = "cannot apply changes"  # The member still votes and stores entries.
     WRITING = "cannot write its log"
 
 
@@ -43,11 +44,11 @@ class MessageOutbox:
 
     def __init__(self, node_id: int) -> None:
         self._node_id = node_id
-        self.messages: list[Message] = []  # may be sent immediately
-        self.responses: list[Message] = []  # must wait for the disk
+        self.messages: list[Message] = []  # The messages that may be sent immediately.
+        self.responses: list[Message] = []  # The messages that must wait for the disk.
         self.read_states: list[ReadState] = []
-        self.own_votes: list[Message] = []  # this node's votes for itself, which count when they are durable
-        self.taken_votes: list[Message] = []  # own votes in the Ready that is being written
+        self.own_votes: list[Message] = []  # This node's votes for itself, which count when they are durable.
+        self.taken_votes: list[Message] = []  # This node's own votes in the Ready that is being written.
 
     def put(self, message: Message, term: int) -> None:
         """Add a message from this node, in ``term`` unless the message has another term or needs none."""
@@ -103,8 +104,8 @@ class RaftState:
         self.vote = hard_state.vote
         self.leader = NO_MEMBER
         self.stuck = StuckReason.NO
-        self.has_clients = True  # see RaftNode.report_clients()
-        self._state_index = NO_LIMIT  # see report_applied()
+        self.has_clients = True  # See RaftNode.report_clients().
+        self._state_index = NO_LIMIT  # See report_applied().
         self.progress: dict[int, Progress] = {}
         self.outbox = MessageOutbox(config.id)
         self.connect(take_snapshot=lambda member: None)
@@ -169,6 +170,6 @@ class RaftState:
             known = self.progress.get(member)
             if known is None:
                 known = Progress(next_index, self.config.max_inflight, self.config.max_inflight_bytes)
-                known.recent_active = True  # so that a leader does not step down because of a new member
+                known.recent_active = True  # Otherwise a leader might step down because of a new member.
             progress[member] = known
         self.progress = progress

@@ -21,7 +21,7 @@ def is_valid(message: Message) -> bool:
     if kind in FORWARDED:
         return bool(message.entries)
     if term == 0 or message.log_term > term:
-        return False  # every sender has a term, and no entry of a later one
+        return False  # Every sender has a term, and has no entry of a later term.
     if kind is MessageType.APPEND:
         return not message.entries or _follow(message.entries, message.index, message.log_term, term)
     if kind is MessageType.SNAPSHOT:
@@ -31,7 +31,7 @@ def is_valid(message: Message) -> bool:
 
 def _follow(entries: Sequence[Entry], index: int, log_term: int, term: int) -> bool:
     """Whether ``entries`` directly follow the entry at ``index``, with terms that never decrease."""
-    last_term = log_term or 1  # no entry has term 0
+    last_term = log_term or 1  # No entry has term 0.
     for entry_term, entry_index, _, _ in entries:
         index += 1
         if entry_index != index or entry_term < last_term:

@@ -27,7 +27,7 @@ _NO_SNAPSHOT: Final = bytes.fromhex("4a0a12080a02280010001800")
 
 _parse_message = raft_pb2.Message.FromString
 _parse_entry = raft_pb2.Entry.FromString
-_number = lru_cache(8192)(varint)  # ids, terms and lengths repeat
+_number = lru_cache(8192)(varint)  # The results are cached, because IDs, terms and lengths repeat.
 
 
 class DecodeError(ValueError):
@@ -112,7 +112,7 @@ def decode_message(data: bytes) -> Message:
         decoded = _parse_message(data)
     except ProtobufDecodeError as error:
         raise DecodeError(f"invalid Raft message: {error}") from error
-    kind = _TYPES.get(decoded.type)  # a missing or unknown type is parsed as 0, which members do not send
+    kind = _TYPES.get(decoded.type)  # A missing or unknown type is parsed as 0, which members do not send.
     if kind is None:
         raise UnknownTypeError(f"unexpected message type {decoded.type}, or an unknown one")
     entries = decoded.entries

@@ -1,4 +1,4 @@
-"""How a leader that is stuck finds its successor.
+"""Leadership handoff: how a stuck leader selects the member that takes over.
 
 Raft replaces a leader that is silent, but not one that sends heartbeats while it cannot write or apply. Such a leader
 transfers leadership (Raft thesis §3.10), but only if that helps: the successor must be able to work, and to win the
@@ -27,8 +27,8 @@ class LeaderHandoff:
     def __init__(self, state: RaftState, append_probe: Callable[[], int]) -> None:
         self._state = state
         self._append_probe = append_probe
-        self._probe: int | None = None  # its index
-        self._waited_ticks = 0  # since a quorum has stored the probe
+        self._probe: int | None = None  # The index of the probe entry.
+        self._waited_ticks = 0  # The ticks since a quorum has stored the probe.
         self._last_choice = NO_MEMBER
 
     def tick(self) -> int:
@@ -46,11 +46,12 @@ class LeaderHandoff:
             return NO_MEMBER
         self._waited_ticks += 1
         if self._waited_ticks < state.config.election_ticks // 2:
-            return NO_MEMBER  # a fault that all members share reaches the others a moment later, or ends sooner there
+            # Wait, in case all members share the fault: it may reach the others a moment later, or end sooner there.
+            return NO_MEMBER
         proven = [voter for voter in candidates if state.progress[voter].match >= self._probe]
         if not proven:
             return NO_MEMBER
-        self._probe = None  # if the transfer fails, the next one needs a new proof
+        self._probe = None  # If the transfer fails, the next attempt needs a new probe.
         self._last_choice = max(proven, key=self._rank)
         return self._last_choice
 
@@ -60,7 +61,7 @@ class LeaderHandoff:
         return [voter for voter in others if state.progress[voter].is_working]
 
     def _has_electorate(self, probe: int) -> bool:
-        """Whether a quorum can be expected to store its votes."""
+        """Whether a quorum can be expected to write its votes to disk, so that an election can succeed."""
         state = self._state
         votes: dict[int, bool] = {}
         for member, progress in state.progress.items():

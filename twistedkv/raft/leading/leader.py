@@ -28,15 +28,16 @@ class Leader:
         self._id = state.config.id
         config = state.config
         self._max_size_bytes = config.max_size_per_message_bytes
-        self.uncommitted_bytes = 0  # payload of its entries that are not applied yet
+        self.uncommitted_bytes = 0  # The payload of this leader's entries that are not applied yet.
         self._reads = ReadIndex()
         self._read_quorum = QuorumSelector(config.busy_rounds)
         self._write_quorum = QuorumSelector(config.busy_rounds)
-        self._has_unasked_voters = False  # the last round of reads has spared some, and may be unconfirmed
-        self._deferred: set[int] = set()  # members for which an append was held back
+        # Whether the last round of reads has skipped some voters and may still be unconfirmed.
+        self._has_unasked_voters = False
+        self._deferred: set[int] = set()  # The members for which an append was held back.
         self._handoff = LeaderHandoff(state, self._append_probe)
-        self._heartbeat_elapsed = self._election_elapsed = 0  # ticks
-        self.transferee = 0  # the member that leadership is being transferred to, or 0
+        self._heartbeat_elapsed = self._election_elapsed = 0  # Both are counted in ticks.
+        self.transferee = 0  # The member that leadership is being transferred to, or 0.
         # The log may have a membership change up to this index. Until it is applied, no other change may be appended.
         self.pending_conf_index = state.log.last_index
         last = state.log.last_index
@@ -102,9 +103,12 @@ class Leader:
         return index
 
     def reduce_uncommitted(self, committed: Sequence[Entry]) -> None:
-        """The driver has taken these entries, so new ones may be proposed (etcd raft.go, reduceUncommittedSize)."""
+        """Stop counting entries that the driver has taken against the limit on uncommitted bytes.
+
+        This makes room for new proposals (etcd raft.go, reduceUncommittedSize).
+        """
         if committed[-1].index == self._log.last_index:
-            self.uncommitted_bytes = 0  # the usual case if there is no other member
+            self.uncommitted_bytes = 0  # This is the usual case if there is no other member.
             return
         term = self._state.term
         self.uncommitted_bytes -= payload_bytes([entry for entry in committed if entry.term == term])
@@ -119,14 +123,14 @@ class Leader:
         try:
             change = confchange.as_v2(confchange.decode(entry))
         except ValueError:
-            return False  # it would stop every member
+            return False  # An entry that cannot be decoded would stop every member.
         configuration = self._state.configuration
         if pending_conf_index > self._log.applied or bool(change.changes) == configuration.is_joint:
             return False
         try:
             configuration.changed(change)
         except ConfChangeError:
-            return False  # it would stop every member, too
+            return False  # An invalid change would stop every member, too.
         return True
 
     # --- replication -------------------------------------------------------------------------------
@@ -138,19 +142,19 @@ class Leader:
                 self.maybe_send_append(member)
 
     def _maybe_defer(self, member: int, progress: Progress) -> bool:
-        """Leave this member's next append to :meth:`send_deferred` if no client waits for it; True if it did."""
+        """Leave a member's next append to :meth:`send_deferred` if no client waits for it. Returns True if deferred."""
         selector = self._write_quorum
         if progress.has_clients or not selector.is_busy or progress.state is not ProgressState.REPLICATE:
             return False
         if progress.next <= self._log.last_index and not selector.spares(member):
-            return False  # the quorum needs it
+            return False  # The quorum needs this member.
         if self.change_is_pending:
-            return False  # a member that is being removed would not learn of that
+            return False  # A member that is being removed would not learn of its removal.
         last_sent = progress.next - 1
         if self._log.last_index - last_sent > self._state.config.max_deferred_entries:
-            return False  # the log could be compacted before they are sent
+            return False  # The log could be compacted before the deferred entries are sent.
         if self._log.bytes_after(last_sent) > self._max_size_bytes:
-            return False  # they fill a message already
+            return False  # The deferred entries already fill a message.
         self._deferred.add(member)
         return True
 
@@ -177,7 +181,8 @@ class Leader:
         if not entries and not send_if_empty:
             return False
         if entries and not self._state.can_take(member, entries):
-            progress.is_paused_by_probe = True  # if there is no snapshot yet, wait for its next heartbeat
+            # If there is no snapshot yet, wait for the member's next heartbeat response.
+            progress.is_paused_by_probe = True
             return self._maybe_send_snapshot(member, progress)
         self._state.send(
             Message(
@@ -195,7 +200,7 @@ class Leader:
 
     def _maybe_send_snapshot(self, member: int, progress: Progress) -> bool:
         if not progress.recent_active or not progress.is_working:
-            return False  # do not send megabytes to a member that does not respond, or cannot install them
+            return False  # Do not send megabytes to a member that does not respond, or cannot install them.
         snapshot = self._state.take_snapshot(member)
         if snapshot is None:
             return False
@@ -207,7 +212,7 @@ class Leader:
         """Raise the commit index to what a quorum has stored, if that is an entry of this term (Raft §5.4.2)."""
         log, configuration, progress = self._log, self._state.configuration, self._state.progress
         if log.committed == log.last_index:
-            return False  # the common case: a quorum was reached without this response
+            return False  # This is the common case: a quorum was reached without this response.
         index = joint_committed(configuration.voters, configuration.outgoing, lambda voter: progress[voter].match)
         if index <= log.committed or log.term(index) != self._state.term:
             return False
@@ -253,12 +258,12 @@ class Leader:
             case MessageType.TRANSFER_LEADER:
                 self.transfer(message.sender)
             case _:
-                pass  # late votes, and messages for followers
+                pass  # Late votes and messages for followers are ignored.
 
     def _on_append_accepted(self, message: Message, progress: Progress) -> None:
         sender, index = message.sender, message.index
         if index > self._log.last_index:
-            return  # this leader never sent that entry
+            return  # This leader never sent that entry.
         state = progress.state
         is_probe_answered = state is ProgressState.PROBE and progress.match == index
         if not progress.maybe_update(index) and not is_probe_answered:
@@ -266,7 +271,7 @@ class Leader:
         if state is ProgressState.REPLICATE:
             progress.free_inflight(index)
         elif state is ProgressState.PROBE or progress.match >= self._log.compacted:
-            progress.become_replicate()  # its log reaches far enough now, with or without the snapshot
+            progress.become_replicate()  # The member's log is long enough now, with or without the snapshot.
         if self.maybe_commit():
             self.broadcast_append()
         if not self._maybe_defer(sender, progress):
@@ -316,13 +321,13 @@ class Leader:
     # --- time --------------------------------------------------------------------------------------
 
     def heartbeat(self) -> None:
-        """Tell the other members that this node leads, and their part of the commit index (Raft §5.2)."""
+        """Send each other member a heartbeat, with the commit index as far as its log matches (Raft §5.2)."""
         for member, progress in self._state.progress.items():
             if member != self._id:
                 self._send_heartbeat(member, progress)
 
     def _send_heartbeat(self, member: int, progress: Progress) -> None:
-        # Not more than the member is known to have: the rest of its log may differ.
+        # Commit no more than the member is known to have, because the rest of its log may differ.
         commit = min(progress.match, self._log.committed)
         self._state.send(Message(MessageType.HEARTBEAT, member, commit=commit, context=self._reads.context))
         progress.sent_commit = max(progress.sent_commit, commit)
@@ -351,7 +356,7 @@ class Leader:
         self._election_elapsed += 1
         if self._election_elapsed >= config.election_ticks:
             self._election_elapsed = 0
-            self.transferee = 0  # the transfer timed out (Raft thesis §3.10)
+            self.transferee = 0  # The transfer timed out (Raft thesis §3.10).
             if config.check_quorum and not self._has_active_quorum():
                 return False
         if self._heartbeat_elapsed >= config.heartbeat_ticks:
@@ -382,12 +387,12 @@ class Leader:
         if progress is None or not is_voter or target == self.transferee:
             return
         if target == self._id:
-            self.transferee = 0  # cancels any other transfer (etcd raft.go, stepLeader)
+            self.transferee = 0  # This cancels any other transfer (etcd raft.go, stepLeader).
             return
         if progress.is_stuck:
-            return  # it would refuse, and proposals would wait in vain
+            return  # The target would refuse, and proposals would wait in vain.
         self.transferee = target
-        self._election_elapsed = 0  # the transfer must complete within an election timeout
+        self._election_elapsed = 0  # The transfer must complete within an election timeout.
         if progress.match == self._log.last_index:
             self._send_timeout_now(target)
         else:
@@ -416,7 +421,7 @@ class Leader:
             self._ask_voters()
 
     def _ask_voters(self) -> None:
-        """Ask for a confirmation of the last round. The responses of learners would confirm nothing."""
+        """Ask the voters to confirm the last round of reads. Learners are skipped: their responses do not count."""
         self._has_unasked_voters = False
         learners = self._state.configuration.learners
         for member, progress in self._state.progress.items():
@@ -463,4 +468,4 @@ class Leader:
                     self.maybe_send_append(member, send_if_empty=False)
         if self.transferee and self.transferee not in self._state.configuration.all_voters:
             self.transferee = 0
-        self._confirm_reads(self._id, self._reads.context)  # this node may be the only one left
+        self._confirm_reads(self._id, self._reads.context)  # This node may be the only one left.

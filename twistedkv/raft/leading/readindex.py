@@ -15,9 +15,11 @@ from typing import NamedTuple
 
 from twistedkv.raft.quorum import VoteResult, joint_vote
 
-MAX_READS = 4096  # pending requests, about 500 bytes each; further ones are dropped, and their senders repeat them
+# The maximum number of pending reads, which take about 500 bytes each. Further requests are dropped, and their senders
+# repeat them.
+MAX_READS = 4096
 
-_NUMBER = struct.Struct(">Q")  # 8 bytes, big-endian, as in etcd
+_NUMBER = struct.Struct(">Q")  # The number of a round is encoded in 8 bytes, big-endian, as in etcd.
 
 
 class ReadRequest(NamedTuple):
@@ -32,21 +34,21 @@ class ReadRound:
     """The reads that share one confirmation."""
 
     number: int
-    index: int  # the commit index at the start of the round
+    index: int  # The commit index at the start of the round.
     requests: list[ReadRequest]
-    acknowledged: dict[int, bool]  # True for each member that has confirmed it, including the leader
+    acknowledged: dict[int, bool]  # True for each member that has confirmed the round, including the leader.
 
 
 class ReadIndex:
     """The pending reads of a leader, during one term."""
 
     def __init__(self) -> None:
-        self.waiting: list[ReadRequest] = []  # reads for the next round
-        self.count = 0  # of all pending reads
-        self._postponed: list[ReadRequest] = []  # until resume()
+        self.waiting: list[ReadRequest] = []  # The reads for the next round.
+        self.count = 0  # The number of all pending reads.
+        self._postponed: list[ReadRequest] = []  # The reads that wait for resume().
         self._rounds = deque[ReadRound]()
         self._number = 0
-        self._checked = 0  # the number at the last check_late()
+        self._checked = 0  # The number of the newest round at the last call of check_late().
 
     def add(self, request: ReadRequest, *, postpone: bool) -> None:
         """Add a read for the next round, or with ``postpone`` for the first round after :meth:`resume`."""
@@ -93,7 +95,7 @@ class ReadIndex:
             return []
         (number,) = _NUMBER.unpack(context)
         if number > self._number:
-            return []  # no such round was started
+            return []  # No such round was started.
         done = 0
         for position, pending in enumerate(self._rounds):
             if pending.number <= number:
