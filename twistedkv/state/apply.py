@@ -52,15 +52,19 @@ from twistedkv.state.v2.watch import V2Hub
 from twistedkv.storage.backend import Bucket
 from twistedkv.storage.mvcc.store import META_COMPACTION_DONE, Store
 
-META_APPLIED_INDEX = b"applied_index"  # decimal, in Bucket.META; written together with that entry's changes
+# The key of the applied index in Bucket.META. The value is decimal, and is written with that entry's changes.
+META_APPLIED_INDEX = b"applied_index"
 META_APPLIED_TERM = b"applied_term"
-META_INSTALLED = b"installed_snapshot"  # decimal; the index of the last snapshot that replaced the whole state
-# See twistedkv.state.cluster.levels. It is not in Bucket.CLUSTER, whose hash has to equal that of earlier releases.
+# The key of the index of the last snapshot that replaced the whole state. The value is decimal.
+META_INSTALLED = b"installed_snapshot"
+# The key of the cluster's series, see twistedkv.state.cluster.levels. It is not in Bucket.CLUSTER, whose hash has to
+# equal that of earlier releases.
 META_SERIES = b"series"
-META_PARENT = b"parent/"  # and a former series of this data; the value is the index at which that series was left
-CLUSTER_VERSION = b"clusterVersion"  # key in Bucket.CLUSTER; the value is "3.5.0"
-DOWNGRADE = b"downgrade"  # also in Bucket.CLUSTER; the value is Downgrade.to_json()
-FEATURE_LEVEL = b"twistedkvFeatureLevel"  # also there, decimal; etcd ignores it
+# This prefix is followed by a former series of this data. The value is the index at which that series was left.
+META_PARENT = b"parent/"
+CLUSTER_VERSION = b"clusterVersion"  # A key in Bucket.CLUSTER, with a value such as "3.5.0".
+DOWNGRADE = b"downgrade"  # A key in Bucket.CLUSTER, whose value is Downgrade.to_json().
+FEATURE_LEVEL = b"twistedkvFeatureLevel"  # A key in Bucket.CLUSTER with a decimal value. etcd ignores it.
 
 # etcd server/etcdserver/apply.go: applierV3Corrupt and applierV3Capped
 _REFUSED_WHEN_CORRUPT = ("put", "delete_range", "txn", "compaction", "lease_grant", "lease_revoke")
@@ -70,7 +74,7 @@ class Alarms:
     """The active alarms of each member, from the keys of ``Bucket.ALARMS``."""
 
     def __init__(self, records: Iterable[bytes] = ()) -> None:
-        self._raised: dict[tuple[int, int], pb.AlarmMember] = {  # by kind and member
+        self._raised: dict[tuple[int, int], pb.AlarmMember] = {  # The key is the kind and the member.
             (alarm.alarm, alarm.memberID): alarm for alarm in map(pb.AlarmMember.FromString, records)
         }
 
@@ -105,15 +109,15 @@ class LoadedState(NamedTuple):
     lessor: Lessor
     alarms: Alarms
     membership: Membership
-    cluster_version: str  # empty until the cluster has decided on one
+    cluster_version: str  # This is empty until the cluster has decided on a version.
     downgrade: Downgrade
     v2: V2Store
     auth: AuthStore
     feature_level: int
     registry: CertificateRegistry
     quotas: QuotaStore
-    meta: dict[bytes, bytes]  # all records of Bucket.META
-    last_second: int  # Unix time of the last change of the store; 0 if unknown
+    meta: dict[bytes, bytes]  # All records of Bucket.META.
+    last_second: int  # The Unix time of the last change of the store; 0 if it is unknown.
 
     @property
     def applied_meta(self) -> SnapshotMeta:
@@ -145,8 +149,8 @@ class Applier:
         v2: the tree of the v2 API; a new, empty one by default.
         auth: users and roles; none by default.
         feature_level: see :mod:`twistedkv.state.cluster.levels`.
-        registry: of the certificates; an empty one by default.
-        quotas: of prefixes and users; none by default.
+        registry: the certificate registry; an empty one by default.
+        quotas: the quotas of prefixes and users; none by default.
     """
 
     def __init__(
@@ -174,15 +178,15 @@ class Applier:
         self.feature_level = feature_level
         self.registry = registry or CertificateRegistry()
         self.quotas = quotas or QuotaStore()
-        self.series = ""  # until an entry sets it
+        self.series = ""  # The series is empty until an entry sets it.
         self.checks = PermissionChecker(self.auth, lessor)
         self._downgrade_observers: list[Callable[[], object]] = []
         self._issue_token: Callable[[str, str], str] = lambda user, token: token
         self.executor = RequestExecutor(store, lessor)
-        self.applied_index = 0  # of the last applied entry
-        self.applied_term = 0  # of the same entry
-        self.revision_before = store.revision  # of the store, when the last request began to be applied
-        self.is_applying = False  # between the steps of the next entry, when leases may lack keys
+        self.applied_index = 0  # The index of the last applied entry.
+        self.applied_term = 0  # The term of the last applied entry.
+        self.revision_before = store.revision  # The store's revision before the last request was applied.
+        self.is_applying = False  # This is true between the steps of the next entry, when leases may lack keys.
 
     @classmethod
     def of(cls, state: LoadedState) -> Self:
@@ -197,7 +201,7 @@ class Applier:
         self._issue_token = issue
 
     def observe_downgrade(self, observer: Callable[[], object]) -> Callable[[], None]:
-        """Call ``observer`` after a downgrade has started or ended. Returns the function that ends this."""
+        """Call ``observer`` after a downgrade has started or ended. Returns a function that removes the observer."""
         self._downgrade_observers.append(observer)
         return partial(self._downgrade_observers.remove, observer)
 
@@ -211,7 +215,9 @@ class Applier:
         return bool(self.alarms) or self.auth.enabled
 
     def apply(self, request: InternalRaftRequest | pb.PutRequest | Transaction) -> ApplyResult | Steps[ApplyResult]:
-        """Apply one request. Puts and transactions may be passed as such, unless :attr:`is_restricted` is true.
+        """Apply one request.
+
+        Puts and transactions need no ``InternalRaftRequest`` around them, unless :attr:`is_restricted` is true.
 
         A request that may be large returns steps, of which the last one makes the change. Nothing else may be applied
         until then.
@@ -229,7 +235,7 @@ class Applier:
         assert isinstance(request, InternalRaftRequest)
         if self.alarms:
             self._check_alarms(request)
-        if request.HasField("put"):  # as fast as possible, because most entries are puts
+        if request.HasField("put"):  # This path is as fast as possible, because most entries are puts.
             put = request.put
             if self.auth.enabled:
                 header = request.header
@@ -268,7 +274,7 @@ class Applier:
             response = self._login(request.authenticate)
         elif field := auth_field(request):
             response = self.auth.apply(getattr(request, field))
-            if field == "auth_user_delete":  # below the level QUOTAS, no user has a quota
+            if field == "auth_user_delete":  # Below the level QUOTAS, no user has a quota.
                 self.quotas.remove_user(request.auth_user_delete.name, self.store.record)
         elif request.HasField("range"):
             self._raise_level(level_in(request.range))
@@ -277,7 +283,7 @@ class Applier:
                 self.registry.apply(request.range, self.store.record)
             if self.feature_level >= QUOTAS:
                 self.quotas.apply(request.range, self.auth.has_user, self.store.record)
-        else:  # skipping it could make this member differ from the others permanently
+        else:  # Skipping an unknown entry could make this member differ from the others permanently.
             raise NewerClusterError("its log has an unknown kind of entry")
         return ApplyResult(self.store.revision, b"" if response is None else response.SerializeToString())
 
@@ -334,8 +340,8 @@ class Applier:
         else:
             self.quotas.restore(state.quotas)
         before, self.feature_level = self.feature_level, state.feature_level
-        self._raise_level(before)  # a snapshot from a member of etcd lacks the level
-        self._set_series(state.series or self.series)  # such a snapshot lacks the series, too
+        self._raise_level(before)  # A snapshot from a member of etcd lacks the level.
+        self._set_series(state.series or self.series)  # Such a snapshot lacks the series, too.
         self.applied_index, self.applied_term, _ = state.applied_meta
 
     def _check_alarms(self, request: InternalRaftRequest) -> None:
@@ -354,7 +360,10 @@ class Applier:
         return self.executor.txn(txn)
 
     def _txn_of_older_member(self, txn: Transaction) -> Steps[ApplyResult]:
-        """See :mod:`twistedkv.state.oldreads`."""
+        """Apply a transaction whose ranges at old revisions not every member may check.
+
+        See :mod:`twistedkv.state.oldreads`.
+        """
         try:
             return (yield from self.executor.txn(txn))
         except (CompactedError, FutureRevisionError):
@@ -400,7 +409,7 @@ class Applier:
 
     def _login(self, request: InternalAuthenticateRequest) -> pb.AuthenticateResponse:
         self.auth.check_login(request.name)
-        token = f"{request.simple_token}.{self.applied_index - 1}"  # etcd uses the index of the previous entry
+        token = f"{request.simple_token}.{self.applied_index - 1}"  # etcd uses the index of the previous entry.
         return pb.AuthenticateResponse(token=self._issue_token(request.name, token))
 
     def _alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
@@ -409,7 +418,8 @@ class Applier:
                 return pb.AlarmResponse(alarms=self.alarms.listed(request.alarm))
             case pb.AlarmRequest.ACTIVATE:
                 if request.alarm not in pb.AlarmType.values():
-                    raise RPCError(Code.INVALID_ARGUMENT, "etcdserver: unknown alarm type")  # etcd 3.5 crashes on it
+                    # etcd 3.5 crashes on an unknown alarm type.
+                    raise RPCError(Code.INVALID_ARGUMENT, "etcdserver: unknown alarm type")
                 alarm = None if request.alarm == pb.NONE else self.alarms.activate(request.memberID, request.alarm)
             case pb.AlarmRequest.DEACTIVATE:
                 alarm = self.alarms.deactivate(request.memberID, request.alarm)

@@ -21,8 +21,9 @@ class LeaseDeadlines:
 
     def __init__(self) -> None:
         self._ends_s: dict[int, float] = {}
-        self._queued_s: dict[int, float] = {}  # when to look at each lease; later than its deadline only for a retry
-        self._queue: SortedList[tuple[float, int]] = SortedList()  # the same, by time
+        # When each lease is checked next. That is later than its deadline only for a retry.
+        self._queued_s: dict[int, float] = {}
+        self._queue: SortedList[tuple[float, int]] = SortedList()  # The same times and leases, sorted by time.
 
     def __len__(self) -> int:
         return len(self._ends_s)
@@ -44,7 +45,7 @@ class LeaseDeadlines:
             self._queue.remove((self._queued_s.pop(lease_id), lease_id))
 
     def forget_some(self, count: int) -> None:
-        """Remove up to ``count`` leases, whichever they are."""
+        """Remove up to ``count`` arbitrary leases."""
         for _ in range(min(count, len(self))):
             _, lease_id = self._queue.pop()
             del self._ends_s[lease_id], self._queued_s[lease_id]

@@ -18,8 +18,8 @@ class KeySet:
     """A set of keys, given by ranges that may overlap. Their ``range_end`` is as in a RangeRequest."""
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes]] = ()) -> None:
-        self._starts: list[bytes] = []  # ascending; no range overlaps or touches the next one
-        self._ends: list[bytes | None] = []  # exclusive; None: no end
+        self._starts: list[bytes] = []  # The starts are ascending, and no range overlaps or touches the next one.
+        self._ends: list[bytes | None] = []  # The ends are exclusive; None means that a range has no end.
         for key, range_end in ranges:
             self.add(key, _end_of(key, range_end))
 
@@ -68,7 +68,7 @@ class KeySet:
         if at < 0:
             return False
         limit = self._ends[at]
-        if not range_end:  # most requests are for a single key
+        if not range_end:  # Most requests are for a single key.
             return limit is None or key < limit
         end = _end_of(key, range_end)
         return limit is None or (end is not None and key < limit and end <= limit)

@@ -14,7 +14,8 @@ from twistedkv.pb.lease_pb2 import Lease as LeaseRecord
 
 MAX_TTL_S = 9_000_000_000  # etcd lessor.go, MaxLeaseTTL: more would overflow Go's durations
 
-_NO_KEYS: frozenset[bytes] = frozenset()  # shared, because an empty set would take more memory than the rest of a lease
+# Leases share this object, because an empty set would take more memory than the rest of a lease.
+_NO_KEYS: frozenset[bytes] = frozenset()
 
 
 class StoredLease:
@@ -23,12 +24,13 @@ class StoredLease:
     __slots__ = ("highest", "id", "keys", "lowest", "owner", "remaining_ttl_s", "ttl_s")
 
     def __init__(self, lease_id: int, ttl_s: int, remaining_ttl_s: int = 0, owner: str = "") -> None:
-        self.id = lease_id  # signed 64 bits, not 0
+        self.id = lease_id  # A signed 64-bit number other than 0.
         self.ttl_s = ttl_s
-        self.remaining_ttl_s = remaining_ttl_s  # as of the last checkpoint; 0 without one
-        self.owner = intern(owner)  # the user whose quota it counts for; empty before the feature level QUOTAS
+        self.remaining_ttl_s = remaining_ttl_s  # The remaining TTL as of the last checkpoint; 0 if there was none.
+        # The user against whose quota the lease counts; empty before the feature level QUOTAS.
+        self.owner = intern(owner)
         self.keys: set[bytes] | frozenset[bytes] = _NO_KEYS
-        self.lowest = self.highest = b""  # of all keys that were ever attached
+        self.lowest = self.highest = b""  # The lowest and the highest of all keys that were ever attached.
 
     def attach(self, key: bytes) -> None:
         """Attach ``key``."""
@@ -63,7 +65,7 @@ class Lessor:
     """
 
     def __init__(self, min_ttl_s: int = 1, leases: Iterable[StoredLease] = ()) -> None:
-        self.granted = 0  # since the start
+        self.granted = 0  # The number of leases granted since the member started.
         self.revoked = 0
         self._on_granted: Callable[[StoredLease], None] = lambda lease: None
         self._on_revoked: Callable[[StoredLease], None] = self._on_granted
@@ -126,7 +128,7 @@ class Lessor:
         return lease
 
     def reattach(self, leased: Iterable[tuple[bytes, int]]) -> None:
-        """Attach keys to the leases that their pairs name. Used when a member loads its state."""
+        """Attach keys to their leases, given pairs of key and lease ID. Used when a member loads its state."""
         for key, lease_id in leased if self._leases else ():
             if lease_id in self._leases:
                 self._leases[lease_id].attach(key)

@@ -22,8 +22,8 @@ from twistedkv.pb.encode import prefixed
 from twistedkv.pb.rpc_pb2 import RangeRequest, TxnResponse
 from twistedkv.state.operations import Transaction
 
-_SUCCESS, _REQUEST_TXN = b"\x12", b"\x22"  # tags of TxnRequest.success and RequestOp.request_txn
-_CHECKED_BY_ALL: Final = (3, 7)  # from this cluster version on, all members check every range
+_SUCCESS, _REQUEST_TXN = b"\x12", b"\x22"  # The protobuf tags of TxnRequest.success and RequestOp.request_txn.
+_CHECKED_BY_ALL: Final = (3, 7)  # From this cluster version on, all members check every range.
 
 
 def reads_old_revision(txn: Transaction) -> bool:

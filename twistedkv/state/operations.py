@@ -1,7 +1,7 @@
 """Range, put, delete and transaction requests: what they contain, and checks before they are proposed.
 
-These functions need only the request. They compare types with ``is`` where most operations have another one, because
-``isinstance`` is slow for protobuf's classes if the answer is no.
+These functions need only the request. They compare types with ``is`` where most operations have a different type,
+because ``isinstance`` is slow for protobuf's classes if the answer is no.
 
 Source: etcd ``server/etcdserver/api/v3rpc/key.go``.
 """
@@ -16,8 +16,9 @@ from twistedkv import errors
 from twistedkv.pb.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from twistedkv.state.keyset import KeySet
 
-# Of several keys each, in a transaction and its inner ones. Each takes up to 60 KB on every member while the entry is
-# applied. With the default of --max-txn-ops, only a transaction with three levels can have more.
+# The maximum number of multi-key ranges and deletes in a transaction and its inner ones. Each takes up to 60 KB on
+# every member while the entry is applied. With the default of --max-txn-ops, only a transaction with three levels can
+# have more.
 MAX_RANGES: Final = 4_096
 
 _PUT_OVERHEAD_BYTES: Final = 256  # etcd server/etcdserver/quota.go, kvOverhead
@@ -31,7 +32,7 @@ class Transaction(NamedTuple):
     compares: Sequence[Compare]
     success: Sequence[Operation]
     failure: Sequence[Operation]
-    has_revision: bool  # whether a range, at any depth, is at a given revision
+    has_revision: bool  # Whether any range, at any depth, reads at a given revision.
 
     @classmethod
     def of(cls, request: TxnRequest) -> Transaction:
@@ -42,7 +43,7 @@ class Transaction(NamedTuple):
         # Slices are lists. Iterating over protobuf's own sequences is slower, because it ends with an IndexError.
         for requests, operations in ((request.success[:], success), (request.failure[:], failure)):
             for op in requests:
-                if op.HasField("request_put"):  # several times as fast as WhichOneof
+                if op.HasField("request_put"):  # HasField is several times as fast as WhichOneof.
                     operations.append(op.request_put)
                 elif op.HasField("request_range"):
                     operations.append(op.request_range)
@@ -93,7 +94,7 @@ def check_lengths(request: TxnRequest, max_ops: int) -> int:
     """Check only the size, like :func:`check_txn`, but without decoding a list that is too long.
 
     Returns:
-        The most ranges and deletes of several keys that the transaction can execute; see :data:`MAX_RANGES`.
+        The maximum number of multi-key ranges and deletes that the transaction can execute; see :data:`MAX_RANGES`.
     """
     longest = max(len(request.compare), len(request.success), len(request.failure))
     if longest > max_ops:
@@ -167,7 +168,7 @@ def _puts_and_deletes(operations: Sequence[Operation]) -> tuple[set[bytes], KeyS
         for key in then_puts:
             if key in puts or deletes.covers(key, b""):
                 raise errors.DuplicateKeyError
-        for key in else_puts:  # only one of the two branches runs, so both may put a key
+        for key in else_puts:  # Only one of the two branches runs, so both may put a key.
             if (key in puts and key not in then_puts) or deletes.covers(key, b""):
                 raise errors.DuplicateKeyError
         puts |= then_puts | else_puts

@@ -23,7 +23,8 @@ from twistedkv.scheduling.slices import SliceSize, Steps
 from twistedkv.storage.mvcc.chunks import IndexChunk, length
 from twistedkv.storage.mvcc.ranges import RangeSelection, encoded
 
-SMALL_BYTES: Final = 32 << 10  # a larger pair is not copied at once, because a turn may have thousands of requests
+# A larger key-value pair is not copied at once, because a reactor turn may have thousands of requests.
+SMALL_BYTES: Final = 32 << 10
 
 Body: TypeAlias = "bytes | Steps[list[bytes]]"
 """An encoded message, or the steps that return its parts."""

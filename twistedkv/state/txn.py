@@ -35,10 +35,11 @@ from twistedkv.storage.mvcc.fetching import pair_of
 from twistedkv.storage.mvcc.ranges import FIELDS, column_of, has_filter
 from twistedkv.storage.mvcc.store import FEW_KEYS, Store
 
-MAX_DELETED = SUB_MASK // 2  # per transaction; leaves the other half of the sub revisions for its puts
+# The most keys that one transaction may delete. The other half of the sub revisions is left for its puts.
+MAX_DELETED = SUB_MASK // 2
 _QUICK_KEYS: Final = 8
 
-_TARGETS: Final[dict[int, str]] = {  # the field to compare, which has the same name in Compare and KeyValue
+_TARGETS: Final[dict[int, str]] = {  # The field to compare, which has the same name in Compare and KeyValue.
     Compare.VERSION: "version",
     Compare.CREATE: "create_revision",
     Compare.MOD: "mod_revision",
@@ -61,7 +62,7 @@ class OperationCounts:
     puts: int = 0
     deletes: int = 0
     txns: int = 0
-    put_bytes: int = 0  # of keys and values
+    put_bytes: int = 0  # The total size of the keys and values that were put.
 
 
 class RequestExecutor:
@@ -159,7 +160,7 @@ class RequestExecutor:
         body = self._run(txn, iter(path), completed)
         for operation in operations if deletes else ():
             if type(operation) is PutRequest and operation.lease and self.store.index.get(operation.key) is None:
-                self.lessor.detach(operation.lease, operation.key)  # it was put, and then deleted
+                self.lessor.detach(operation.lease, operation.key)  # The key was put, and then deleted.
         self.counts.txns += 1
         return ApplyResult(self.store.end(), body)
 
@@ -215,7 +216,7 @@ class RequestExecutor:
     def _check(
         self, operations: Sequence[Operation], has_revision: bool
     ) -> tuple[list[DeleteRangeRequest], list[PutRequest]]:
-        """Raise if one of the operations will fail. ``has_revision`` is that of their transaction.
+        """Raise an error if one of the operations would fail. ``has_revision`` is the field of their transaction.
 
         etcd checks only the state before the transaction, and panics if an earlier delete removes the key that a put
         with ``ignore_*`` needs.
@@ -241,7 +242,8 @@ class RequestExecutor:
                 revision = operation.revision
                 if revision > self.store.revision:
                     raise FutureRevisionError
-                if revision and revision < self.store.compacted:  # also if negative, unlike a range outside a txn
+                # A negative revision is refused, too, unlike in a range outside a transaction.
+                if revision and revision < self.store.compacted:
                     raise CompactedError
         if deletes:
             self._check_size(deletes)
@@ -253,7 +255,7 @@ class RequestExecutor:
             raise TooManyOpsError
 
     def _completed(self, request: PutRequest) -> Steps[PutRequest]:
-        """A put with the current value or lease of its key, in place of one with ``ignore_*``."""
+        """Convert a put with ``ignore_*`` to an ordinary put, with the current value or lease of its key."""
         key, value, lease = request.key, request.value, request.lease
         current = self.store.index.span(key, b"")
         if not current:
@@ -366,9 +368,10 @@ def _is_one_pair(request: RangeRequest) -> bool:
 
 
 def _holds(compare: Compare, number: Callable[[bytes, int], int]) -> bool:
-    """Whether a number of a single key satisfies ``compare``. The numbers of a key that does not exist are zero.
+    """Whether a numeric field of a single key satisfies ``compare``. The fields of a missing key are zero.
 
-    If the request has the expected value of another target, zero is expected. Source: etcd ``apply.go``, applyCompare.
+    If the request sets the expected value of a different target, zero is expected. Source: etcd ``apply.go``,
+    applyCompare.
     """
     name, holds = _TARGETS.get(compare.target), _RESULTS.get(compare.result)
     if holds is None:

@@ -12,7 +12,7 @@ class Caller(NamedTuple):
     """The user who has sent a request, and the auth revision at which the user was identified."""
 
     user: str = ""
-    revision: int = 0  # 0: nobody was identified
+    revision: int = 0  # The revision is 0 if nobody was identified.
 
 
 NOBODY: Final = Caller()

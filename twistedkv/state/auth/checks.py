@@ -29,27 +29,33 @@ class PermissionChecker:
         self._lessor = lessor
 
     def range(self, caller: Caller, request: RangeRequest) -> None:
-        """Reading needs READ on the whole range."""
+        """Check a read, which needs READ on the whole range."""
         if not self.store.permissions(caller).read.covers(request.key, request.range_end):
             raise PermissionDeniedError
 
     def put(self, caller: Caller, request: PutRequest) -> None:
-        """A put needs WRITE on its key and on all keys of its lease, and READ if it returns the previous value."""
+        """Check a put.
+
+        It needs WRITE on its key and on all keys of its lease, and READ if it returns the previous value.
+        """
         if not self.store.permissions(caller).write.covers(request.key, b""):
             raise PermissionDeniedError
-        if request.lease:  # otherwise the user could attach a key to a lease and then be unable to revoke it
+        if request.lease:  # Otherwise the user could attach a key to a lease and then be unable to revoke it.
             self.lease(caller, request.lease)
         if request.prev_kv:
             self.store.check_read(caller, request.key)
 
     def delete(self, caller: Caller, request: DeleteRangeRequest) -> None:
-        """Deleting needs WRITE on the whole range, and READ if it returns the previous values."""
+        """Check a delete, which needs WRITE on the whole range, and READ if it returns the previous values."""
         self.store.check_write(caller, request.key, request.range_end)
         if request.prev_kv:
             self.store.check_read(caller, request.key, request.range_end)
 
     def txn(self, caller: Caller, txn: Transaction) -> None:
-        """A transaction needs READ for its comparisons, and the permissions of both branches, nested ones included."""
+        """Check a transaction.
+
+        It needs READ for its comparisons, and the permissions of both branches, nested ones included.
+        """
         if not self.store.enabled:
             return
         for compare in txn.compares:
@@ -66,12 +72,12 @@ class PermissionChecker:
                     self.txn(caller, operation)
 
     def lease(self, caller: Caller, lease_id: int) -> None:
-        """Changing a lease needs WRITE on all attached keys."""
+        """Check a change of a lease, which needs WRITE on all attached keys."""
         for key in self.keys_to_check(caller, lease_id, write=True):
             self.store.check_write(caller, key)
 
     def lease_keys(self, caller: Caller, lease_ids: Iterable[int]) -> None:
-        """Learning which keys a lease has, or which leases there are, needs READ on all attached keys."""
+        """Check a request that lists leases or their keys, which needs READ on all attached keys."""
         for lease_id in lease_ids:
             for key in self.keys_to_check(caller, lease_id, write=False):
                 self.store.check_read(caller, key)
@@ -102,10 +108,11 @@ class PermissionChecker:
         elif request.HasField("lease_revoke"):
             self.lease(caller, request.lease_revoke.ID)
         elif request.HasField("auth_user_get"):
-            if request.auth_user_get.name != caller.user:  # users may ask about themselves
+            if request.auth_user_get.name != caller.user:  # Users may ask about themselves.
                 self.store.check_admin(caller)
         elif request.HasField("auth_role_get"):
-            if not self.store.has_role(caller.user, request.auth_role_get.role):  # and about their roles
+            # Users may also ask about their own roles.
+            if not self.store.has_role(caller.user, request.auth_role_get.role):
                 self.store.check_admin(caller)
         elif auth_field(request) not in ("", "authenticate", "auth_status"):
             self.store.check_admin(caller)

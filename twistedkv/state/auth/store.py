@@ -23,12 +23,13 @@ from twistedkv.state.auth.caller import NOBODY, Caller
 from twistedkv.state.keyset import KeySet
 from twistedkv.storage.backend import FROM_KEY, Bucket
 
-ROOT: Final = "root"  # the name of the user and of the role that may do everything
+ROOT: Final = "root"  # The name of the user and of the role that may do everything.
 
-ENABLED: Final = b"authEnabled"  # keys in Bucket.AUTH, with etcd's values
+ENABLED: Final = b"authEnabled"  # These are keys in Bucket.AUTH, with etcd's values.
 REVISION: Final = b"authRevision"
 
-Record = Callable[[Bucket, bytes, bytes | None], None]  # writes a record with the entry that is being applied
+# A function that writes a record together with the entry that is being applied.
+Record = Callable[[Bucket, bytes, bytes | None], None]
 
 
 class UserPermissions(NamedTuple):
@@ -273,7 +274,7 @@ class AuthStore:
     @apply.register
     def _get_role(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
         role = self._role(request.role)
-        if request.role == ROOT:  # whatever was granted to it
+        if request.role == ROOT:  # The root role may do everything, whatever was granted to it.
             everything = Permission(permType=Permission.READWRITE, range_end=FROM_KEY)
             return pb.AuthRoleGetResponse(perm=[everything])
         return pb.AuthRoleGetResponse(perm=role.keyPermission)
@@ -339,7 +340,10 @@ class AuthStore:
             changed()
 
     def _end_logins(self, name: str) -> None:
-        """Call this before the change is reported, because open calls then check their tokens."""
+        """Invalidate a user's logins.
+
+        Call this before the change is reported, because open calls then check their tokens.
+        """
         for changed in self.on_password_changed:
             changed(name)
 

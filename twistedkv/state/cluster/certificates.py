@@ -1,9 +1,9 @@
-"""The certificate registry of a cluster that manages its own: its CAs, the issued keys, and each member's progress.
+"""The registry of a cluster that manages its own certificates: its CAs, the issued keys, and each member's progress.
 
 The registry has no private keys, and no rules but two: a change is applied only if nobody has changed its records since
 they were read, and the keys of a removed member are revoked. :mod:`twistedkv.app.pki.cluster` decides everything else.
 
-As for the feature level, the entry is a range request, which etcd ignores.
+Like the entry that raises the feature level, a change is logged as a range request, which etcd ignores.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.storage.backend import Bucket
 
-PREFIX: Final = b"twistedkvCertificates/"  # of the records' keys in Bucket.CLUSTER
+PREFIX: Final = b"twistedkvCertificates/"  # The prefix of the records' keys in Bucket.CLUSTER.
 
-_KEY: Final = b"\0twistedkv/certificates"  # of the range request; its end is this key followed by the change
+# The key of the range request. Its range_end is this key followed by the change.
+_KEY: Final = b"\0twistedkv/certificates"
 
 Write = Callable[[Bucket, bytes, bytes | None], None]
 
@@ -37,7 +38,7 @@ class CertificateRegistry:
         stored: the records of ``Bucket.CLUSTER``.
 
     Attributes:
-        changes: rises with each change.
+        changes: a counter that increases with each change.
         revoked: the IDs of the revoked keys.
     """
 
@@ -91,7 +92,7 @@ class CertificateRegistry:
         """Apply an entry; does nothing if it is any other range request.
 
         Raises:
-            RegisterChangedError: nothing has changed.
+            RegistryChangedError: one of the records was changed after it was read; nothing was written.
         """
         if request.key != _KEY:
             return

@@ -16,13 +16,13 @@ from twistedkv.state.cluster.versions import is_too_old
 _VERSION: Final = re.compile(
     r"([0-9]+)\.([0-9]+)(?:\.[0-9]+(?:-[0-9A-Za-z-]*(?:\.[0-9A-Za-z-]+)*)?(?:\+[0-9A-Za-z-]*(?:\.[0-9A-Za-z-]+)*)?)?"
 )
-_MAX_PART: Final = 2**63 - 1  # etcd parses the parts of a version as int64
+_MAX_PART: Final = 2**63 - 1  # etcd parses the parts of a version as int64.
 
 
 class Downgrade(NamedTuple):
     """Whether the cluster is being downgraded, and to which version."""
 
-    target: str = ""  # such as "3.6.0"; empty if there is no downgrade
+    target: str = ""  # A version such as "3.6.0"; empty if there is no downgrade.
     enabled: bool = False
 
     @property

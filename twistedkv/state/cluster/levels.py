@@ -24,19 +24,23 @@ from twistedkv.pb.raft_internal_pb2 import InternalRaftRequest
 from twistedkv.pb.rpc_pb2 import RangeRequest
 
 FIRST_LEVEL: Final = 1
-RANGES_CHECKED_BY_ALL: Final = 2  # see twistedkv.state.oldreads
-CERTIFICATE_REGISTRY: Final = 3  # see twistedkv.state.cluster.certificates
-QUOTAS: Final = 4  # see twistedkv.state.cluster.quotas
+RANGES_CHECKED_BY_ALL: Final = 2  # See twistedkv.state.oldreads.
+CERTIFICATE_REGISTRY: Final = 3  # See twistedkv.state.cluster.certificates.
+QUOTAS: Final = 4  # See twistedkv.state.cluster.quotas.
 
 OWN_LEVEL: Final = QUOTAS
 """The highest level that this release supports."""
 
 AUTOMATIC_LEVEL: Final = RANGES_CHECKED_BY_ALL
-"""The highest level that a cluster reaches by itself. Until it needs a higher one, earlier releases can come back."""
+"""The highest level that a cluster reaches by itself.
+
+Until the cluster needs a higher level, its members can be rolled back to earlier releases.
+"""
 
 SERIES_FORMAT: Final = re.compile("[0-9a-f]{16}")
 
-# Of the range request. Its limit is the level, and its end is this key followed by the series, so it covers no keys.
+# The key of the range request. Its limit is the level, and its range_end is this key followed by the series, so it
+# covers no keys.
 _KEY: Final = b"\0twistedkv/feature-level"
 
 

@@ -58,7 +58,7 @@ class MemberInfo:
 
 
 def _urls_in(fields: Mapping[str, object], key: str, member: int) -> tuple[str, ...]:
-    found = fields.get(key) or []  # Go writes an empty list as null
+    found = fields.get(key) or []  # Go writes an empty list as null.
     if not isinstance(found, list) or not all(isinstance(text, str) for text in found):
         raise ValueError(f"the {key} of member {member:x} are not a list of strings")
     return tuple(found)
@@ -86,7 +86,7 @@ class Membership:
     ) -> None:
         self.members: dict[int, MemberInfo] = dict(members or {})
         self.removed: set[int] = set(removed)
-        self.max_learners = max_learners  # all members of a cluster must have the same value
+        self.max_learners = max_learners  # All members of a cluster must have the same value.
 
     @classmethod
     def from_records(

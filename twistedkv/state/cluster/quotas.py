@@ -3,7 +3,7 @@
 No entry is ever refused because of a quota when it is applied. The member that a client asks checks the request before
 it proposes it (:mod:`twistedkv.quotas`), so members of etcd and ours apply all entries alike.
 
-As for the feature level, the entry that changes a quota is a range request, which etcd ignores.
+Like the entry that raises the feature level, a change of a quota is logged as a range request, which etcd ignores.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.state.cluster.certificates import Write
 from twistedkv.storage.backend import Bucket
 
-PREFIX: Final = b"twistedkvQuotas/"  # of the records' keys in Bucket.CLUSTER
-PREFIX_LIMITS: Final = ("size_bytes", "keys")  # fields of Quota
+PREFIX: Final = b"twistedkvQuotas/"  # The prefix of the records' keys in Bucket.CLUSTER.
+PREFIX_LIMITS: Final = ("size_bytes", "keys")  # These limits are named after the fields of Quota.
 USER_LIMITS: Final = ("writes", "reads", "watches", "leases")
 LIMITS: Final = PREFIX_LIMITS + USER_LIMITS
 
-_KEY: Final = b"\0twistedkv/quotas"  # of the range request; its end is this key followed by the change
+_KEY: Final = b"\0twistedkv/quotas"  # The key of the range request. Its range_end is this key followed by the change.
 
 
 class QuotaStore:
@@ -59,7 +59,7 @@ class QuotaStore:
         self._changed()
 
     def all(self) -> list[Quota]:
-        """All quotas: of prefixes in the order of their keys, then the default for users, then of users by name."""
+        """All quotas, in this order: those of prefixes by key, the default for users, and those of users by name."""
         return [self._records[key] for key in sorted(self._records)]
 
     def find(self, subject: Quota) -> Quota | None:
@@ -70,7 +70,7 @@ class QuotaStore:
         """Apply an entry of :func:`quota_entry`; does nothing if it is any other range request."""
         if request.key == _KEY:
             change = SetQuotaRequest.FromString(request.range_end.removeprefix(_KEY))
-            if _has_subject(change.quota, has_user):  # the user may have been deleted since the proposal
+            if _has_subject(change.quota, has_user):  # The user may have been deleted since the proposal.
                 self.change(change, write)
 
     def remove_user(self, name: str, write: Write) -> None:

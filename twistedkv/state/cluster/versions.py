@@ -7,16 +7,18 @@ from typing import Final
 
 from twistedkv.state.cluster.levels import OWN_LEVEL
 
-SERVER_VERSION: Final = "3.7.4"  # the release of etcd whose API clients find here
+SERVER_VERSION: Final = "3.7.4"  # The release of etcd whose API clients find here.
 MIN_CLUSTER_VERSION: Final = "3.0.0"  # etcd api/version/version.go
-MIN_PEER_VERSION: Final = "3.5.0"  # older members crash on the entries in which ours publish their URLs
-NEW_CLUSTER_VERSION: Final = "3.5.0"  # of clusters without members of etcd, so that any of them can join
+MIN_PEER_VERSION: Final = "3.5.0"  # Older members crash on the entries in which our members publish their URLs.
+# The version of a cluster without members of etcd. It is low enough for any supported etcd to join.
+NEW_CLUSTER_VERSION: Final = "3.5.0"
 WAL_VERSION: Final = "3.5.33"
 """What members tell each other when they connect: the newest release whose log entries they all accept.
 
 Members of the first release stop changing v2 keys beside members of etcd 3.6 and later, which have no v2 API."""
 
-_RELEASES: Final = {(3, 5): "3.5.33", (3, 6): "3.6.14", (3, 7): SERVER_VERSION}  # the last of each minor version
+# The last release of each minor version.
+_RELEASES: Final = {(3, 5): "3.5.33", (3, 6): "3.6.14", (3, 7): SERVER_VERSION}
 
 _VERSION: Final = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})\.[0-9]{1,9}(?:[-+].*)?", re.ASCII)
 
@@ -52,7 +54,7 @@ def versions_json(server_version: str, cluster_version: str, max_learners: int, 
     Members of etcd and of the first release ignore the fields after ``storage``.
 
     Args:
-        key_id: of the member's current encryption key, if it has one.
+        key_id: the ID of the member's current encryption key, if it has one.
     """
     cluster, storage = cluster_version or "not_decided", cluster_version or "unknown"
     versions = f'"etcdserver":"{server_version}","etcdcluster":"{cluster}","storage":"{storage}"'

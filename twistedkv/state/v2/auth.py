@@ -28,11 +28,11 @@ from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.nodes import V2Node
 from twistedkv.state.v2.tree import V2Store
 
-AUTH: Final = "/2"  # path in the v2 store
+AUTH: Final = "/2"  # The path in the v2 store.
 ENABLED: Final = f"{AUTH}/enabled"
 USERS: Final = f"{AUTH}/users"
 ROLES: Final = f"{AUTH}/roles"
-ROOT: Final = "root"  # name of both the user and the role
+ROOT: Final = "root"  # The name of both the user and the role.
 GUEST: Final = "guest"
 
 
@@ -71,7 +71,7 @@ class V2Permissions:
         return V2Permissions(*(tuple(sorted({*(had or ())} - {*(gone or ())})) for had, gone in pairs))
 
     def allow(self, key: str, write: bool, recursive: bool) -> bool:
-        """Whether they permit access to ``key``; with ``recursive``, to every key that starts with it."""
+        """Whether these permissions allow access to ``key``; with ``recursive``, to every key that starts with it."""
         for pattern in (self.write if write else self.read) or ():
             if pattern.endswith("*"):
                 if key.startswith(pattern[:-1]):
@@ -81,7 +81,7 @@ class V2Permissions:
         return False
 
     def encoded(self) -> str:
-        """As JSON."""
+        """Encode as JSON."""
         return f'{{"kv":{{"read":{go_strings(self.read)},"write":{go_strings(self.write)}}}}}'
 
 
@@ -114,7 +114,7 @@ class V2Role:
         return cls(role_name, permissions, **changes)
 
     def encoded(self) -> str:
-        """As JSON, for both the store and clients."""
+        """Encode as JSON, for both the store and clients."""
         parts = [f'"role":{go_string(self.name)}', f'"permissions":{self.permissions.encoded()}']
         for name, permissions in (("grant", self.grant), ("revoke", self.revoke)):
             if permissions is not None:
@@ -129,12 +129,13 @@ class V2Role:
         return merged
 
     def allows(self, key: str, write: bool, recursive: bool) -> bool:
-        """See :meth:`V2Permissions.allow`. The role root permits everything."""
+        """Whether the role allows an access, see :meth:`V2Permissions.allow`. The role root permits everything."""
         return self.name == ROOT or self.permissions.allow(key, write, recursive)
 
 
 ROOT_ROLE: Final = V2Role(ROOT, V2Permissions(("/*",), ("/*",)))
-GUEST_ROLE: Final = V2Role(GUEST, V2Permissions(("/*",), ("/*",)))  # unless one was stored
+# This is the role guest unless another one was stored.
+GUEST_ROLE: Final = V2Role(GUEST, V2Permissions(("/*",), ("/*",)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +143,7 @@ class V2User:
     """A user of the v2 API. ``grant`` and ``revoke`` are only set in a request that changes one."""
 
     name: str
-    password: str = ""  # the hash if it comes from the store; "" if a request does not set it
+    password: str = ""  # The hash if the user comes from the store; "" if a request does not set the password.
     roles: Texts = None
     grant: Texts = None
     revoke: Texts = None
@@ -160,7 +161,7 @@ class V2User:
         return cls(strings["user"], strings["password"], **lists)
 
     def encoded(self) -> str:
-        """As JSON. Remove the password before you show it to a client."""
+        """Encode as JSON. Remove the password before you show the result to a client."""
         parts = [f'"user":{go_string(self.name)}']
         if self.password:
             parts.append(f'"password":{go_string(self.password)}')
@@ -171,7 +172,7 @@ class V2User:
         return f"{{{','.join(parts)}}}"
 
     def shown_with(self, roles: Iterable[V2Role]) -> str:
-        """As JSON for a client, with the given roles in full."""
+        """Encode as JSON for a client, with the given roles in full."""
         encoded = ",".join(role.encoded() for role in roles)
         return f'{{"user":{go_string(self.name)}' + (f',"roles":[{encoded}]}}' if encoded else "}")
 

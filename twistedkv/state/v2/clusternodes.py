@@ -38,7 +38,7 @@ class StoredCluster(NamedTuple):
     """The members, removed members and cluster version, as read from the v2 store."""
 
     membership: Membership
-    cluster_version: str  # empty until the cluster has decided on one
+    cluster_version: str  # This is empty until the cluster has decided on a version.
 
 
 def add_member(store: V2Store, member: MemberInfo) -> None:

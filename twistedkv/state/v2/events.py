@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-PERMANENT: Final = 0  # value of expires_ns for nodes that do not expire
+PERMANENT: Final = 0  # The value of expires_ns for nodes that do not expire.
 
 
 class V2Action(StrEnum):
@@ -29,10 +29,10 @@ class NodeView(NamedTuple):
     """A copy of a node at the time of an event."""
 
     key: str
-    value: str | None  # None for directories and removed files
+    value: str | None  # The value is None for directories and removed files.
     is_dir: bool
     expires_ns: int
-    nodes: tuple[NodeView, ...]  # children, if this is a listing
+    nodes: tuple[NodeView, ...]  # The children, if this is a listing.
     modified: int
     created: int
 
@@ -42,11 +42,12 @@ class V2Event:
     """A change in the v2 store, or the result of a read."""
 
     action: V2Action
-    node: NodeView  # afterwards
-    previous: NodeView | None  # before; None if it did not exist
-    etcd_index: int  # the store's index at the time of the event
-    refresh: bool = False  # only the TTL was changed; watchers are not notified
-    shown_ns: int | None = None  # when a client first got it; all clients get the TTLs that remained then
+    node: NodeView  # The node after the change.
+    previous: NodeView | None  # The node before the change; None if it did not exist.
+    etcd_index: int  # The store's index at the time of the event.
+    refresh: bool = False  # Only the TTL was changed; watchers are not notified.
+    # When the event was first sent to a client. All clients get the TTLs that remained at that time.
+    shown_ns: int | None = None
 
     @property
     def index(self) -> int:
@@ -63,7 +64,8 @@ class V2Counters:
     """Number of requests of each kind since this member started."""
 
     def __init__(self) -> None:
-        kinds = ("gets", "sets", "delete", "update", "create", "compareAndSwap", "compareAndDelete")  # in etcd's order
+        # The kinds are in etcd's order.
+        kinds = ("gets", "sets", "delete", "update", "create", "compareAndSwap", "compareAndDelete")
         self.counts = {f"{kind}{result}": 0 for kind in kinds for result in ("Success", "Fail")} | {"expireCount": 0}
-        self.recursive_gets_succeeded = 0  # included in getsSuccess
-        self.recursive_gets_failed = 0  # included in getsFail
+        self.recursive_gets_succeeded = 0  # These reads are included in getsSuccess.
+        self.recursive_gets_failed = 0  # These reads are included in getsFail.

@@ -19,19 +19,20 @@ from typing import Final, NamedTuple
 from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Action, V2Event
 
-CAPACITY: Final = 1000  # events; etcd v2store/store.go, newWatchHub
-MAX_HISTORY_BYTES: Final = 32 << 20  # enough for a thousand changes of values with 16 KB
-# A database needs free space to replace old events by new ones, and free space counts towards its quota.
+CAPACITY: Final = 1000  # The maximum number of events (etcd v2store/store.go, newWatchHub).
+MAX_HISTORY_BYTES: Final = 32 << 20  # This is enough for a thousand changes of values with 16 KB.
+# The history takes at most this fraction of the database's quota. A database needs free space to replace old events by
+# new ones, and free space counts towards its quota.
 QUOTA_DIVISOR: Final = 16
 
-_EVENT_BYTES: Final = 100  # at most, of an event in the database without its strings
-_MAX_CHARACTER_BYTES: Final = 4  # in UTF-8, and in the memory of a string
+_EVENT_BYTES: Final = 100  # The maximum size of an event in the database, without its strings.
+_MAX_CHARACTER_BYTES: Final = 4  # The maximum size of a character, in UTF-8 and in the memory of a string.
 
 
 class HistoryChunk(NamedTuple):
     """A record of consecutive events in the database."""
 
-    first: int  # the index of its first event
+    first: int  # The index of its first event.
     size_bytes: int
 
 
@@ -42,11 +43,11 @@ class V2History:
     gets our snapshot could tell a watcher that it has missed events.
 
     Args:
-        chunks: the records in the database, which have at least ``events``. Without any, all events are fresh.
+        chunks: the records in the database, which contain at least ``events``. Without chunks, all events are fresh.
 
     Attributes:
-        size_bytes: of ``events``; at most ``limit_bytes``, unless there is only one event.
-        stored_bytes: of ``chunks``.
+        size_bytes: the size of ``events``; at most ``limit_bytes``, unless there is only one event.
+        stored_bytes: the size of ``chunks``.
         fresh: how many of the last events are not in a chunk yet.
     """
 
@@ -54,13 +55,13 @@ class V2History:
         self.events: deque[V2Event] = deque()
         self.size_bytes = 0
         self.limit_bytes = MAX_HISTORY_BYTES
-        self.chunks = deque(chunks)  # ascending
+        self.chunks = deque(chunks)  # The chunks are in ascending order.
         self.stored_bytes = sum(chunk.size_bytes for chunk in self.chunks)
         self.fresh = 0
-        self._sizes: deque[int] = deque()  # of ``events``
+        self._sizes: deque[int] = deque()  # The size of each of ``events``.
         self._fresh_event_bytes = 0
-        self._fresh_node_bytes = 0  # of the nodes that were changed since the last chunk was added
-        self._first_unrecorded = 0  # the index of the first of those changes; 0 if there is none
+        self._fresh_node_bytes = 0  # The size of the nodes that were changed since the last chunk was added.
+        self._first_unrecorded = 0  # The index of the first of those changes; 0 if there is none.
         for event in events:
             self.add(event)
         if self.chunks:
@@ -120,7 +121,7 @@ class V2History:
         self._trim()
 
     def mark_recorded(self) -> None:
-        """All events are in chunks now, and the changed nodes are recorded, too."""
+        """Note that all events are in chunks now, and that the changed nodes are recorded, too."""
         self.fresh = 0
         self._fresh_event_bytes = 0
         self._fresh_node_bytes = 0

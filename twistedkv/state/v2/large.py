@@ -41,9 +41,9 @@ def apply_in_slices(request: Request, tree: V2Store, store: Store, size: SliceSi
     No other entry may be applied meanwhile. If the steps are closed early, no later change of ``tree`` is recorded.
 
     Args:
-        store: has the batch for the database.
+        store: the MVCC store, which collects the batch for the database.
     """
-    record_changes(tree, store.record)  # a batch that is taken meanwhile must have all earlier entries
+    record_changes(tree, store.record)  # A batch that is taken meanwhile must contain all earlier entries.
     tree.is_changing = True
     event = None
     if request.Method == "SYNC":
@@ -52,7 +52,7 @@ def apply_in_slices(request: Request, tree: V2Store, store: Store, size: SliceSi
         event, removal = tree.delete_one_by_one(text_of(request.Path))
     records = _Removals(store.trash)
     cleared: list[ClearedPrefix] = []
-    keys: list[bytes] = []  # of this slice
+    keys: list[bytes] = []  # The keys of the current slice.
     path_bytes = all_bytes = 0
     for path in removal:
         keys.append(node_key(path))
@@ -91,7 +91,7 @@ class _Removals(MutableMapping[Place, bytes | None]):
 
     def __init__(self, trash: list[Any]) -> None:
         self._trash = trash
-        self._removed = [set[bytes]() for _ in range(_SHARDS)]  # keys in Bucket.DIRECTORY, by their hash
+        self._removed = [set[bytes]() for _ in range(_SHARDS)]  # The keys in Bucket.DIRECTORY, sharded by their hash.
         self._others: dict[Place, bytes | None] = {}
 
     def __del__(self) -> None:
@@ -124,4 +124,4 @@ class _Removals(MutableMapping[Place, bytes | None]):
         return len(self._others) + sum(map(len, self._removed))
 
     def _shard(self, key: bytes) -> set[bytes]:
-        return self._removed[(hash(key) >> 32) % _SHARDS]  # the sets themselves use the low bits
+        return self._removed[(hash(key) >> 32) % _SHARDS]  # The sets themselves use the low bits.

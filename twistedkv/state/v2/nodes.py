@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from twistedkv.scheduling.slices import SliceSize, drained, sort_in_slices
 from twistedkv.state.v2.events import NodeView
 
-_TINY: Final = 32  # a directory that needs no more than this fraction of a slice is listed at once
-_NODE_BYTES: Final = 80  # of a listed node, without its path and value
+_TINY: Final = 32  # A directory that needs no more than this fraction of a slice is listed at once.
+_NODE_BYTES: Final = 80  # The size of a listed node, without its path and value.
 
 
 @dataclass(slots=True, eq=False)
@@ -24,10 +24,10 @@ class V2Node:
 
     path: str
     value: str
-    children: dict[str, V2Node] | None  # by name, the last segment of the path
+    children: dict[str, V2Node] | None  # The children by name, which is the last segment of the path.
     created: int
     modified: int
-    expires_ns: int  # since 1970; PERMANENT: never
+    expires_ns: int  # The expiry in Unix time, or PERMANENT.
 
     @property
     def is_hidden(self) -> bool:
@@ -42,7 +42,7 @@ class V2Node:
         return tuple.__new__(NodeView, (self.path, value, is_dir, self.expires_ns, (), self.modified, self.created))
 
     def list_if_tiny(self, sort: bool, hidden: bool, size: SliceSize) -> list[tuple[int, NodeView]] | None:
-        """What :meth:`V2Listing.slices` finds, if this directory has only a few short files; otherwise None."""
+        """List this directory like :meth:`V2Listing.slices` if it has only a few short files; otherwise return None."""
         children = (self.children or {}).values()
         if len(children) > size.items // _TINY:
             return None
@@ -55,11 +55,14 @@ class V2Node:
         return found
 
     def listing_bytes(self, recursive: bool, size: SliceSize) -> int:
-        """Estimate the size of a listing by one slice of its nodes. It is too low if the others have much more."""
+        """Estimate the size of a listing from a sample of one slice of its nodes.
+
+        The estimate is too low if the other nodes have much more content.
+        """
         sample = [self]
-        known = 1  # the nodes that the directories of the sample have, and this one
+        known = 1  # This counts this node and the children of the directories in the sample.
         sample_bytes = 0
-        for node in sample:  # which grows meanwhile
+        for node in sample:  # The sample grows during the loop.
             sample_bytes += _NODE_BYTES + len(node.path) + len(node.value)
             if node.children and (recursive or node is self):
                 known += len(node.children)
@@ -78,13 +81,15 @@ class V2Listing:
     """A directory and its content at the time when this object was created.
 
     Args:
-        listings: those that the store passes to :meth:`preserve`. This one is among them until it is closed.
+        listings: the open listings, which the store passes to :meth:`preserve`. This listing is among them until it is
+            closed.
     """
 
     def __init__(self, top: V2Node, listings: set[V2Listing]) -> None:
         self._top = top
         self._listings = listings
-        self._preserved: dict[V2Node, _Preserved | None] = {}  # None for a directory that is already listed
+        # The value is None for a directory that is already listed.
+        self._preserved: dict[V2Node, _Preserved | None] = {}
         listings.add(self)
 
     def close(self) -> None:
@@ -94,7 +99,7 @@ class V2Listing:
     @staticmethod
     def preserve(listings: Iterable[V2Listing], node: V2Node) -> None:
         """Let ``listings`` keep the state of a node, before it or its set of children changes."""
-        before = None  # shared, so that a large directory is copied once
+        before = None  # The listings share this copy, so that a large directory is copied once.
         for listing in listings:
             if node not in listing._preserved and node.path.startswith(listing._top.path):
                 before = before or _Preserved(node.view(), tuple((node.children or {}).values()))
@@ -134,7 +139,7 @@ class V2Listing:
                 children = list((node.children or {}).values() if before is None else before.children)
                 self._preserved[node] = before = None
                 items += len(children)
-                below = drained(children)  # deleted nodes are freed one by one
+                below = drained(children)  # Deleted nodes are freed one by one.
                 if sort:
                     below = yield from sort_in_slices(below, size.items, _path_bytes)
                 levels.append(below)
@@ -143,7 +148,7 @@ class V2Listing:
 
 def nested(listed: Iterable[tuple[int, NodeView]]) -> NodeView:
     """The directory of a listing, with each node in the ``nodes`` of its parent."""
-    by_depth: dict[int, list[NodeView]] = {}  # last child first
+    by_depth: dict[int, list[NodeView]] = {}  # Each list has the last child first.
     for depth, view in reversed(list(listed)):
         children = by_depth.pop(depth + 1, None)
         by_depth.setdefault(depth, []).append(view._replace(nodes=tuple(reversed(children))) if children else view)

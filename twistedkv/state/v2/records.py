@@ -41,7 +41,7 @@ _IN_A_NEW_TREE: Final = ("/", CLUSTER, KEYS)
 # A chunk of several events has at most this fraction of the history's limit. So the events that have left the history,
 # and are still in its first chunk, take no more than that.
 _CHUNKS_IN_FULL_HISTORY: Final = 8
-_SHOWN: Final = 200  # bytes of a key shown in an error message
+_SHOWN: Final = 200  # An error message shows this many bytes of a key.
 
 # An event: action, flags (see _encode_event), lengths of key, value and previous value, then modified, created and
 # expires_ns of the node and of the previous node; then the three strings.
@@ -82,11 +82,12 @@ def load_or_create(
 def load_store(nodes: Mapping[bytes, bytes], events: Mapping[bytes, bytes], index: int) -> V2Store:
     """Load a store from its records, like :func:`load_or_create`. Nothing in it is marked as changed."""
     store = V2Store(V2Hub(_load_history(events, index)))
-    by_depth = defaultdict(list)  # not sorted, because a long sort on the storage thread would stall the reactor
+    # The nodes are not sorted, because a long sort on the storage thread would stall the reactor.
+    by_depth = defaultdict(list)
     for key, record in nodes.items():
         node = _decode_node(key, record)
         by_depth[node[0].count("/")].append(node)
-    for depth in sorted(by_depth):  # every directory comes before its content
+    for depth in sorted(by_depth):  # Every directory comes before its content.
         for path, value, created, modified, expires_ns in drained(by_depth[depth]):
             if modified > index:
                 shown = path[:_SHOWN]
@@ -228,7 +229,7 @@ def _event_records(events: Iterable[V2Event], max_bytes: int) -> Iterator[tuple[
     """Encode events into chunks; yields the index of each chunk's first event, and its record.
 
     Args:
-        max_bytes: only a chunk of a single event is larger.
+        max_bytes: the size limit of a chunk. Only a chunk with a single event may be larger.
     """
     parts: list[bytes] = []
     first = size = 0
@@ -247,7 +248,10 @@ def _event_records(events: Iterable[V2Event], max_bytes: int) -> Iterator[tuple[
 
 
 def _load_history(records: Mapping[bytes, bytes], index: int) -> V2History:
-    """Earlier releases stored a thousand events of any size. Those beyond the limit are dropped while they are read."""
+    """Load the history from its chunks.
+
+    Earlier releases stored a thousand events of any size. Events beyond the limit are dropped while they are read.
+    """
     keys = sorted(records)
     chunks = [HistoryChunk(_decimal(key), len(records[key])) for key in keys]
     history = V2History(_stored_events(keys, records), chunks)

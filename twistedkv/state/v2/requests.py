@@ -106,7 +106,8 @@ def apply_request(request: Request | ValueSet, store: V2Store) -> V2Event | None
             if request.PrevIndex or request.PrevValue:
                 return store.compare_and_delete(path, text_of(request.PrevValue), request.PrevIndex)
             return store.delete(path, request.Dir, request.Recursive)
-        case "QGET":  # a linearizable read by an etcd member, which answers it; so a directory need not be listed
+        # This is a linearizable read by an etcd member. That member answers it, so a directory need not be listed here.
+        case "QGET":
             return V2Event(V2Action.GET, store.find(path, request.Recursive).view(), None, store.index)
         case "SYNC":
             store.expire(request.Time)

@@ -36,9 +36,9 @@ _FORMAT: Final = 2  # v2store/store.go, defaultVersion
 _SECOND_NS: Final = 1_000_000_000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _TIME: Final = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)", re.ASCII)
-_NO_BYTE: Final = re.compile("[\ud800-\udc7f\udd00-\udfff]")  # surrogates that do not stand for a byte
+_NO_BYTE: Final = re.compile("[\ud800-\udc7f\udd00-\udfff]")  # Matches surrogates that do not stand for a byte.
 _MAX_INDEX: Final = (1 << 64) - 1
-_SHOWN: Final = 200  # characters of bad input shown in an error message
+_SHOWN: Final = 200  # An error message shows this many characters of bad input.
 
 
 class DecodedStore(NamedTuple):
@@ -52,7 +52,7 @@ def encode(store: V2Store, now_ns: int = 0) -> bytes:
     """Encode a store as JSON, with children sorted by name.
 
     Args:
-        now_ns: since 1970, to compute the remaining TTLs of nodes in events; 0 leaves them out.
+        now_ns: the Unix time for computing the remaining TTLs of nodes in events; 0 leaves them out.
     """
     history = store.hub.history
     size = len(history.events)
@@ -65,7 +65,7 @@ def encode(store: V2Store, now_ns: int = 0) -> bytes:
     )
     queue = [',"WatcherHub":{"EventHistory":{"Queue":{"Events":[', next(slots)]
     pieces = chain(['{"Root":'], _tree(store), queue, (f",{slot}" for slot in slots), [end])
-    return b"".join(_in_parts(pieces))  # unlike str.join, this releases the interpreter lock
+    return b"".join(_in_parts(pieces))  # Unlike str.join, this releases the interpreter lock.
 
 
 def decode(text: bytes) -> DecodedStore:
@@ -108,8 +108,8 @@ def _in_parts(pieces: Iterable[str]) -> Iterator[bytes]:
 
 def _tree(store: V2Store) -> Iterator[str]:
     """Yields the JSON of the root and everything below it, in pieces."""
-    above: list[str] = []  # directories whose JSON is not yet closed
-    separator = ""  # before the next child
+    above: list[str] = []  # The directories whose JSON is not yet closed.
+    separator = ""  # The text to write before the next child.
     for node in store.nodes():
         path = node.path
         if path != "/":

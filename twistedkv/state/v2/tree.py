@@ -29,12 +29,13 @@ from twistedkv.state.v2.events import PERMANENT, NodeView, V2Action, V2Counters,
 from twistedkv.state.v2.nodes import V2Listing, V2Node, nested
 from twistedkv.state.v2.watch import V2Hub
 
-CLUSTER: Final = "/0"  # the cluster's own nodes, such as its members
-KEYS: Final = "/1"  # the clients' keys
+CLUSTER: Final = "/0"  # The cluster's own nodes, such as its members.
+KEYS: Final = "/1"  # The clients' keys.
 _READ_ONLY: Final = frozenset(("/", CLUSTER, KEYS))
 _P = ParamSpec("_P")
 _Change = Callable[Concatenate["V2Store", _P], V2Event]
-_EARLIEST_NS: Final = 946_684_800_000_000_000  # 2000-01-01; a new node with an earlier expiry is permanent
+# A new node that would expire before this time, 2000-01-01, is permanent.
+_EARLIEST_NS: Final = 946_684_800_000_000_000
 
 
 def _counted(kind: str) -> Callable[[_Change[_P]], _Change[_P]]:
@@ -65,14 +66,16 @@ class V2Store:
 
     def __init__(self, hub: V2Hub) -> None:
         self.hub = hub
-        self.index = 0  # of the last change
+        self.index = 0  # The index of the last change.
         self.counters = V2Counters()
-        self.changed: set[str] = set()  # paths of nodes changed or removed since the last write to the database
-        self.is_changing = False  # an entry is applied in slices; the database must get nothing of it yet
-        self.removed_prefix = ""  # the path, with a slash, of a removed node whose clean-up has not ended
-        self._nodes: dict[str, V2Node] = {}  # all of them by path
-        self._listings: set[V2Listing] = set()  # that are being read
-        self._expiries: SortedList[tuple[int, str]] = SortedList()  # expires_ns and path of all nodes that expire
+        # The paths of the nodes that were changed or removed since the last write to the database.
+        self.changed: set[str] = set()
+        # Whether an entry is being applied in slices. The database must not get any part of it yet.
+        self.is_changing = False
+        self.removed_prefix = ""  # The path, with a slash, of a removed node whose clean-up has not ended.
+        self._nodes: dict[str, V2Node] = {}  # All nodes, by path.
+        self._listings: set[V2Listing] = set()  # The listings that are being read.
+        self._expiries: SortedList[tuple[int, str]] = SortedList()  # The expiry and the path of each node that expires.
         root = self._nodes["/"] = V2Node("/", "", {}, 0, 0, PERMANENT)
         for path in (CLUSTER, KEYS):
             self._attach(V2Node(path, "", {}, 0, 0, PERMANENT), root)
@@ -102,7 +105,7 @@ class V2Store:
                 levels.pop()
                 continue
             yield node
-            if node.children:  # one long sort on the storage thread would keep the interpreter lock from the reactor
+            if node.children:  # One long sort on the storage thread would keep the interpreter lock from the reactor.
                 levels.append(at_once(sort_in_slices(node.children.values(), SLICE.items, attrgetter("path"))))
 
     def load(self, path: str, value: str | None, created: int, modified: int, expires_ns: int) -> None:
@@ -126,7 +129,7 @@ class V2Store:
 
     def restore(self, other: V2Store) -> None:
         """Take over the content of ``other``, but keep hub and counters. ``other`` gets the old nodes, to discard."""
-        if self.removed_prefix:  # the clean-up was interrupted
+        if self.removed_prefix:  # The clean-up was interrupted.
             self.hub.removed_where(lambda path: path in self._nodes and self.node(path) is None)
         self.index = other.index
         self.changed = other.changed
@@ -185,7 +188,8 @@ class V2Store:
         except V2Error:
             self.counters.counts["setsFail"] += 1
             raise
-        self.counters.counts["setsSuccess"] += 1  # here, because _counted costs 2 % of the time of a request
+        # This is counted here, because _counted costs 2 % of the time of a request.
+        self.counters.counts["setsSuccess"] += 1
         return event
 
     @_counted("create")
@@ -257,7 +261,7 @@ class V2Store:
         return _are_more_than(limit, (self._nodes[path] for _, path in due))
 
     def limit_expiry(self, limit: int, until_ns: int) -> int:
-        """``until_ns``, or the earlier time by which ``limit`` nodes expire."""
+        """Limit an expiry: return ``until_ns``, or the earlier time by which ``limit`` nodes expire."""
         last = next(islice(self._expiries, limit - 1, None), None)
         return until_ns if last is None else min(until_ns, last[0])
 
@@ -288,7 +292,8 @@ class V2Store:
 
         event = self._unlink(action, node)
         self.removed_prefix = f"{node.path}/"
-        self.hub.notify(event)  # now, because a watcher that starts meanwhile looks for it in the history
+        # Notify now, because a watcher that starts meanwhile looks for the event in the history.
+        self.hub.notify(event)
         return event, clean_up()
 
     # --- shared by the operations ---------------------------------------------------------------------------
@@ -383,7 +388,8 @@ class V2Store:
         self.changed.add(node.path)
         view = node.view()
         if node.children is not None:
-            view = view._replace(modified=self.index)  # only the event has it; the directory itself keeps its index
+            # Only the event has the new index; the directory itself keeps its index.
+            view = view._replace(modified=self.index)
         event = V2Event(action, view, previous, self.index, refresh)
         self.hub.notify(event)
         return event
@@ -409,7 +415,7 @@ class V2Store:
 
     def _dismantle(self, top: V2Node) -> Iterator[str]:
         """Forget ``top`` and the nodes below it, children before their directory; yields the path of each."""
-        above = [top]  # the directories that are being emptied
+        above = [top]  # The directories that are being emptied.
         while above:
             children = above[-1].children
             if children:
@@ -451,7 +457,7 @@ def _clean(path: str) -> str:
     kept: list[str] = []
     for name in path.split("/"):
         if name == "..":
-            del kept[-1:]  # the root's parent is the root
+            del kept[-1:]  # The root's parent is the root.
         elif name not in ("", "."):
             kept.append(name)
     return "/" + "/".join(kept)

@@ -4,8 +4,8 @@ A watcher receives changes of the node at its path and, with ``recursive``, of a
 with ``_`` are hidden, with everything below them, from watchers above them. When a directory is removed, watchers of
 every node in it are notified. Without ``stream``, a watcher is removed just before it receives its first event.
 
-Watchers are called while the change is applied, and must not change the store. After :meth:`V2Hub.limit`, only a slice
-of them is; the others get their events, in order, from :meth:`V2Hub.deliver_postponed`.
+Watchers are called while the change is applied, and must not change the store. After :meth:`V2Hub.limit`, only one
+slice of them is called then; the others get their events, in order, from :meth:`V2Hub.deliver_postponed`.
 
 Source: etcd ``server/etcdserver/api/v2store/{watcher,watcher_hub}.go``. As in etcd, a stream receives the removal of
 the node that it watches twice. Difference from etcd: a stream that starts in the past receives all events since then,
@@ -24,20 +24,21 @@ from twistedkv.state.v2.errors import V2Code, V2Error
 from twistedkv.state.v2.events import V2Event
 from twistedkv.state.v2.history import V2History
 
-MAX_WATCHER_BYTES: Final = 512 << 20  # of all watchers together; enough for about 250,000
+# The memory limit for all watchers together. It is enough for about 250,000 of them.
+MAX_WATCHER_BYTES: Final = 512 << 20
 
-_WATCHER_BYTES: Final = 2048  # approximate memory of a watcher and its request, without the path
-_DELIVERY_ITEMS: Final = 4  # a delivery counts as so many items of a slice, because it ends in a system call
+_WATCHER_BYTES: Final = 2048  # The approximate memory of a watcher and its request, without the path.
+_DELIVERY_ITEMS: Final = 4  # A delivery counts as this many items of a slice, because it ends in a system call.
 
 
 class V2Listener(Protocol):
     """Receives the events of one watcher."""
 
     def happened(self, event: V2Event) -> None:
-        """One event. Without ``stream`` it is the only one."""
+        """Receive an event. Without ``stream``, it is the watcher's only event."""
 
     def lost(self) -> None:
-        """The watcher has missed events that left the history. It was removed."""
+        """Called when the watcher was removed, because it has missed events that left the history."""
 
 
 @dataclass(slots=True, eq=False)
@@ -45,9 +46,9 @@ class V2Watcher:
     """A registered watcher."""
 
     path: str
-    recursive: bool  # it also watches all nodes below
-    stream: bool  # it receives more than one event
-    since: int  # it ignores events with a lower index
+    recursive: bool  # Whether it also watches all nodes below the path.
+    stream: bool  # Whether it receives more than one event.
+    since: int  # The watcher ignores events with a lower index.
     listener: V2Listener
 
 
@@ -56,13 +57,13 @@ class V2Hub:
 
     def __init__(self, history: V2History | None = None) -> None:
         self.history = history or V2History()
-        self.count = 0  # number of watchers
-        self.watcher_bytes = 0  # their approximate memory
-        self.requests = 0  # number of calls of watch()
-        self._watchers: dict[str, dict[V2Watcher, None]] = {}  # by path, in order of registration
-        self.postponed: deque[Iterator[None]] = deque()  # each step of these notifies one watcher
+        self.count = 0  # The number of watchers.
+        self.watcher_bytes = 0  # The approximate memory of all watchers.
+        self.requests = 0  # The number of calls of watch().
+        self._watchers: dict[str, dict[V2Watcher, None]] = {}  # The watchers by path, in order of registration.
+        self.postponed: deque[Iterator[None]] = deque()  # Each step of these iterators notifies one watcher.
         self._size: SliceSize | None = None
-        self._used = 0.0  # the part of a slice that deliveries have taken since the last pause
+        self._used = 0.0  # The part of a slice that deliveries have taken since the last pause.
 
     def limit(self, size: SliceSize) -> None:
         """Postpone deliveries from now on whenever they have filled a slice."""
@@ -126,7 +127,7 @@ class V2Hub:
     def catch_up(self, watcher: V2Watcher, since: int) -> None:
         """Deliver the events from ``since`` on that are in the history. Does nothing if the watcher was removed."""
         at_path = self._watchers.get(watcher.path, {})
-        while watcher in at_path:  # a notified watcher may remove itself or others
+        while watcher in at_path:  # A notified watcher may remove itself or others.
             try:
                 event = self.history.scan(watcher.path, watcher.recursive, since)
             except V2Error:
@@ -134,13 +135,14 @@ class V2Hub:
                 watcher.listener.lost()
                 return
             if event is None:
-                watcher.since = max(watcher.since, self.history.last + 1)  # or a postponed event would come twice
+                # Otherwise a postponed event would be delivered twice.
+                watcher.since = max(watcher.since, self.history.last + 1)
                 return
             self._deliver(watcher, event)
             since = event.index + 1
 
     def restored(self, history: V2History) -> None:
-        """A snapshot has replaced the store with a later state. Deliver the events in between that ``history`` has."""
+        """Switch to the ``history`` of a snapshot that has replaced the store, and deliver the events in between."""
         untold = self.history.last + 1
         history.limit(self.history.limit_bytes)
         self.history = history
@@ -201,14 +203,15 @@ class V2Hub:
                 yield
 
     def _catch_up_all(self, watchers: list[V2Watcher], untold: int) -> Iterator[None]:
-        share = self._share(_DELIVERY_ITEMS + len(self.history.events) // 10, 0)  # ten events are scanned for one item
+        # Scanning ten events counts as one item.
+        share = self._share(_DELIVERY_ITEMS + len(self.history.events) // 10, 0)
         for watcher in watchers:
             self.catch_up(watcher, max(watcher.since, untold))
             self._used += share
             yield
 
     def _share(self, items: int, size_bytes: int) -> float:
-        """The part of a slice that so much work takes."""
+        """The fraction of a slice that ``items`` items with ``size_bytes`` bytes take."""
         return 0.0 if self._size is None else max(items / self._size.items, size_bytes / self._size.bytes)
 
     def _deliver(self, watcher: V2Watcher, event: V2Event) -> None:
@@ -224,7 +227,7 @@ def _response_bytes(event: V2Event) -> int:
 
 
 def _watcher_bytes(path: str) -> int:
-    return _WATCHER_BYTES + 2 * len(path)  # the request has the path, too
+    return _WATCHER_BYTES + 2 * len(path)  # The request has the path, too.
 
 
 def _is_hidden(path: str, key: str) -> bool:

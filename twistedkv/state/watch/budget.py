@@ -8,7 +8,7 @@ from twistedkv.scheduling.slices import SliceSize, Steps
 
 
 class SliceBudget:
-    """The work left in the current slice. Whoever runs the slices calls :meth:`refill` before each one."""
+    """The work left in the current slice. The code that runs the slices calls :meth:`refill` before each slice."""
 
     __slots__ = ("_bytes", "_items", "size")
 
@@ -17,7 +17,7 @@ class SliceBudget:
         self._items, self._bytes = size
 
     def refill(self, divisor: int = 1) -> None:
-        """Begin a slice, or this fraction of one."""
+        """Begin a slice, with the full budget divided by ``divisor``."""
         items, size_bytes = self.size
         self._items = items // divisor or 1
         self._bytes = size_bytes // divisor or 1

@@ -17,13 +17,14 @@ from twistedkv.storage.mvcc.store import KeyChange
 # clients refuse messages over 4 MiB by default and end the stream.
 RESPONSE_BYTES = 1 << 20
 RESPONSE_REVISIONS = 1_000  # etcd mvcc/watcher_group.go, watchBatchMaxRevs
-SHARED_BYTES = 64 << 10  # events and responses of this size are passed on by reference; smaller ones are copied
+SHARED_BYTES = 64 << 10  # Events and responses of this size are passed on by reference; smaller ones are copied.
 
-_WATCH_ID, _FRAGMENT, _EVENTS = b"\x10", b"\x38\x01", b"\x5a"  # fields of WatchResponse
-_PUT, _DELETION, _PREVIOUS = b"\x12", b"\x08\x01\x12", b"\x1a"  # mvccpb.Event: its type and the tag of kv; prev_kv
-_SHORT_BYTES = 1024  # what precedes a shorter pair in an event is precomputed
+_WATCH_ID, _FRAGMENT, _EVENTS = b"\x10", b"\x38\x01", b"\x5a"  # The encoded fields of WatchResponse.
+# The encoded fields of mvccpb.Event: its type with the tag of kv, and the tag of prev_kv.
+_PUT, _DELETION, _PREVIOUS = b"\x12", b"\x08\x01\x12", b"\x1a"
+_SHORT_BYTES = 1024  # For pairs shorter than this, the bytes that precede the pair in an event are precomputed.
 _KEPT_MESSAGES = 128
-_ID_AND_FRAGMENT_BYTES = 13  # at most
+_ID_AND_FRAGMENT_BYTES = 13  # The maximum size of the fields watch_id and fragment together.
 
 
 class WatchOptions(NamedTuple):
@@ -35,7 +36,7 @@ class WatchOptions(NamedTuple):
     deletes: bool = True
     prev_kv: bool = False
     fragment: bool = False
-    encoded: bool = True  # False for the member's own watches, which need no responses
+    encoded: bool = True  # This is False for the member's own watches, which need no encoded responses.
 
 
 class EventList:
@@ -46,7 +47,8 @@ class EventList:
     def __init__(self, revisions: list[int], changes: list[KeyChange]) -> None:
         self.revisions = revisions
         self.changes = changes
-        self.lacks_previous = False  # previous pairs are wanted, and some must first be read from the database
+        # Whether previous pairs are wanted, and some of them must first be read from the database.
+        self.lacks_previous = False
 
     def release(self, budget: SliceBudget) -> Steps[None]:
         """Free the changes in slices."""
@@ -58,9 +60,9 @@ class EncodedResponse:
     """One message with events, shared by watches. It consists of ``header``, a watch's :func:`id_field`, and ``parts``.
 
     Attributes:
-        size: of the parts. If it is below :data:`SHARED_BYTES`, there is only one part.
+        size: the total size of the parts. If it is below :data:`SHARED_BYTES`, there is only one part.
         start: the position of the first event in its :class:`EventList`; -1 if the message continues a fragment.
-        messages: a few that were joined by :meth:`join`, by id field. Most watches have one of the lowest ids.
+        messages: a small cache of the results of :meth:`join`, by id field. Most watches have one of the lowest ids.
     """
 
     __slots__ = ("header", "messages", "parts", "size", "start")
@@ -73,7 +75,7 @@ class EncodedResponse:
         self.messages: dict[bytes, bytes] = {}
 
     def join(self, id_field: bytes) -> bytes:
-        """The message for one watch, of a response with only one part."""
+        """Build the message for one watch. The response must have only one part."""
         message = b"".join((self.header, id_field, self.parts[0]))
         if len(self.messages) < _KEPT_MESSAGES:
             self.messages[id_field] = message
@@ -114,7 +116,7 @@ class ResponseEncoder:
         revisions, changes, prev_kv, fragment = events.revisions, events.changes, options.prev_kv, options.fragment
         responses: list[EncodedResponse] = []
         parts: list[bytes] = []
-        pieces: list[bytes] = []  # to be joined to the next part
+        pieces: list[bytes] = []  # These pieces are joined to form the next part.
         start, size, joined_size = places.start, 0, 0
         current, revision_count = revisions[start], 1
         for place in places:

@@ -13,7 +13,7 @@ from twistedkv.storage.mvcc.chunks import EvictedValue
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 
-_COPIES_PER_ITEM = 16  # adding so many changes to a group's events takes as long as one item of a slice
+_COPIES_PER_ITEM = 16  # Adding this many changes to a group's events takes as long as one item of a slice.
 
 
 class Watch(ABC):
@@ -23,7 +23,8 @@ class Watch(ABC):
 
     def __init__(self, options: WatchOptions, position: int) -> None:
         self.options = options
-        self.position = position  # next revision that it needs; while it is synced, only its events advance it
+        # The next revision that the watch needs. While the watch is synced, only its own events advance it.
+        self.position = position
         self.group: WatchGroup | None = None
         self.behind = False
         self.closed = False
@@ -50,7 +51,7 @@ class Watch(ABC):
 
     @abstractmethod
     def compacted(self, revision: int) -> None:
-        """The next revision that the watch needs was compacted; ``revision`` is the compact revision."""
+        """Called when the next revision that the watch needs was compacted; ``revision`` is the compact revision."""
 
 
 class WatchGroup:
@@ -61,7 +62,7 @@ class WatchGroup:
     def __init__(self, options: WatchOptions, owner: WatchGroups) -> None:
         self.options = options
         self.owner = owner
-        self.watches: dict[Watch, None] = {}  # an ordered set
+        self.watches: dict[Watch, None] = {}  # The dictionary serves as an ordered set.
 
 
 class WatchGroups:
@@ -144,7 +145,10 @@ class WatchGroups:
     def _match_deletions(
         self, revision: int, part: Insertion[KeyChange], budget: SliceBudget, found: dict[WatchGroup, EventList]
     ) -> Steps[None]:
-        """Like :meth:`match`, for ascending keys. A group gets a run of them, and unwatched ones get no changes."""
+        """Like :meth:`match`, for deletions of ascending keys.
+
+        Each group gets a consecutive run of them. The changes are only created if some key is watched.
+        """
         changes: list[KeyChange] = []
         first = 0
         while first < part.size:

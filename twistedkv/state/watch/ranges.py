@@ -14,7 +14,7 @@ from twistedkv.pb.keys import FROM_KEY, prefix_end
 
 T = TypeVar("T")
 
-_COMPARISONS_PER_ITEM = 8  # take as long as one item of a slice
+_COMPARISONS_PER_ITEM = 8  # This many comparisons take as long as one item of a slice.
 
 _by_start, _by_range = itemgetter(0), itemgetter(0, 1)
 
@@ -31,10 +31,12 @@ class RangeIndex(Generic[T]):
 
     def __init__(self) -> None:
         self._keys: dict[bytes, list[T]] = {}
-        self._prefixes: dict[int, dict[bytes, list[T]]] = {}  # by length, then by prefix
-        self._from_keys: list[bytes] = []  # sorted; the starts of ranges without an end
-        self._from_key_items: list[T] = []  # in the same order
-        # Other ranges with their items, sorted by start; by the common prefix of their keys, and first by its length.
+        # The items by the length of the prefix, and then by the prefix.
+        self._prefixes: dict[int, dict[bytes, list[T]]] = {}
+        self._from_keys: list[bytes] = []  # The sorted starts of the ranges without an end.
+        self._from_key_items: list[T] = []  # The items of those ranges, in the same order.
+        # All other ranges with their items: by the length of the common prefix of their keys, then by that prefix, and
+        # then sorted by start.
         self._others: dict[int, dict[bytes, list[tuple[bytes, bytes, T]]]] = {}
         self._other_count = 0
         self.lookup_items = 1
@@ -78,7 +80,7 @@ class RangeIndex(Generic[T]):
         """The items whose range contains ``key``, in no particular order. The list is new."""
         found = [*self._keys.get(key, ())]
         for length, prefixes in self._prefixes.items():
-            if more := prefixes.get(key[:length]):  # never for a shorter key
+            if more := prefixes.get(key[:length]):  # A key that is shorter than ``length`` never matches.
                 found += more
         if self._from_keys:
             found += self._from_key_items[: bisect_right(self._from_keys, key)]
@@ -118,6 +120,6 @@ def positions_in(keys: Sequence[bytes], key: bytes, range_end: bytes) -> range:
 
 
 def _heads(keys: Sequence[bytes], length: int) -> Iterable[bytes]:
-    """The different beginnings of ascending keys."""
+    """The distinct prefixes of ``length`` bytes that the ascending ``keys`` have."""
     first = keys[0][:length]
     return (first,) if first == keys[-1][:length] else dict.fromkeys([key[:length] for key in keys])

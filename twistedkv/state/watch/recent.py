@@ -14,11 +14,11 @@ from twistedkv.storage.mvcc.store import ChangeSet, KeyChange
 
 RECENT_REVISIONS = 10_000
 RECENT_BYTES = 16 << 20
-PENDING_BYTES = 64 << 20  # of undelivered changes; beyond it, watches read them from the database
-BATCH_BYTES = 4 << 20  # a batch, which is delivered together, ends with the revision that reaches this
-CHANGE_BYTES = 200  # approximate memory of a change, in addition to its pairs
+PENDING_BYTES = 64 << 20  # The limit for undelivered changes. Beyond it, watches read the changes from the database.
+BATCH_BYTES = 4 << 20  # A batch, which is delivered together, ends with the revision that reaches this size.
+CHANGE_BYTES = 200  # The approximate memory of a change, in addition to its pairs.
 
-_BATCH_REVISIONS = 1_000  # of pending changes
+_BATCH_REVISIONS = 1_000  # The most revisions in a batch of pending changes.
 # The size of a large revision is estimated from a few runs of changes, because the store creates them in runs.
 _SAMPLE_RUNS, _RUN_CHANGES = 4, 64
 
@@ -42,10 +42,10 @@ class RecentChanges:
         self._max_bytes = max_bytes
         self._max_pending_bytes = pending_bytes
         self._taken: deque[ChangeSet] = deque()
-        self._sizes: deque[int] = deque()  # of _taken
-        self._pending_sizes: deque[int] = deque()  # of the first pending revisions
-        self._pending_bytes = 0  # their sum
-        self._largest = 0  # of them, since nothing was pending
+        self._sizes: deque[int] = deque()  # The size of each revision in _taken.
+        self._pending_sizes: deque[int] = deque()  # The sizes of the first pending revisions.
+        self._pending_bytes = 0  # The sum of those sizes.
+        self._largest = 0  # The largest of those sizes since the last time that nothing was pending.
 
     def copy_from(self, other: RecentChanges) -> None:
         """Hold the same revisions as ``other``, and share their changes with it. Nothing must be held yet."""
@@ -64,7 +64,7 @@ class RecentChanges:
         return is_pending or self.first <= revision < self.first + len(self._taken)
 
     def overflows(self) -> bool:
-        """Whether too much is pending. One revision may have any size."""
+        """Whether the pending revisions exceed their limit. The largest revision is not counted."""
         for change_set in self.pending[len(self._pending_sizes) :]:
             size = _size(change_set.changes)
             self._pending_sizes.append(size)
@@ -95,7 +95,7 @@ class RecentChanges:
     def since(self, revision: int) -> list[ChangeSet]:
         """A batch of the taken revisions from ``revision`` on, which must not be before :attr:`first`.
 
-        It is valid only while that holds: a revision that is dropped loses its changes.
+        The batch is valid only until :attr:`first` passes ``revision``: a revision that is dropped loses its changes.
         """
         batch: list[ChangeSet] = []
         batch_bytes = 0
@@ -154,6 +154,6 @@ def _size(changes: Sequence[KeyChange]) -> int:
     size = count * CHANGE_BYTES
     for _, pair, previous, _ in changes:
         size += len(pair)
-        if previous is not None:  # an evicted one counts, too, because it is read for the watches that want it
+        if previous is not None:  # An evicted pair counts, too, because it is read for the watches that want it.
             size += len(previous) if isinstance(previous, bytes) else previous.value_bytes
     return size
