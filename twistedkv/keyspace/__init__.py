@@ -1,4 +1,4 @@
 """Diff, revert, export and import, for the command line and the console. They use only the client library.
 
-Times as people type them are here as well, because the HTTP API takes the same ones.
+The parser for times as people type them is here as well, because the HTTP API accepts the same formats.
 """

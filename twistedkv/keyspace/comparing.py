@@ -14,10 +14,10 @@ from twistedkv.client.transport.channel import Channel
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
-# A transaction that may be sent twice, because it only reads, or writes the same values again
+# A transaction that may be sent twice, because it only reads, or writes the same values again.
 REPEATABLE_TXN: Final = replace(methods.TXN, repeatable=True)
 MAX_TXN_OPS: Final = 100  # etcd's default limit is 128
-_REPORT_KEYS: Final = 500  # between two reports of progress
+_REPORT_KEYS: Final = 500  # Progress is reported after this many keys.
 
 
 class PagedKeys(Protocol):
@@ -25,7 +25,7 @@ class PagedKeys(Protocol):
 
     @property
     def prefix(self) -> bytes:
-        """With which all keys start."""
+        """The prefix with which all keys start."""
 
     def pages(self) -> AsyncGenerator[Sequence[KeyValue], None]:
         """The keys and values, in order."""
@@ -33,9 +33,9 @@ class PagedKeys(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class KeyDifference:
-    """A key on both sides of a comparison; None where it does not exist."""
+    """A key with its state on each side of a comparison. A side is None if the key does not exist there."""
 
-    key: bytes  # without the prefix, which may differ, too
+    key: bytes  # The key without the prefix, because the two sides may have different prefixes.
     left: KeyValue | None
     right: KeyValue | None
 

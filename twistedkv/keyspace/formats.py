@@ -11,7 +11,7 @@ _CONVERT: Final = "convert it to JSON, YAML, TOML, INI or lines of NAME=value"
 _RESTORE: Final = "restore it with `tkv snapshot restore`, start a member on the result, and run `tkv export` there"
 
 Warn: TypeAlias = Callable[[str], None]
-"""Is told where the keys may differ from what the file's author has meant."""
+"""A function that is called with a warning wherever the keys may differ from what the file's author has meant."""
 
 
 class RecordError(ValueError):

@@ -18,9 +18,9 @@ from twistedkv.gocompat.sizes import size_text
 from twistedkv.keyspace.seqdiff import DiffHunk, common_length, diff_hunks, narrowed
 from twistedkv.plurals import counted
 
-MAX_PREVIEW_LINES: Final = 40  # that differ, of one value
-_MAX_PARTS: Final = 5  # that are marked in a line
-_CONTEXT_CHARACTERS: Final = 30  # beside a marked part of a long line
+MAX_PREVIEW_LINES: Final = 40  # A preview shows at most this many differing lines of one value.
+_MAX_PARTS: Final = 5  # At most this many differing parts are marked in a line.
+_CONTEXT_CHARACTERS: Final = 30  # This many characters are shown beside a marked part of a long line.
 _HEX_BYTES: Final = 16
 _ENDING_NAMES: Final = {"\n": "LF", "\r\n": "CRLF"}
 
@@ -44,7 +44,7 @@ class DiffMark(StrEnum):
     SAME = "same"
     REMOVED = "removed"
     ADDED = "added"
-    NOTE = "note"  # not a line of a value, but a remark, for example that lines are left out
+    NOTE = "note"  # A note is not a line of a value, but a remark, for example that lines are left out.
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,10 +63,10 @@ class DiffLine:
 class DiffLimits:
     """Limits how many lines and characters a diff shows."""
 
-    context_lines: int  # before and after changed lines
+    context_lines: int  # The number of unchanged lines before and after changed lines.
     changed_lines: int
-    line_characters: int  # of a longer line, only the parts that differ are shown
-    counts_unchanged: bool  # whether a note stands for the unchanged lines that are left out
+    line_characters: int  # Of a longer line, only the parts that differ are shown.
+    counts_unchanged: bool  # Whether a note stands for the unchanged lines that are left out.
 
 
 PREVIEW: Final = DiffLimits(
@@ -112,7 +112,10 @@ def _binary_diff(before: bytes | None, after: bytes | None) -> Iterator[DiffLine
 
 
 def _text_diff(old: str, new: str, limits: DiffLimits) -> list[DiffLine]:
-    """Line endings are described in notes, unless a value mixes them. Then each CR is shown in its line."""
+    """The diff of two texts.
+
+    Line endings are described in notes, unless a value mixes them. Then each CR is shown in its line.
+    """
     old_ending, new_ending = _ending_of(old), _ending_of(new)
     remarks = []
     if old_ending is None or new_ending is None:
@@ -143,8 +146,8 @@ def _lines_of(text: str, ending: str) -> list[str]:
 
 def _changed_lines(old: list[str], new: list[str], limits: DiffLimits) -> Iterator[DiffLine]:
     room = limits.changed_lines
-    passed = 0  # lines of the old value
-    head = 0  # lines of context that the previous hunk still needs
+    passed = 0  # The number of lines of the old value that were handled.
+    head = 0  # The number of context lines that the previous hunk still needs.
     for hunk in diff_hunks(old, new):
         if room < 2:
             yield _note(f"more lines differ, from line {hunk.new_start + 1:,} on")
@@ -159,7 +162,7 @@ def _changed_lines(old: list[str], new: list[str], limits: DiffLimits) -> Iterat
 
 
 def _context(lines: list[str], head: int, tail: int, limits: DiffLimits) -> Iterator[DiffLine]:
-    """The first and the last of some unchanged lines."""
+    """The context between hunks: the first ``head`` and the last ``tail`` of the unchanged ``lines``."""
     hidden = max(0, len(lines) - head - tail)
     yield from (_plain(DiffMark.SAME, line, limits) for line in lines[:head])
     if hidden and limits.counts_unchanged:
@@ -168,7 +171,7 @@ def _context(lines: list[str], head: int, tail: int, limits: DiffLimits) -> Iter
 
 
 def _replacement(removed: list[str], added: list[str], room: int, limits: DiffLimits) -> Iterator[DiffLine]:
-    """Lines and those that take their place. Each side gets at least half of the ``room``."""
+    """The diff of removed lines and the added lines that replace them. Each side gets at least half of ``room``."""
     shown_old = removed[: max(room // 2, room - len(added))]
     shown_new = added[: room - len(shown_old)]
     pairs = [_compared(old, new, limits) for old, new in zip(shown_old, shown_new, strict=False)]
@@ -202,11 +205,11 @@ def _plain(mark: DiffMark, text: str, limits: DiffLimits) -> DiffLine:
 class _Pair:
     removed: DiffLine
     added: DiffLine
-    is_complete: bool  # all parts that differ are marked
+    is_complete: bool  # Whether all parts that differ are marked.
 
 
 def _compared(old: str, new: str, limits: DiffLimits) -> _Pair:
-    """A line and the one that takes its place."""
+    """Compare a removed line with the line that replaces it, and mark the parts that differ."""
     is_long = max(len(old), len(new)) > limits.line_characters
     parts = list(islice(_differing_parts(old, new), _MAX_PARTS + 1)) if is_long else [narrowed(old, new)]
     shown = parts[:_MAX_PARTS]

@@ -1,6 +1,6 @@
 """Notices a prefix that lacks its final slash: ``shop`` also selects ``shop-eu/a``, where ``shop/`` was meant.
 
-Without Twisted, because ``tkv get`` and ``tkv del`` import this module.
+This module does not use Twisted, because ``tkv get`` and ``tkv del`` import it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from twistedkv.pb.keys import prefix_end, prefix_range
 
 def may_lack_slash(prefix: bytes) -> bool:
     """Whether a prefix ends with a letter or a digit, and not with a separator as ``shop/`` and ``shop:`` do."""
-    return bool(prefix) and category(prefix.decode(errors="replace")[-1])[0] in "LMN"  # M: such as vowel signs
+    # The category M has marks such as vowel signs.
+    return bool(prefix) and category(prefix.decode(errors="replace")[-1])[0] in "LMN"
 
 
 def slash_advice(prefix: bytes, example: bytes | None = None) -> str:

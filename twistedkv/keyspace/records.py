@@ -25,14 +25,14 @@ __all__ = ["ExportFormat", "Format", "RecordError", "json_format", "read_records
 
 _KEY_FIELDS: Final = {"key", "key_base64"}
 _VALUE_FIELDS: Final = {"value", "value_base64"}
-_ETCD_FIELDS: Final = {"mod_revision", "modrevision"}  # the second is from the gateway's clients
+_ETCD_FIELDS: Final = {"mod_revision", "modrevision"}  # The second spelling is from the gateway's clients.
 # These are all fields that the records of twistedkv, etcd and Consul have, in lower case and without underscores.
 _RECORD_FIELDS: Final = {
     *("key", "keybase64", "value", "valuebase64", "lease", "createrevision", "modrevision", "version"),
     *("flags", "createindex", "modifyindex", "lockindex", "session", "namespace", "partition"),
 }
-_JSON_LINES: Final = (".jsonl", ".ndjson")  # such a file has records, even if it has only one
-_RESPONSE_FIELDS: Final = {"header", "kvs", "more", "count"}  # of a RangeResponse
+_JSON_LINES: Final = (".jsonl", ".ndjson")  # Such a file has records, even if it has only one.
+_RESPONSE_FIELDS: Final = {"header", "kvs", "more", "count"}  # The fields of a RangeResponse.
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class ExportFormat:
     write: Callable[[KeyValue], str]
 
 
-Format = ExportFormat  # its former name
+Format = ExportFormat  # This is the former name of the class.
 
 
 def json_format() -> ExportFormat:
@@ -61,7 +61,7 @@ def json_format() -> ExportFormat:
 def yaml_format() -> ExportFormat:
     import yaml
 
-    dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # in C, if PyYAML was built with libyaml
+    dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)  # The dumper in C exists if PyYAML was built with libyaml.
 
     def write(pair: KeyValue) -> str:
         record = {"key": _text_or_bytes(pair.key), "value": _text_or_bytes(pair.value), **_lease(pair)}
@@ -77,7 +77,7 @@ def read_records(
     """The keys and values in a file. ``lease`` is 1 if the key had a lease.
 
     Args:
-        name: of the file, for the few texts that are valid in two syntaxes.
+        name: the name of the file, which decides for the few texts that are valid in two syntaxes.
         nested: whether the objects in a JSON mapping are "keys" or "values". None refuses them where both are likely.
 
     Raises:
@@ -94,24 +94,26 @@ def read_records(
                 raise RecordError(f"{entry.where} has an invalid character: {error}") from None
     except RecursionError:
         raise RecordError("the file is nested too deeply") from None
-    if reader.lacks_values:  # importing it would erase the values of existing keys
+    if reader.lacks_values:  # Importing such a file would erase the values of existing keys.
         raise RecordError("the file has keys, but no values; run `get` without --keys-only")
 
 
 class _Reader:
-    """Decides what the entries of one file mean."""
+    """Converts the parsed items of one file to keys and values."""
 
     def __init__(self, nested: str | None, warn: Warn, *, has_one_entry: bool) -> None:
         self._nested = nested
         self._warn = warn
         self._has_one_entry = has_one_entry
         self._has_warned = False
-        self._is_encoded: bool | None = None  # whether records of etcd or Consul are still in Base64
-        self._names: set[str | bytes] = set()  # of the previous mapping in a list
-        self.lacks_values: bool | None = None  # etcd omits empty values; None before the first of its records
+        self._is_encoded: bool | None = None  # Whether records of etcd or Consul are still in Base64.
+        self._names: set[str | bytes] = set()  # The names in the previous mapping of a list.
+        # Whether all records of etcd so far lack a value, which etcd omits if it is empty. None before the first such
+        # record.
+        self.lacks_values: bool | None = None
 
     def read(self, entry: ParsedItem) -> Iterator[KeyValue]:
-        """The keys and values that an entry stands for."""
+        """The keys and values that an item stands for."""
         content = entry.content
         if not isinstance(content, dict):
             raise RecordError(f"{entry.where} is not an object with a key and a value")
@@ -120,7 +122,8 @@ class _Reader:
             return
         fields = _record_fields(entry)
         unknown = [name for name in fields or () if str(name).lower().replace("_", "") not in _RECORD_FIELDS]
-        are_settings = unknown and self._has_one_entry and not entry.is_listed  # two are named "key" and "value"
+        # Such a file has settings, of which two happen to be named "key" and "value".
+        are_settings = unknown and self._has_one_entry and not entry.is_listed
         if fields is None or are_settings:
             yield from self._mapping(entry)
             return
@@ -148,9 +151,9 @@ class _Reader:
         if not _ETCD_FIELDS.isdisjoint(fields):
             encoded = ("key", "value")
             self.lacks_values = self.lacks_values is not False and "value" not in fields
-        elif "flags" in fields:  # Consul
+        elif "flags" in fields:  # This is a record of Consul.
             encoded = ("value",)
-        if encoded and self._is_encoded is None:  # people decode such records with jq, and keep the other fields
+        if encoded and self._is_encoded is None:  # People decode such records with jq, and keep the other fields.
             text = fields.get(encoded[0]) or ""
             if encoded == ("value",) and _is_ambiguous(text):
                 raise RecordError(
@@ -164,7 +167,7 @@ class _Reader:
         return KeyValue(key=key, value=value, lease=int(_is_set(fields.get("lease"))))
 
     def _mapping(self, entry: ParsedItem) -> Iterator[KeyValue]:
-        if entry.is_listed:  # the rows of a table would overwrite each other
+        if entry.is_listed:  # The rows of a table would overwrite each other.
             if not entry.source or not self._names.isdisjoint(entry.content) or _has_record_field(entry.content):
                 raise RecordError(f'{entry.where} lacks "key" or "value"')
             self._names = set(entry.content)
@@ -193,7 +196,7 @@ def _is_response(content: dict[Any, Any]) -> bool:
 
 
 def _record_fields(entry: ParsedItem) -> dict[Any, Any] | None:
-    """The fields of a record by their names in lower case, or None if the entry is a mapping of keys to values."""
+    """The fields of a record by their names in lower case, or None if the item is a mapping of keys to values."""
     fields: dict[Any, Any] = entry.content
     if not entry.is_listed and not entry.source:
         return None
@@ -236,7 +239,7 @@ def _has_parts(value: object) -> bool:
 
 
 def _bytes(value: object) -> bytes:
-    """A value without parts. Numbers in files are already text, so no digit is lost."""
+    """Encode a scalar, or an empty list or mapping. Numbers in files are already text, so no digit is lost."""
     if isinstance(value, bytes):
         return value
     return (value if isinstance(value, str) else json.dumps(value)).encode()

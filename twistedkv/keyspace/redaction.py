@@ -51,7 +51,8 @@ _SECRET_VALUES: Final = tuple(
         r"@(tcp|unix)\(",  # MySQL's driver for Go
         r"jdbc:oracle:\w+:\w+/",
         r"private key( block)?-----",
-        rf"pass(word|wd|phrase|(?<![a-z]pass)(?<!proxy_pass)){_IS_SET}",  # connection strings, and fields of files
+        # This matches connection strings, and fields of files.
+        rf"pass(word|wd|phrase|(?<![a-z]pass)(?<!proxy_pass)){_IS_SET}",
         rf"pwd{_IS_SET}",
         rf"dsn{_IS_SET}",
         rf"secret{_IS_SET}",

@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from difflib import SequenceMatcher
 from typing import Final
 
-_MATCHED_ITEMS: Final = 24  # that difflib gets of each side
-_LOOKAHEADS: Final = (50, 2000)  # items in which the end of a difference is searched; the first is usually enough
+_MATCHED_ITEMS: Final = 24  # This many items of each side are passed to difflib.
+# The end of a difference is searched within this many items. The first number is usually enough.
+_LOOKAHEADS: Final = (50, 2000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +53,7 @@ def common_length(old: Sequence[object], new: Sequence[object], old_start: int =
 
 
 def narrowed(old: Sequence[object], new: Sequence[object]) -> DiffHunk:
-    """What is left without the common beginning and the common end."""
+    """The hunk that remains when the common beginning and the common end of two sequences are removed."""
     head = common_length(old, new)
     tail = common_length(old[head:][::-1], new[head:][::-1])
     return DiffHunk(head, len(old) - tail, head, len(new) - tail)

@@ -20,11 +20,11 @@ _TOML_TOKEN: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _INI_SECTION: Final = re.compile(r"\[(.+)\]")
-# A header or a setting, but not a==1 or http://a
+# A header or a setting, but not a==1 or http://a.
 _INI_STATEMENT: Final = re.compile(r"\[[^][,]+\]\s*(?:[#;].*)?$|[\w.-][\w .\t[\]-]*(?:=(?!=)|:\s)")
-_INI_COMMAND_OPTION: Final = re.compile(r"(?:[^=]* )?-")  # as in "pytest --cov=app"
+_INI_COMMAND_OPTION: Final = re.compile(r"(?:[^=]* )?-")  # An option of a command, as in "pytest --cov=app".
 _INI_OPEN_VALUE: Final = re.compile(r"[^=:]*[=:]")
-_SWITCH: Final = re.compile(r"[\w.-]+")  # a name without a value, as in my.cnf
+_SWITCH: Final = re.compile(r"[\w.-]+")  # A name without a value, as in my.cnf.
 _PROPERTY_LINE: Final = re.compile(r"^(?:[ \t\f]|\\\n)*(?:[#!].*|(?P<line>(?:[^\\\n]|\\[\s\S])+))", re.MULTILINE)
 _PROPERTY: Final = re.compile(r"(?P<name>(?:[^\\=: \t\f]|\\.)*)[ \t\f]*[=:]?[ \t\f]*(?P<value>.*)")
 _BROKEN_ESCAPE: Final = re.compile(r"(?:[^\\]|\\.)*?\\u(?![0-9A-Fa-f]{4})")
@@ -32,7 +32,7 @@ _PROPERTY_ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", "f": "\f"}
 
 
 def read_toml(text: str) -> dict[str, Any]:
-    """Tables and arrays, all of whose values are strings."""
+    """Parse TOML into tables and arrays, all of whose values are strings."""
     try:
         tomllib.loads(text)
     except ValueError as error:
@@ -42,8 +42,8 @@ def read_toml(text: str) -> dict[str, Any]:
 
 def _quote_values(text: str) -> str:
     """Put the numbers, dates and booleans of valid TOML in quotes. Otherwise ``0o755`` would become ``493``."""
-    brackets: list[str] = []  # of the open arrays and inline tables
-    is_value = False  # whether a value comes next
+    brackets: list[str] = []  # The opening brackets of the open arrays and inline tables.
+    is_value = False  # Whether a value comes next.
 
     def rewrite(token: re.Match[str]) -> str:
         nonlocal is_value
@@ -133,4 +133,5 @@ def _unescape(text: str) -> str:
         return chr(int(escape[1], 16)) if escape[1] else _PROPERTY_ESCAPES.get(escape[2], escape[2])
 
     units = re.sub(r"\\(?:u([0-9A-Fa-f]{4})|(.))", character, text)
-    return units.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")  # joins pairs of surrogates
+    # The round trip joins pairs of surrogates.
+    return units.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from twistedkv.keyspace.yamlloader import YAMLNode
 
 CHUNK: Final = 1 << 18
-_LONGEST_TOKEN: Final = 12  # of JSON other than strings and numbers: a pair of escaped surrogates
+# The length of the longest JSON token other than a string or a number, which is a pair of escaped surrogates.
+_LONGEST_TOKEN: Final = 12
 _DECODER: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
 _PUNCTUATION: Final = re.compile(r"[\s,:]*")
 _STANDARD_TAGS: Final = "tag:yaml.org,2002:"
@@ -38,30 +39,31 @@ _VARIABLE: Final = re.compile(
     re.VERBOSE | re.MULTILINE,
 )
 _ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t", '"': '"', "\\": "\\", "$": "$"}
-_YAML_KEY: Final = re.compile(r"""[^\s"']*:(\s|$)""")  # may contain an equals sign
+_YAML_KEY: Final = re.compile(r"""[^\s"']*:(\s|$)""")  # A key in YAML may contain an equals sign.
 
 _INI_COMMENTS: Final = re.compile(r"(?:\s|[#;].*)*")
 _SECTION: Final = re.compile(r"""^[ \t]*\[\[?(?!\s*["\d-].*,)[^][{}\n]+\]\]?[ \t\r]*(?:[#;].*)?$""", re.MULTILINE)
-_TOML_ONLY: Final = re.compile(r"""^[ \t]*(?:\[\[|[^#;=\n]+=[ \t]*["'[{])""", re.MULTILINE)  # seldom in INI
-_INI_SUFFIXES: Final = (".cfg", ".conf", ".cnf")  # such files may also have any other syntax
+# These constructs are rare in INI.
+_TOML_ONLY: Final = re.compile(r"""^[ \t]*(?:\[\[|[^#;=\n]+=[ \t]*["'[{])""", re.MULTILINE)
+_INI_SUFFIXES: Final = (".cfg", ".conf", ".cnf")  # Such files may also have any other syntax.
 _YAML_SUFFIXES: Final = (".yaml", ".yml")
 _UNDECODED: Final = re.compile("\N{REPLACEMENT CHARACTER}")
-_HEAD_BYTES: Final = 4096  # by which other formats are recognized
+_HEAD_BYTES: Final = 4096  # Other formats are recognized by this many bytes at the start of a file.
 
 
 class ParsedItem(NamedTuple):
     """An item of the file's outermost list, or a whole document that is not a list."""
 
     content: Any
-    where: str  # for messages
+    where: str  # The item's position in the file, for messages.
     is_listed: bool
-    source: str = ""  # the text, if it is JSON
+    source: str = ""  # The item's text, if it is JSON.
 
 
 def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[ParsedItem]:
-    """The entries of a file. Its name and its beginning tell the syntax.
+    """Parse a file into items. Its name and its beginning tell the syntax.
 
-    It is in UTF-8, or in UTF-16 as PowerShell writes it. Java's properties may also be in Latin-1.
+    The file is in UTF-8, or in UTF-16 as PowerShell writes it. Java's properties may also be in Latin-1.
     """
     head = file.peek(1)
     encoding = "utf-16" if head.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
@@ -82,7 +84,7 @@ def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[Par
 
 
 def _read_text(text: io.TextIOWrapper, path: PurePath, start: str, warn: Warn) -> Iterator[ParsedItem]:
-    """The entries of an open file that begins with ``start``."""
+    """Parse an open file that begins with ``start`` into items."""
     has_sections = _has_sections(path, start)
     try:
         if _is_json(path, start):
@@ -90,7 +92,7 @@ def _read_text(text: io.TextIOWrapper, path: PurePath, start: str, warn: Warn) -
         elif has_sections or path.suffix in (".toml", ".ini", ".properties") or _is_env(path, start):
             for content in _read_settings(text.read(), path.suffix, has_sections, warn):
                 yield ParsedItem(content, "the file", is_listed=False)
-        elif path.suffix in (".csv", ".tsv"):  # a value with a colon would make it valid YAML
+        elif path.suffix in (".csv", ".tsv"):  # A value with a colon would make such a file valid YAML.
             explain_failure(b"", path.suffix)
         else:
             yield from _read_yaml(text, warn)
@@ -128,7 +130,7 @@ def _has_sections(path: PurePath, start: str) -> bool:
         json.loads(first[0])
     except ValueError:
         return path.suffix not in _YAML_SUFFIXES
-    return "=" in start  # [1] and ["a"] can be both
+    return "=" in start  # [1] and ["a"] can be both a section header and a list.
 
 
 def _read_settings(text: str, suffix: str, has_sections: bool, warn: Warn) -> Iterable[dict[str, Any]]:
@@ -148,7 +150,8 @@ def _read_settings(text: str, suffix: str, has_sections: bool, warn: Warn) -> It
     try:
         return [read_toml(text)]
     except RecordError as error:
-        if suffix not in _INI_SUFFIXES and _TOML_ONLY.search(text):  # as INI, its values would keep their quotes
+        # If it were read as INI, its values would keep their quotes.
+        if suffix not in _INI_SUFFIXES and _TOML_ONLY.search(text):
             raise RecordError(f"{error}; if the file is INI, give it a name that ends with .ini") from None
     return read_ini(text, warn)
 
@@ -169,10 +172,10 @@ def _skip(pattern: re.Pattern[str], text: str, at: int) -> int:
 
 
 def _read_json(file: TextIO) -> Iterator[ParsedItem]:
-    """Values in an array, or in sequence."""
+    """Parse JSON values that are in an array, or that follow each other."""
     text, at, number = "", 0, 0
     open_lists = 0
-    first_line = 1  # of ``text``
+    first_line = 1  # The number of the line at which ``text`` begins.
     problem = ""
     while True:
         while at < len(text) and text[at] in " \t\n,[]":
@@ -185,7 +188,7 @@ def _read_json(file: TextIO) -> Iterator[ParsedItem]:
                 reason = error.msg.removesuffix(" at").removesuffix(" starting")
                 problem = f"line {first_line + error.lineno - 1}: invalid JSON: {reason}"
                 if error.pos < len(text) - _LONGEST_TOKEN and not reason.startswith("Unterminated"):
-                    break  # the next chunk cannot complete this record
+                    break  # The next chunk cannot complete this record.
             else:
                 number += 1
                 yield ParsedItem(value, f"record {number}", open_lists > 0, text[at:end])
@@ -228,7 +231,7 @@ def _read_yaml(file: io.TextIOWrapper, warn: Warn) -> Iterator[ParsedItem]:
                 content = [content_of(item) for item in node.children]
             case "mapping":
                 content = {}
-                names = set()  # without those that a merge has added
+                names = set()  # These names do not include those that a merge has added.
                 for key in node.children:
                     name = content_of(key)
                     _add_member(content, key, name, content_of(next(node.children)))
@@ -247,7 +250,7 @@ def _read_yaml(file: io.TextIOWrapper, warn: Warn) -> Iterator[ParsedItem]:
                     yield ParsedItem(content_of(item), f"the record in line {item.line}", is_listed=True)
             elif root.kind == "mapping":
                 yield ParsedItem(content_of(root), f"the mapping in line {root.line}", is_listed=False)
-            elif content_of(root):  # a document may be empty
+            elif content_of(root):  # A document may be empty.
                 raise RecordError(f"line {root.line}: expected JSON, YAML, TOML, INI, or lines of NAME=value")
     except ReaderError:
         raise RecordError(f"line {_first_line_with(CONTROL_CHARACTER, file)} has a control character") from None
@@ -257,7 +260,8 @@ def _read_yaml(file: io.TextIOWrapper, warn: Warn) -> Iterator[ParsedItem]:
 
 def _check_tag(node: YAMLNode) -> None:
     """Refuse a tag of another program, such as ``!Ref``, because the value means something else without it."""
-    if node.tag not in ("", "!") and not node.tag.startswith(_STANDARD_TAGS):  # "!" only says that it is a string
+    # The tag "!" only says that the value is a string.
+    if node.tag not in ("", "!") and not node.tag.startswith(_STANDARD_TAGS):
         # A password that begins with ! is read as a tag, so the tag is not shown.
         advice = "put text that begins with ! in quotes"
         raise RecordError(f"line {node.line}: tags such as !Ref are not supported; {advice}")
@@ -298,7 +302,7 @@ def read_variables(text: str) -> Iterator[tuple[str, str]]:
     while (at := _skip(_COMMENTS, text, at)) < len(text):
         found = _VARIABLE.match(text, at)
         if found is None:
-            line = text.count("\n", 0, at) + 1  # its text may be a password, so it is not shown
+            line = text.count("\n", 0, at) + 1  # The line's text may be a password, so it is not shown.
             raise RecordError(f"line {line}: expected NAME=value; a value in quotes must end with its quote")
         if found["escaped"]:
             value = re.sub(r"\\(.)", lambda escape: _ESCAPES.get(escape[1], escape[0]), found["escaped"])

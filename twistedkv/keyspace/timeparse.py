@@ -18,7 +18,7 @@ from typing import Final
 
 TIME_EXAMPLES: Final = '"1 hour ago", 90m, 14:00, yesterday or 2026-12-17T14:00'
 
-_UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}  # by the first letter
+_UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}  # The units, by their first letter.
 _STEP: Final = re.compile(
     r"(\d{1,9}(?:\.\d{1,9})?|an?) ?(s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|weeks?)(?![a-z]) ?",
     re.ASCII,
@@ -39,8 +39,8 @@ def parse_time(text: str, now: datetime, default_zone: timezone | None = None) -
     """The time that ``text`` means.
 
     Args:
-        now: with a time zone.
-        default_zone: of a time that has none; None for the local one.
+        now: the current time, with a time zone.
+        default_zone: the zone of a time that names none; None for the local zone.
 
     Raises:
         ValueError: with a message for the user; ``text`` is not a time, or is in the future.
@@ -50,7 +50,7 @@ def parse_time(text: str, now: datetime, default_zone: timezone | None = None) -
         found = now if words == "now" else _parse_duration(words, now)
         found = found or _parse_date_and_clock(words, now, default_zone)
         is_past = found is None or found <= now
-    except (ValueError, OverflowError):  # such as 2026-02-30, 25:00 and 999999 weeks ago
+    except (ValueError, OverflowError):  # Examples are 2026-02-30, 25:00 and 999999 weeks ago.
         found = None
     if found is None:
         raise ValueError(f"{text!r} is not a time such as {TIME_EXAMPLES}")
@@ -85,7 +85,7 @@ def _parse_date_and_clock(words: str, now: datetime, default_zone: timezone | No
         return None
     day, hour, minute, second, zone = match.groups()
     offset = _zone(zone) or default_zone
-    date = now.astimezone(offset).date()  # also of "today" where the zone is
+    date = now.astimezone(offset).date()  # "today" is the current date in the given zone.
     if day == "yesterday":
         date -= timedelta(days=1)
     elif day not in (None, "today"):

@@ -16,8 +16,10 @@ MAX_YAML_BYTES: Final = 128 << 10
 MAX_YAML_DEPTH: Final = 100
 
 _JSON_START: Final = re.compile(rb"\s*[{\[]")
-_YAML_SIGN: Final = re.compile(rb":\s|:$|^[ \t]*-\s", re.MULTILINE)  # each mapping or list of lines has one
-_UNTIL_CONSTANT: Final = re.compile(r'(?:[^"NI]++|"(?:[^"\\]++|\\.)*+")*+')  # NaN or Infinity, outside of strings
+# Every mapping or list in block style has one of these.
+_YAML_SIGN: Final = re.compile(rb":\s|:$|^[ \t]*-\s", re.MULTILINE)
+# Matches the text up to NaN or Infinity outside of strings.
+_UNTIL_CONSTANT: Final = re.compile(r'(?:[^"NI]++|"(?:[^"\\]++|\\.)*+")*+')
 _NO_STRUCTURE: Final = "line 1: it is neither a mapping nor a list"
 
 
@@ -29,7 +31,7 @@ def broken_format(key: bytes, before: bytes | None, after: bytes) -> str:
     """A warning if ``before`` is a JSON or YAML document with a structure, and ``after`` is invalid; otherwise ""."""
     if not before or before == after:
         return ""
-    if before.startswith(BOM_UTF8):  # so its readers accept one
+    if before.startswith(BOM_UTF8):  # The old value has a byte order mark, so its readers accept one.
         before, after = before.removeprefix(BOM_UTF8), after.removeprefix(BOM_UTF8)
     is_named_yaml = key.lower().endswith((b".yaml", b".yml"))
     try:
@@ -49,7 +51,7 @@ def _broken_yaml(before: bytes, after: bytes, is_named_yaml: bool) -> str:
         return ""
     mistake = _yaml_mistake(after)
     if mistake == _NO_STRUCTURE and not is_named_yaml and b"\n" not in before:
-        return ""  # "Note: closed today" is a mapping only by accident
+        return ""  # "Note: closed today" is a mapping only by accident.
     if not mistake or _yaml_mistake(before):
         return ""
     return f"no longer valid YAML: {mistake}"
@@ -109,7 +111,7 @@ def _yaml_mistake(value: bytes) -> str:
         if error.context_mark and _position(error.context_mark) != position:
             return f"{position}, in the part that begins in line {error.context_mark.line + 1}"
         return position
-    except (ValueError, OverflowError):  # PyYAML does not check the escapes in tags and strings
+    except (ValueError, OverflowError):  # PyYAML does not check the escapes in tags and strings.
         return "an escape stands for no character"
 
 

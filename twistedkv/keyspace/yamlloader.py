@@ -11,7 +11,7 @@ from typing import Any, Final, Literal, TextIO
 
 import yaml
 
-LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # only libyaml takes the tabs in JSON
+LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # Only libyaml accepts the tabs in JSON.
 
 _KINDS: Final[dict[type, Any]] = {
     yaml.ScalarEvent: "scalar",
@@ -26,13 +26,13 @@ class YAMLNode:
     """A YAML node whose children are parsed on demand, so they must be consumed before the next node."""
 
     kind: Literal["scalar", "alias", "sequence", "mapping"]
-    line: int  # from 1, like the column
+    line: int  # Lines and columns are counted from 1.
     column: int
-    anchor: str | None  # that it defines, or that an alias refers to
+    anchor: str | None  # The anchor that the node defines, or that an alias refers to.
     tag: str
-    text: str  # of a scalar
-    is_plain: bool  # it is neither in quotes nor a block of text
-    children: Iterator[YAMLNode]  # in a mapping, names and values alternate
+    text: str  # The text of a scalar.
+    is_plain: bool  # Whether the node is neither in quotes nor a block of text.
+    children: Iterator[YAMLNode]  # In a mapping, names and values alternate.
 
 
 def load_nodes(source: str | bytes | TextIO) -> Iterator[YAMLNode]:

@@ -23,10 +23,11 @@ from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
-MAX_FORBIDDEN: Final = 200  # keys of a plan; to find one takes at least one refused request
-_RANGE_KEYS: Final = 5000  # that are read as one range, if there are few others between them
-_HEADER_BYTES: Final = 512  # that the server may add to a request before it checks the size
-_SMALL_BYTES: Final = 512  # every server accepts such a request
+# The most forbidden keys that a plan may have. Finding each one takes at least one refused request.
+MAX_FORBIDDEN: Final = 200
+_RANGE_KEYS: Final = 5000  # This many keys are read as one range, if there are few other keys between them.
+_HEADER_BYTES: Final = 512  # The server may add this many bytes to a request before it checks the size.
+_SMALL_BYTES: Final = 512  # Every server accepts a request of this size.
 
 Found = KeyValue | OmissionReason | None
 """A key as it was read: None if it does not exist, and a reason if it must not be read."""
@@ -41,17 +42,18 @@ class PermissionProbe:
 
     def __init__(self, channel: Channel, request_bytes: int) -> None:
         self._channel = channel
-        self._accepted_bytes = max(request_bytes - _HEADER_BYTES, _SMALL_BYTES)  # the largest size that is known to fit
-        self._refused_bytes = float("inf")  # the smallest that is known not to
+        # The largest size that is known to fit.
+        self._accepted_bytes = max(request_bytes - _HEADER_BYTES, _SMALL_BYTES)
+        self._refused_bytes = float("inf")  # The smallest size that is known not to fit.
         self._reads_ranges = True
         self._forbidden: set[bytes] = set()
-        self._may_use: dict[int, bool] = {}  # by lease
+        self._may_use: dict[int, bool] = {}  # Whether the user may attach keys, by lease ID.
 
     def forbid(self, key: bytes) -> None:
         """Note a key for which the server has refused a request.
 
         Raises:
-            RPCError: with the code PERMISSION_DENIED, if there are too many.
+            RPCError: with the code PERMISSION_DENIED, if more than :data:`MAX_FORBIDDEN` keys are forbidden.
         """
         self._forbidden.add(key)
         if len(self._forbidden) > MAX_FORBIDDEN:
@@ -84,10 +86,10 @@ class PermissionProbe:
         return refused
 
     async def unusable(self, leases: Mapping[int, bytes]) -> set[int]:
-        """The leases to which the user must not attach a key. Each comes with such a key.
+        """The leases to which the user must not attach a key. ``leases`` maps each lease to a key to be attached.
 
-        That needs the permission to write all keys of the lease (etcd ``apply/auth.go``, checkLeasePuts). A lease whose
-        keys the user must not list counts as unusable.
+        Attaching a key needs the permission to write all keys of the lease (etcd ``apply/auth.go``, checkLeasePuts). A
+        lease whose keys the user must not list counts as unusable.
         """
         attached = {lease: await self._keys_of(lease) for lease in leases if lease not in self._may_use}
         are_all_writable = await self._may_write_all([key for keys in attached.values() for key in keys or ()])
@@ -117,7 +119,8 @@ class PermissionProbe:
         sizes = sorted(sizes_bytes)
         if await self.fits(sizes[-1], writable):
             return sizes[-1]
-        fitting, refused = 0, len(sizes) - 1  # the number that are known to fit, and the first that is known not to
+        # The number of sizes that are known to fit, and the position of the first size that is known not to.
+        fitting, refused = 0, len(sizes) - 1
         while fitting < refused:
             middle = (fitting + refused) // 2
             if await self.fits(sizes[middle], writable):
@@ -193,7 +196,8 @@ class PermissionProbe:
         try:
             await self._channel.unary(REPEATABLE_TXN, pb.TxnRequest(failure=operations))
         except KVError as error:
-            if not isinstance(error, PermissionDeniedError) and not is_too_much(error):  # then fewer are tried
+            # A request that is too large counts as refused, so that the caller tries fewer keys.
+            if not isinstance(error, PermissionDeniedError) and not is_too_much(error):
                 raise
             return False
         return True

@@ -27,8 +27,8 @@ from twistedkv.keyspace.plans.plan import ENTRY_BYTES, Plan
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb import rpc_pb2 as pb
 
-TIMEOUT_S: Final = 30.0  # for a cluster that does not answer, such as during an election
-_PAUSE_S: Final = 0.5  # between two attempts
+TIMEOUT_S: Final = 30.0  # How long to retry while the cluster does not answer, such as during an election.
+_PAUSE_S: Final = 0.5  # The pause between two attempts.
 
 T = TypeVar("T")
 
@@ -54,10 +54,11 @@ class PlanReceipt:
     """The record of what a plan has changed so far. It has no values, because the history has them.
 
     Attributes:
-        revision: at which these keys had their former values. Says nothing about the keys in ``created``.
-        last_revision: of the last transaction.
+        revision: the revision at which the written keys had their former values. It says nothing about the keys in
+            ``created``.
+        last_revision: the revision of the last transaction.
         written: the :func:`digest` of each key's new value and lease; None if the key was deleted.
-        created: those of the keys that did not exist.
+        created: the written keys that did not exist before.
         partners: see :class:`Plan`.
     """
 
@@ -105,7 +106,7 @@ class PlanExecutor:
         self._channel = channel
         self._plan = plan
         self._keeps_receipt = keeps_receipt
-        self._granted: dict[int, int] = {}  # leases, by the time at which they end
+        self._granted: dict[int, int] = {}  # The IDs of the granted leases, by the time at which they end.
         self.done = 0
         self.receipt = PlanReceipt(plan.revision, plan.partners)
 
@@ -113,7 +114,7 @@ class PlanExecutor:
         """Change the keys, and yield after each transaction. The caller may stop there.
 
         Raises:
-            StoppedError: a key or a lease has changed.
+            PlanStoppedError: a key or a lease has changed.
             UncertainError: the cluster has stopped answering.
             KVError: the server has refused a transaction, for example because the quota is full.
         """
@@ -127,7 +128,8 @@ class PlanExecutor:
             request, runs = plan.units.request(part), plan.units.runs(part)
             await self._grant_leases(request)
             commit = await self._commit(request, runs, earlier)
-            if not receipt.last_revision:  # later than the preview, so that a compaction since then does no harm
+            # Use a later revision than that of the preview, so that a compaction since then does no harm.
+            if not receipt.last_revision:
                 receipt.revision = max(commit.revision - 1, plan.revision)
             earlier = receipt.last_revision = commit.revision
             self.done += len(request.success) - len(runs)
@@ -140,7 +142,7 @@ class PlanExecutor:
         ends_s = self._plan.ends_s
         for put in (op.request_put for op in request.success if ends_s and op.request_put.key in ends_s):
             now_s = time.monotonic()
-            end_s = max(ends_s[put.key], math.ceil(now_s) + 1)  # the time may have passed since the key was read
+            end_s = max(ends_s[put.key], math.ceil(now_s) + 1)  # The time may have passed since the key was read.
             if end_s not in self._granted:
                 grant = pb.LeaseGrantRequest(TTL=math.ceil(end_s - now_s))
                 response = await self._retrying(partial(self._channel.unary, methods.LEASE_GRANT, grant))
@@ -191,7 +193,7 @@ class PlanExecutor:
         revision = await outcome.applied_at(earlier)
         if not revision:
             commit = await self._send(request)
-            if commit is None or commit.deleted:  # the condition of a range is also true if the range is empty
+            if commit is None or commit.deleted:  # The condition of a range is also true if the range is empty.
                 revision = await outcome.applied_at(earlier)
         return _Commit(revision, {}) if revision else commit
 
@@ -207,7 +209,7 @@ class PlanExecutor:
                 if response.TTL < 0:
                     return f"the lease of {printable(leased[lease])} has ended"
         except KVError:
-            pass  # it matters more to say how far the plan has got
+            pass  # It is more important to report how far the plan has got.
         return "somebody else has changed one of the keys or leases"
 
     def _record(self, request: pb.TxnRequest) -> None:
@@ -230,13 +232,16 @@ class PlanExecutor:
             self.receipt.written.update(dict.fromkeys(keys))
 
     async def _record_runs(self, runs: Mapping[bytes, Sequence[bytes]], commit: _Commit) -> None:
-        """Record deleted ranges, except keys that others deleted first. An undo would bring back a released lock."""
+        """Add the keys of deleted ranges to the receipt.
+
+        Keys that others deleted first are left out, or an undo would bring back a released lock.
+        """
         for start, run in runs.items():
             keys, count = run, commit.deleted.get(start)
             if count == 0:
                 continue
             if count != len(run):
-                with suppress(KVError):  # the transaction has been applied, and must get into the receipt
+                with suppress(KVError):  # The transaction has been applied, and must get into the receipt.
                     keys = await self._retrying(partial(self._keys_of, run, commit.revision - 1))
             self.done += count or len(keys)
             self._record_deleted(keys)
@@ -264,5 +269,5 @@ async def _find_commit(outcome: TransactionProbe, earlier: int) -> _Commit | Non
 
 
 def _may_have_happened(error: KVError) -> bool:
-    """Whether the error is something else than the server's refusal."""
+    """Whether the transaction may have been applied despite the error, which is then not a refusal by the server."""
     return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.UNKNOWN)

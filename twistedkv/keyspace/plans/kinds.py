@@ -23,8 +23,8 @@ from twistedkv.keyspace.plans.units import ByteSpool
 from twistedkv.keyspace.printable import printable
 from twistedkv.pb.kv_pb2 import KeyValue
 
-_IMPORT_KEYS: Final = 5000  # that are sorted or compared at a time
-_MAX_FOLDERS: Final = 1000  # in which an import looks for other keys; each takes a request
+_IMPORT_KEYS: Final = 5000  # This many keys are sorted or compared at a time.
+_MAX_FOLDERS: Final = 1000  # An import looks for other keys in at most this many folders. Each folder takes a request.
 _REPEATED: Final = "the file has different values for this key, and only the last one is imported"
 
 
@@ -33,8 +33,8 @@ class KeySelection:
     """Selects some of the keys below a prefix for a plan.
 
     Attributes:
-        names: without the prefix; None for all. An empty name is the prefix itself.
-        accepts: gets each key without the prefix, with both of its sides.
+        names: the keys without the prefix; None for all keys. An empty name is the prefix itself.
+        accepts: a filter, which is called with the difference of each key. Its key lacks the prefix.
     """
 
     names: Sequence[bytes] | None = None
@@ -50,8 +50,9 @@ class ImportScope:
     """Where an import looks for stored keys that its file lacks.
 
     Attributes:
-        prefix: of all keys of the file. If it is empty, the import deletes nothing.
-        prunes: delete these keys, instead of noting those in the file's folders in :attr:`Plan.kept`.
+        prefix: the prefix of all keys of the file. If it is empty, the import deletes nothing.
+        prunes: whether to delete the keys that the file lacks. Otherwise those in the file's folders are noted in
+            :attr:`Plan.kept`.
     """
 
     prefix: bytes = b""
@@ -65,7 +66,7 @@ class ValueEdit:
     Attributes:
         value: None to delete the key.
         seen: the mod_revision that the user has seen, 0 for no key. None leaves it to the preview to show the key.
-        lease: for a key that does not exist yet.
+        lease: the lease for a key that does not exist yet.
     """
 
     value: bytes | None
@@ -184,7 +185,7 @@ async def plan_edits(planner: Planner, edits: Mapping[bytes, ValueEdit]) -> Plan
     """Save values. The user has named each key, so those with a lease are included, and keep it.
 
     Raises:
-        StoppedError: a key is not as the user has seen it.
+        PlanStoppedError: a key is not as the user has seen it.
     """
     planner.leases = replace(planner.leases, live=True)
     async with aclosing(_current(planner, list(edits))) as current:
@@ -207,7 +208,8 @@ async def plan_undo(planner: Planner, receipt: PlanReceipt) -> Plan:
     Raises:
         CompactedError: the former values are no longer in the history.
     """
-    planner.leases = replace(planner.leases, live=True)  # the user has asked for such keys if the receipt has any
+    # If the receipt has keys with a live lease, the user has already asked to include such keys.
+    planner.leases = replace(planner.leases, live=True)
     partners = receipt.partners
     keys = sorted(key for key in receipt.written if key <= partners.get(key, key))
     others = [partners[key] for key in keys if key in partners]
@@ -246,7 +248,10 @@ async def missing_in(
 
 
 class _Records:
-    """The records of an import. None is planned before all are known, because a later one may have the same key."""
+    """The records of an import.
+
+    No record is planned before all are known, because a later record may have the same key.
+    """
 
     def __init__(self, *, spills: bool) -> None:
         self._keys = ByteSpool(spills=spills)
@@ -275,7 +280,7 @@ class _Records:
         if self._is_sorted:
             return numbers
         last: dict[bytes, int] = {}
-        runs = []  # sorted, and without a key in common
+        runs = []  # Each run is sorted, and no two runs have a key in common.
         for start in range(0, len(numbers), _IMPORT_KEYS):
             new = []
             for number in numbers[start : start + _IMPORT_KEYS]:
@@ -298,7 +303,7 @@ class _Records:
         return self._keys.read(range(number, number + 1))
 
     def take(self, number: int) -> KeyValue | ExpiringKey:
-        """A record, which cannot be taken again."""
+        """Return a record and free its memory. It cannot be taken again."""
         key = self.key(number)
         value, lease, end_s = self._rest(number)
         self._keys.release(number)
@@ -317,7 +322,7 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
     """Delete or note the stored keys that the records lack. ``numbers`` are those of :meth:`_Records.in_order`."""
     prunes = scope.prunes and bool(scope.prefix)
     if not numbers:
-        if prunes:  # the command that should have written the file has probably failed
+        if prunes:  # The command that should have written the file has probably failed.
             raise RecordError("it has no keys to import, so --prune would delete every key; use `tkv del` for that")
         return
     keys = map(records.key, numbers)
@@ -332,7 +337,7 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
                             key = next(keys, None)
                         if pair.key == key:
                             planner.plan.shared_folders.add(folder)
-                        elif pair.lease:  # a lock or a registration, which no file has
+                        elif pair.lease:  # The key is a lock or a registration, which no file has.
                             continue
                         elif prunes:
                             has_deleted = True
@@ -341,11 +346,11 @@ async def _plan_other_keys(planner: Planner, scope: ImportScope, records: _Recor
                         else:
                             planner.plan.kept.setdefault(folder, OmittedKeys()).add(pair.key)
                     await planner.pause()
-        except PermissionDeniedError:  # the user may be allowed to read only the keys of the file
+        except PermissionDeniedError:  # The user may be allowed to read only the keys of the file.
             if prunes:
                 raise
     if prunes and has_deleted and not planner.plan.shared_folders:
-        raise RecordError(  # it is probably the wrong file, or an error message
+        raise RecordError(  # It is probably the wrong file, or an error message.
             f"none of its keys is stored below {printable(scope.prefix)}, so --prune would delete every key there; if "
             "they already begin with that prefix, use --from instead of --to, and otherwise `tkv del`"
         )
@@ -359,7 +364,7 @@ async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int
     first, last = (records.key(number)[len(prefix) :].split(b"/")[:-1] for number in (numbers[0], numbers[-1]))
     common = b""
     for one, other in zip(first, last, strict=False):
-        if one != other or one == b"0":  # a list with one item may have had more
+        if one != other or one == b"0":  # A list with one item may have had more.
             break
         common += one + b"/"
     if common.strip(b"/"):
@@ -370,9 +375,9 @@ async def _folders_of(planner: Planner, records: _Records, numbers: Sequence[int
         end = key.find(b"/", len(key) - len(key[len(prefix) :].lstrip(b"/")))
         if end > 0:
             folders.add(key[: end + 1])
-        elif prefix:  # the prefix itself is a folder of the file
+        elif prefix:  # The prefix itself is a folder of the file.
             return [prefix]
-        elif records.value(number) in (b"[]", b"{}"):  # a list or a table that may have had items
+        elif records.value(number) in (b"[]", b"{}"):  # An empty list or table may have had items before.
             folders.add(key + b"/")
         if len(folders) == _MAX_FOLDERS:
             break
@@ -395,7 +400,10 @@ def _omit_all(planner: Planner, keys: Sequence[bytes], reason: OmissionReason) -
 
 
 async def _set_together(planner: Planner, *states: KeyDifference) -> None:
-    """Give whole keys their right sides, all or none. So a key that moves is never under both names, or neither."""
+    """Set several keys to the ``right`` sides of their differences, all or none. The keys include their prefixes.
+
+    So a key that moves is never under both names, or under neither.
+    """
     decisions = [await planner.decide(state.key, state.left, state.right, is_own_lease=True) for state in states]
     reasons = [decision for decision in decisions if isinstance(decision, OmissionReason)]
     changes = [decision for decision in decisions if isinstance(decision, PlannedChange)]
@@ -407,7 +415,7 @@ async def _set_together(planner: Planner, *states: KeyDifference) -> None:
 
 
 async def _current(planner: Planner, keys: Sequence[bytes]) -> AsyncGenerator[Found, None]:
-    """Each key as it is at the plan's revision, which the first key that may be read chooses."""
+    """Read each key at the plan's revision. If there is none yet, reading the first permitted key chooses it."""
     first = 0
     while not planner.plan.revision and first < len(keys):
         try:
@@ -444,7 +452,7 @@ async def _named_sides(
     async with aclosing(_current(planner, [target + name for name in names])) as current:
         skipped = 0
         here = await anext(current, None)
-        while isinstance(here, OmissionReason):  # the revision may not be known yet
+        while isinstance(here, OmissionReason):  # The revision may not be known yet.
             planner.plan.omit(target + names[skipped], here)
             skipped += 1
             here = await anext(current, None)
@@ -465,7 +473,11 @@ async def _named_sides(
 async def _sides(
     planner: Planner, target: bytes, source: bytes, revision: int, choice: KeySelection
 ) -> AsyncGenerator[KeyDifference, None]:
-    """The chosen keys without their prefixes: below ``target`` now, and below ``source`` at a revision, or now."""
+    """The selected keys without their prefixes, each with two sides.
+
+    The left side is the key below ``target`` now. The right side is the key below ``source`` at ``revision``, or now if
+    that is 0.
+    """
     if choice.names is not None:
         names = sorted(set(choice.names))
         async with aclosing(_named_sides(planner, target, source, revision, names)) as keys:

@@ -51,7 +51,7 @@ class TransactionProbe:
         response = await self._read([_first(condition, 0) for condition in self._request.compare])
         if any(condition.mod_revision for condition in self._request.compare):
             candidates = {await self._last_replaced_at(earlier, response.header.revision)}
-        else:  # it only creates keys
+        else:  # The transaction only creates keys.
             candidates = {pair.create_revision for pair in _pairs(response) if pair is not None}
         for revision in sorted(candidates):
             if revision > earlier and await self._is_result(revision) and await self.changed_key(revision - 1) is None:

@@ -11,10 +11,10 @@ from typing import Final
 from twistedkv.keyspace.plans.units import AtomicUnits
 from twistedkv.pb.kv_pb2 import KeyValue
 
-MAX_SHOWN: Final = 100  # changes whose values a plan keeps for its preview
-MAX_SHOWN_BYTES: Final = 8 << 20  # no more changes are kept once their values have this size
-MAX_NAMED: Final = 20  # keys that are named for each reason to leave keys out, and in warnings
-ENTRY_BYTES: Final = 120  # that Python needs for a key in a dictionary, besides its content
+MAX_SHOWN: Final = 100  # A plan keeps the values of this many changes for its preview.
+MAX_SHOWN_BYTES: Final = 8 << 20  # No more changes are kept once their values have this size.
+MAX_NAMED: Final = 20  # This many keys are named for each reason to leave keys out, and in warnings.
+ENTRY_BYTES: Final = 120  # The memory that Python needs for a key in a dictionary, besides its content.
 
 
 class KeyAction(StrEnum):
@@ -30,8 +30,8 @@ class PlannedChange:
     """One key before and after the plan; None where it does not exist.
 
     Attributes:
-        after: its value, and the lease that it will have.
-        loses_lease: its value comes from a key that had a lease, but it will never expire.
+        after: the key's new value, and the lease that it will have.
+        loses_lease: whether the value comes from a key that had a lease, although this key will never expire.
         end_s: see :class:`ExpiringKey`. None leaves the lease to ``after``.
     """
 
@@ -73,10 +73,10 @@ class ExpiringKey:
 class OmissionReason(StrEnum):
     """Why a plan leaves a key out."""
 
-    LIVE_LEASE = "live-lease"  # it belongs to a running program
-    HAD_LEASE = "had-lease"  # it was meant to expire, but its lease has ended or is that of another key
-    EXISTS = "exists"  # a key has its new name, or it has been created again
-    CHANGED_SINCE = "changed-since"  # somebody has changed it since the change that is undone
+    LIVE_LEASE = "live-lease"  # The key belongs to a running program.
+    HAD_LEASE = "had-lease"  # The key was meant to expire, but its lease has ended or is that of another key.
+    EXISTS = "exists"  # Another key already has the new name, or the key has been created again.
+    CHANGED_SINCE = "changed-since"  # Somebody has changed the key since the change that is being undone.
     FORBIDDEN = "forbidden"
     TOO_LARGE = "too-large"
 
@@ -100,16 +100,16 @@ class Plan:
     """The changes of many keys that a :class:`~twistedkv.keyspace.plans.planner.Planner` has prepared.
 
     Attributes:
-        revision: at which the keys were read. A key that has changed since then stops the plan.
+        revision: the revision at which the keys were read. A key that has changed since then stops the plan.
         same: the number of keys that need no change.
         shown: the first changes.
-        warnings: about the first values that the plan would break, by their keys.
-        warning_count: the number of all such values.
+        warnings: the warnings about the first values that the plan would break, by their keys.
+        warning_count: the number of all values that the plan would break.
         kept: the keys that an import leaves although its file lacks them, by their folder.
-        shared_folders: those in which the import has found a key of its file.
-        partners: for both names of each key that moves, the other one.
-        kept_leases: of the keys that get another value, and keep their lease.
-        ends_s: of the keys that get a new lease; see :class:`ExpiringKey`.
+        shared_folders: the folders in which the import has found a key of its file.
+        partners: maps the old name of each key that moves to its new name, and the new name to the old one.
+        kept_leases: the leases of the keys that get another value and keep their lease.
+        ends_s: the expiry times of the keys that get a new lease; see :class:`ExpiringKey`.
         parts: the units of each transaction.
     """
 
@@ -128,8 +128,8 @@ class Plan:
     ends_s: dict[bytes, int] = field(default_factory=dict)
     parts: Sequence[range] = ()
     _shown_bytes: int = 0
-    _entries_bytes: int = 0  # of partners, kept_leases and ends_s
-    _common: bytes | None = None  # the first key, or a folder, with which all keys that change begin
+    _entries_bytes: int = 0  # The memory that partners, kept_leases and ends_s take.
+    _common: bytes | None = None  # The first key, or a folder, with which all keys that change begin.
 
     @property
     def count(self) -> int:

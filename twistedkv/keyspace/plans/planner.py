@@ -1,8 +1,8 @@
 """Decides what a plan does with each key.
 
 Leases have one rule. A key with a live lease belongs to a running program, and is left alone. A key that was meant to
-expire does not become a permanent one. The user can ask for either. Even then an existing key keeps its lease, and no
-key gets the lease of another one.
+expire does not become permanent. The user can override either. Even then an existing key keeps its lease, and no key
+gets the lease of another key.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from twistedkv.keyspace.validity import broken_format
 from twistedkv.pb import rpc_pb2 as pb
 from twistedkv.pb.kv_pb2 import KeyValue
 
-USUAL_TXN_OPS: Final = 128  # the default of --max-txn-ops
-_USUAL_REQUEST_BYTES: Final = 1_570_000  # the default of --max-request-bytes, less a header
-_REPORT_KEYS: Final = 2000  # between two reports of progress
-_WAITING_UNITS: Final = 2000  # whose permissions are checked together
+USUAL_TXN_OPS: Final = 128  # The default of --max-txn-ops.
+_USUAL_REQUEST_BYTES: Final = 1_570_000  # The default of --max-request-bytes, less a header.
+_REPORT_KEYS: Final = 2000  # Progress is reported after this many keys.
+_WAITING_UNITS: Final = 2000  # The permissions of this many units are checked together.
 _WAITING_BYTES: Final = 4 << 20
-_CHECKED_BYTES: Final = 64 << 10  # of values whose format is checked between two pauses
-_SOME_LEASE: Final = (1 << 63) - 1  # takes the room of a lease that has not been granted yet
+_CHECKED_BYTES: Final = 64 << 10  # The planner pauses after it has checked the format of this many bytes of values.
+_SOME_LEASE: Final = (1 << 63) - 1  # A placeholder that takes the room of a lease that has not been granted yet.
 
 
 class PlanTooLargeError(KVError):
@@ -44,8 +44,8 @@ class LeasePolicy:
     """Which keys with a lease the user has asked to include in a plan.
 
     Attributes:
-        live: those of live leases.
-        ended: those that cannot get their lease, as permanent keys.
+        live: include the keys whose lease is alive.
+        ended: include the keys that cannot get their lease back, as permanent keys.
     """
 
     live: bool = False
@@ -57,7 +57,7 @@ class _Unit:
     """A change, or the two changes of a move, that the server has not been asked about yet.
 
     Attributes:
-        is_next: it deletes the key that directly follows the one of the previous unit.
+        is_next: whether the unit deletes the key that directly follows the key of the previous unit.
     """
 
     changes: Sequence[PlannedChange]
@@ -65,7 +65,7 @@ class _Unit:
 
     @property
     def name(self) -> bytes:
-        """The key; of a move, the one that exists."""
+        """The key of the unit. For a move, that is the existing key."""
         return next((change for change in self.changes if change.before is not None), self.changes[0]).key
 
 
@@ -75,8 +75,9 @@ class Planner:
 
     Attributes:
         request_bytes: the server's limit for a request; 0 for the default.
-        limit_bytes: of the plan; None for no limit, and then a large plan is kept in a temporary file.
-        pause_s: after each report, so that a member that serves the console has time for other clients.
+        limit_bytes: the memory limit of the plan. With None there is no limit, and a large plan is kept in a temporary
+            file.
+        pause_s: the pause after each report, so that a member that serves the console has time for other clients.
         on_change: gets every change, not only those that the plan keeps for its preview.
         report: gets the number of keys that were read, and about how many there are; 0 if that is not known.
     """
@@ -94,12 +95,12 @@ class Planner:
     def __post_init__(self) -> None:
         self.plan = Plan(units=AtomicUnits(spills=self.limit_bytes is None))
         self.access = PermissionProbe(self.channel, self.request_bytes)
-        self._is_alive: dict[int, bool] = {}  # by lease
+        self._is_alive: dict[int, bool] = {}  # Whether a lease is alive, by its ID.
         self._waiting: list[_Unit] = []
         self._waiting_bytes = 0
-        self._is_in_run = False  # the last key was passed to delete_next, and is deleted
+        self._is_in_run = False  # Whether the last key was passed to delete_next and is deleted.
         self._read = 0
-        self._checked_bytes = 0  # since the last pause
+        self._checked_bytes = 0  # The bytes of values that were checked since the last pause.
 
     async def begin(self, readable: bytes) -> int:
         """Choose the plan's revision, unless that has been done. The user must be allowed to read ``readable``."""
@@ -118,7 +119,7 @@ class Planner:
             await self.pause()
 
     async def pause(self) -> None:
-        """Leave time for others, if the planner has to."""
+        """Pause for ``pause_s``, if that is set, to leave time for other clients."""
         if self.pause_s:
             await deferLater(self.channel.reactor, self.pause_s)
 
@@ -193,7 +194,7 @@ class Planner:
         max_units, max_bytes = len(units), self.request_bytes or _USUAL_REQUEST_BYTES
         while True:
             plan.parts = units.parts(max_units, max_bytes)
-            joined = [part for part in plan.parts if len(part) > 1]  # a single unit has been tried
+            joined = [part for part in plan.parts if len(part) > 1]  # A single unit has already been tried.
             if not joined:
                 return plan
             longest, largest = max(joined, key=len), max(joined, key=units.request_bytes)
@@ -306,7 +307,8 @@ class Planner:
                 await self.pause()
 
     async def _lease_is_alive(self, lease: int) -> bool:
-        if lease not in self._is_alive:  # to list all leases, the user would have to be allowed to read all their keys
+        # Ask for each lease, because listing all leases would need the permission to read all their keys.
+        if lease not in self._is_alive:
             response = await self.channel.unary(methods.LEASE_TIME_TO_LIVE, pb.LeaseTimeToLiveRequest(ID=lease))
             self._is_alive[lease] = response.TTL >= 0
         return self._is_alive[lease]
@@ -346,6 +348,6 @@ def _write(change: PlannedChange, operation: pb.RequestOp) -> None:
     if change.end_s:
         put.lease = _SOME_LEASE
     elif change.before is not None and change.after.lease:
-        put.ignore_lease = True  # naming the lease would need the permission for all of its keys
+        put.ignore_lease = True  # Naming the lease would need the permission for all of its keys.
     else:
         put.lease = change.after.lease

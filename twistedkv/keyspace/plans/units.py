@@ -11,26 +11,26 @@ from typing import IO, Final
 
 from twistedkv.pb import rpc_pb2 as pb
 
-ITEM_BYTES: Final = 50  # that Python needs for a byte string in a list, besides its content
+ITEM_BYTES: Final = 50  # The memory that Python needs for a byte string in a list, besides its content.
 SPILL_BYTES: Final = 4 << 20
 # Watchers get a transaction in one message, and most gRPC libraries accept 4 MiB. The limit is lower, because other
 # writes wait while the server deletes the keys and builds that message: see `make bench-plans`.
 MAX_RUN_BYTES: Final = 1 << 20
-_EVENT_BYTES: Final = 14  # of a deletion in that message, besides the key
+_EVENT_BYTES: Final = 14  # The size of a deletion in that message, besides the key.
 
 
 class ByteSpool:
     """A list of byte strings that can spill to a temporary file.
 
     Args:
-        spills: move them to an unnamed temporary file when they exceed :data:`SPILL_BYTES`.
+        spills: whether to move the items to an unnamed temporary file when they exceed :data:`SPILL_BYTES`.
     """
 
     def __init__(self, *, spills: bool) -> None:
         self._spills = spills
         self._items: list[bytes] = []
         self._file: IO[bytes] | None = None
-        self._starts = array("q", [0])  # of each item, and of the next one
+        self._starts = array("q", [0])  # The offset of each item, and of the next item to be added.
 
     def __len__(self) -> int:
         return len(self._starts) - 1
@@ -40,7 +40,7 @@ class ByteSpool:
         return self._starts[part.stop] - self._starts[part.start]
 
     def end_within(self, first: int, max_bytes: int) -> int:
-        """The end of the most items from ``first`` on that have at most this size together."""
+        """The exclusive end of the longest run of items that starts at ``first`` and fits into ``max_bytes``."""
         return _end_within(self._starts, first, max_bytes)
 
     def add(self, item: bytes) -> None:
@@ -79,20 +79,21 @@ class AtomicUnits:
         spills: see :class:`ByteSpool`.
 
     Attributes:
-        size_bytes: of all requests, and of the keys of all runs.
+        size_bytes: the size of all requests, and of the keys of all runs.
     """
 
     def __init__(self, *, spills: bool = False) -> None:
         self._requests = ByteSpool(spills=spills)
-        self._runs: dict[int, Sequence[bytes]] = {}  # the keys of the units that delete a range
-        self._event_starts = array("q", [0])  # for each unit and the next one: the events of all earlier runs, in bytes
+        self._runs: dict[int, Sequence[bytes]] = {}  # The keys of the units that delete a range.
+        # For each unit and for the next one to be added, the bytes of the events of all earlier runs.
+        self._event_starts = array("q", [0])
         self.size_bytes = 0
 
     def __len__(self) -> int:
         return len(self._requests)
 
     def add(self, request: bytes, run: Sequence[bytes] = ()) -> None:
-        """Add a unit. ``run`` has the keys of one that deletes a range."""
+        """Add a unit. If it deletes a range, ``run`` has the keys in that range."""
         keys_bytes = sum(map(len, run))
         self._event_starts.append(self._event_starts[-1] + keys_bytes + _EVENT_BYTES * len(run))
         if run:
@@ -114,7 +115,10 @@ class AtomicUnits:
         return {self._runs[number][0]: self._runs[number] for number in part if number in self._runs}
 
     def parts(self, max_units: int, max_bytes: int) -> list[range]:
-        """The units of each transaction. They are found by halving, because a loop over all would stall a member."""
+        """Divide the units into transactions.
+
+        The bounds are found by bisection, because a loop over all units would stall a member.
+        """
         parts: list[range] = []
         first = 0
         while first < len(self):
@@ -129,5 +133,5 @@ class AtomicUnits:
 
 
 def _end_within(starts: Sequence[int], first: int, max_bytes: int) -> int:
-    """The end of the most items from ``first`` on that have at most this size together."""
+    """The exclusive end of the longest run of items that starts at ``first`` and fits into ``max_bytes``."""
     return bisect_right(starts, starts[first] + max_bytes) - 1
