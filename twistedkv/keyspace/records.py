@@ -18,7 +18,7 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from twistedkv.keyspace.formats import RecordError, Warn
-from twistedkv.keyspace.syntax import ParsedItem, members, read_entries
+from twistedkv.keyspace.syntax import ParsedItem, members, read_items
 from twistedkv.pb.kv_pb2 import KeyValue
 
 __all__ = ["ExportFormat", "Format", "RecordError", "json_format", "read_records", "yaml_format"]
@@ -84,14 +84,14 @@ def read_records(
         RecordError: the file is invalid. This may be known only after its last record.
     """
     try:
-        entries = read_entries(file, name, warn)
-        first = list(islice(entries, 2))
-        reader = _Reader(nested, warn, has_one_entry=len(first) == 1 and not name.lower().endswith(_JSON_LINES))
-        for entry in chain(first, entries):
+        items = read_items(file, name, warn)
+        first = list(islice(items, 2))
+        reader = _Reader(nested, warn, has_one_item=len(first) == 1 and not name.lower().endswith(_JSON_LINES))
+        for item in chain(first, items):
             try:
-                yield from reader.read(entry)
+                yield from reader.read(item)
             except UnicodeEncodeError as error:
-                raise RecordError(f"{entry.where} has an invalid character: {error}") from None
+                raise RecordError(f"{item.where} has an invalid character: {error}") from None
     except RecursionError:
         raise RecordError("the file is nested too deeply") from None
     if reader.lacks_values:  # Importing such a file would erase the values of existing keys.
@@ -101,10 +101,10 @@ def read_records(
 class _Reader:
     """Converts the parsed items of one file to keys and values."""
 
-    def __init__(self, nested: str | None, warn: Warn, *, has_one_entry: bool) -> None:
+    def __init__(self, nested: str | None, warn: Warn, *, has_one_item: bool) -> None:
         self._nested = nested
         self._warn = warn
-        self._has_one_entry = has_one_entry
+        self._has_one_item = has_one_item
         self._has_warned = False
         self._is_encoded: bool | None = None  # Whether records of etcd or Consul are still in Base64.
         self._names: set[str | bytes] = set()  # The names in the previous mapping of a list.
@@ -112,41 +112,41 @@ class _Reader:
         # record.
         self.lacks_values: bool | None = None
 
-    def read(self, entry: ParsedItem) -> Iterator[KeyValue]:
+    def read(self, item: ParsedItem) -> Iterator[KeyValue]:
         """The keys and values that an item stands for."""
-        content = entry.content
+        content = item.content
         if not isinstance(content, dict):
-            raise RecordError(f"{entry.where} is not an object with a key and a value")
+            raise RecordError(f"{item.where} is not an object with a key and a value")
         if _is_response(content):
-            yield from self._response(entry)
+            yield from self._response(item)
             return
-        fields = _record_fields(entry)
+        fields = _record_fields(item)
         unknown = [name for name in fields or () if str(name).lower().replace("_", "") not in _RECORD_FIELDS]
         # Such a file has settings, of which two happen to be named "key" and "value".
-        are_settings = unknown and self._has_one_entry and not entry.is_listed
+        are_settings = unknown and self._has_one_item and not item.is_listed
         if fields is None or are_settings:
-            yield from self._mapping(entry)
+            yield from self._mapping(item)
             return
         if unknown and not self._has_warned:
             self._has_warned = True
-            self._warn(f"{entry.where} has the field {unknown[0]!r}, but only keys and values are imported")
-        yield self._record(fields, entry)
+            self._warn(f"{item.where} has the field {unknown[0]!r}, but only keys and values are imported")
+        yield self._record(fields, item)
 
-    def _response(self, entry: ParsedItem) -> Iterator[KeyValue]:
-        pairs = entry.content.get("kvs") or []
-        if not (entry.content.keys() <= _RESPONSE_FIELDS and isinstance(pairs, list)):
-            raise RecordError(f"{entry.where} is the output of another command than `get`")
-        if not pairs and _is_set(entry.content.get("count")):
-            raise RecordError(f"{entry.where} has only the number of keys; run `get` without --count-only")
-        if _is_set(entry.content.get("more")):
-            raise RecordError(f"{entry.where} has only some of the keys; run `get` without --limit")
+    def _response(self, item: ParsedItem) -> Iterator[KeyValue]:
+        pairs = item.content.get("kvs") or []
+        if not (item.content.keys() <= _RESPONSE_FIELDS and isinstance(pairs, list)):
+            raise RecordError(f"{item.where} is the output of another command than `get`")
+        if not pairs and _is_set(item.content.get("count")):
+            raise RecordError(f"{item.where} has only the number of keys; run `get` without --count-only")
+        if _is_set(item.content.get("more")):
+            raise RecordError(f"{item.where} has only some of the keys; run `get` without --limit")
         self._is_encoded = True
         for pair in pairs:
             if not isinstance(pair, dict):
-                raise RecordError(f"{entry.where} has something other than keys and values in kvs")
-            yield self._record({"mod_revision": "", **pair}, entry._replace(source=""))
+                raise RecordError(f"{item.where} has something other than keys and values in kvs")
+            yield self._record({"mod_revision": "", **pair}, item._replace(source=""))
 
-    def _record(self, fields: dict[Any, Any], entry: ParsedItem) -> KeyValue:
+    def _record(self, fields: dict[Any, Any], item: ParsedItem) -> KeyValue:
         encoded: tuple[str, ...] = ()
         if not _ETCD_FIELDS.isdisjoint(fields):
             encoded = ("key", "value")
@@ -157,28 +157,28 @@ class _Reader:
             text = fields.get(encoded[0]) or ""
             if encoded == ("value",) and _is_ambiguous(text):
                 raise RecordError(
-                    f'cannot tell whether the value of {entry.where} is base64; remove "flags" from all records, '
+                    f'cannot tell whether the value of {item.where} is base64; remove "flags" from all records, '
                     'and rename "value" to "value_base64" if the values are base64'
                 )
             self._is_encoded = _decoded(text) is not None if text else None
         if encoded and fields.get("value") is None:
             fields = {**fields, "value": ""}
-        key, value = (_field(fields, name, entry, name in encoded and self._is_encoded) for name in ("key", "value"))
+        key, value = (_field(fields, name, item, name in encoded and self._is_encoded) for name in ("key", "value"))
         return KeyValue(key=key, value=value, lease=int(_is_set(fields.get("lease"))))
 
-    def _mapping(self, entry: ParsedItem) -> Iterator[KeyValue]:
-        if entry.is_listed:  # The rows of a table would overwrite each other.
-            if not entry.source or not self._names.isdisjoint(entry.content) or _has_record_field(entry.content):
-                raise RecordError(f'{entry.where} lacks "key" or "value"')
-            self._names = set(entry.content)
-        if not entry.source and self._nested == "values" and any(map(_has_parts, entry.content.values())):
+    def _mapping(self, item: ParsedItem) -> Iterator[KeyValue]:
+        if item.is_listed:  # The rows of a table would overwrite each other.
+            if not item.source or not self._names.isdisjoint(item.content) or _has_record_field(item.content):
+                raise RecordError(f'{item.where} lacks "key" or "value"')
+            self._names = set(item.content)
+        if not item.source and self._nested == "values" and any(map(_has_parts, item.content.values())):
             raise RecordError(
                 "--nested=values requires JSON; convert the file, or omit the flag to get keys such as a/b"
             )
-        if not entry.source or self._nested == "keys":
-            yield from _leaves(b"", entry.content)
+        if not item.source or self._nested == "keys":
+            yield from _leaves(b"", item.content)
             return
-        for name, value, written in members(entry.source):
+        for name, value, written in members(item.source):
             if isinstance(value, dict) and value and "/" not in name and not self._nested:
                 raise RecordError(
                     f'"{name}" is an object: add --nested=keys to make keys such as {name}/{next(iter(value))} of it, '
@@ -195,12 +195,12 @@ def _is_response(content: dict[Any, Any]) -> bool:
     return isinstance(content.get("kvs"), list) and content.keys() <= _RESPONSE_FIELDS
 
 
-def _record_fields(entry: ParsedItem) -> dict[Any, Any] | None:
+def _record_fields(item: ParsedItem) -> dict[Any, Any] | None:
     """The fields of a record by their names in lower case, or None if the item is a mapping of keys to values."""
-    fields: dict[Any, Any] = entry.content
-    if not entry.is_listed and not entry.source:
+    fields: dict[Any, Any] = item.content
+    if not item.is_listed and not item.source:
         return None
-    if "key" not in fields and (entry.is_listed or len(fields) == 2 or "Flags" in fields):
+    if "key" not in fields and (item.is_listed or len(fields) == 2 or "Flags" in fields):
         fields = {name.lower(): value for name, value in fields.items()}
     has_value = not (_VALUE_FIELDS.isdisjoint(fields) and _ETCD_FIELDS.isdisjoint(fields))
     return fields if has_value and not _KEY_FIELDS.isdisjoint(fields) else None
@@ -210,18 +210,18 @@ def _has_record_field(content: dict[Any, Any]) -> bool:
     return any(name.lower() in _KEY_FIELDS | _VALUE_FIELDS for name in content)
 
 
-def _field(fields: dict[Any, Any], name: str, entry: ParsedItem, is_encoded: bool | None) -> bytes:
+def _field(fields: dict[Any, Any], name: str, item: ParsedItem, is_encoded: bool | None) -> bytes:
     """The key or the value of a record."""
     if is_encoded or name not in fields:
         data = _decoded(fields.get(name, fields.get(f"{name}_base64")))
         if data is None:
-            raise RecordError(f"{entry.where} has invalid base64 as a {name}")
+            raise RecordError(f"{item.where} has invalid base64 as a {name}")
         return data
     if isinstance(fields[name], str | bytes):
         return _bytes(fields[name])
-    if not entry.source:
-        raise RecordError(f"{entry.where} has a {name} that is not text; put it in quotes")
-    return {name.lower(): written for name, _, written in members(entry.source)}[name].encode()
+    if not item.source:
+        raise RecordError(f"{item.where} has a {name} that is not text; put it in quotes")
+    return {name.lower(): written for name, _, written in members(item.source)}[name].encode()
 
 
 def _leaves(path: bytes, content: dict[Any, Any] | list[Any]) -> Iterator[KeyValue]:

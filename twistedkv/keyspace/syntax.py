@@ -60,7 +60,7 @@ class ParsedItem(NamedTuple):
     source: str = ""  # The item's text, if it is JSON.
 
 
-def read_entries(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[ParsedItem]:
+def read_items(file: io.BufferedReader, name: str, warn: Warn) -> Iterator[ParsedItem]:
     """Parse a file into items. Its name and its beginning tell the syntax.
 
     The file is in UTF-8, or in UTF-16 as PowerShell writes it. Java's properties may also be in Latin-1.

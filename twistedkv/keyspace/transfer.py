@@ -13,15 +13,17 @@ from twistedkv.keyspace.records import ExportFormat, RecordError, read_records
 from twistedkv.pb.kv_pb2 import KeyValue
 
 
-async def export_keys(reader: RangeReader, style: ExportFormat) -> AsyncGenerator[tuple[str, Sequence[KeyValue]], None]:
+async def export_keys(
+    reader: RangeReader, export_format: ExportFormat
+) -> AsyncGenerator[tuple[str, Sequence[KeyValue]], None]:
     """The text of an export in pieces, each with the keys that it contains."""
-    yield style.begin, ()
+    yield export_format.begin, ()
     between = ""
     async with aclosing(reader.pages()) as pages:
         async for page in pages:
-            yield between + style.between.join(map(style.write, page)), page
-            between = style.between
-    yield style.end, ()
+            yield between + export_format.between.join(map(export_format.write, page)), page
+            between = export_format.between
+    yield export_format.end, ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,8 +49,8 @@ class KindTests(PlanCase):
 
     def test_revert_of_chosen_keys(self) -> None:
         """A key has to be named and accepted."""
-        choice = KeySelection([b"created", b"changed", b"never"], lambda each: each.key != b"created")
-        self.check(self.run_now(kinds.plan_revert(self.planner(), b"a/", self.then, choice)), {b"a/changed": b"old"})
+        selection = KeySelection([b"created", b"changed", b"never"], lambda each: each.key != b"created")
+        self.check(self.run_now(kinds.plan_revert(self.planner(), b"a/", self.then, selection)), {b"a/changed": b"old"})
 
     def test_bring_back(self) -> None:
         """Only missing keys come back."""

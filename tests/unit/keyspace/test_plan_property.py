@@ -97,7 +97,7 @@ class PropertyTests(PlanCase):
     def choose(self, then: int) -> tuple[Planning, bool]:
         """A kind of plan, and whether it includes keys with leases without being asked."""
         random = self.random
-        choice = random.choice([EVERYTHING, KeySelection(random.sample(NAMES, 3))])
+        selection = random.choice([EVERYTHING, KeySelection(random.sample(NAMES, 3))])
         records = [
             KeyValue(key=key, value=random.choice(VALUES), lease=random.choice([0, 0, 0, 1])) for key in KEYS[2:7]
         ]
@@ -105,11 +105,11 @@ class PropertyTests(PlanCase):
         edits = {key: ValueEdit(random.choice([*VALUES, None])) for key in random.sample(KEYS, 3)}
         editing = partial(kinds.plan_edits, edits=edits)
         plannings: list[Planning] = [
-            partial(kinds.plan_revert, prefix=b"a/", revision=then, choice=choice),
-            partial(kinds.plan_bring_back, prefix=b"b/", revision=then, choice=choice),
-            partial(kinds.plan_copy_over, source=b"a/", target=b"b/", choice=choice),
-            partial(kinds.plan_copy, source=b"a/", target=b"b/", choice=choice, moves=False),
-            partial(kinds.plan_copy, source=b"b/", target=b"a/", choice=choice, moves=True),
+            partial(kinds.plan_revert, prefix=b"a/", revision=then, selection=selection),
+            partial(kinds.plan_bring_back, prefix=b"b/", revision=then, selection=selection),
+            partial(kinds.plan_copy_over, source=b"a/", target=b"b/", selection=selection),
+            partial(kinds.plan_copy, source=b"a/", target=b"b/", selection=selection, moves=False),
+            partial(kinds.plan_copy, source=b"b/", target=b"a/", selection=selection, moves=True),
             partial(kinds.plan_delete, prefix=b"a/"),
             partial(kinds.plan_delete, prefix=b""),
             partial(kinds.plan_import, batches=batches(*records)),

@@ -16,8 +16,10 @@ from twistedkv.pb.kv_pb2 import KeyValue
 _BYTES = st.binary(max_size=20) | st.text(max_size=20).map(str.encode)
 
 
-def written(style: ExportFormat, pairs: list[KeyValue]) -> bytes:
-    return (style.begin + style.between.join(map(style.write, pairs)) + style.end).encode()
+def written(export_format: ExportFormat, pairs: list[KeyValue]) -> bytes:
+    return (
+        export_format.begin + export_format.between.join(map(export_format.write, pairs)) + export_format.end
+    ).encode()
 
 
 def read(text: bytes, nested=None) -> list[KeyValue]:
@@ -33,8 +35,8 @@ class RecordTests(SynchronousTestCase):
     @given(st.lists(st.builds(KeyValue, key=_BYTES, value=_BYTES, lease=st.sampled_from([0, 1]))))
     def test_what_is_written_can_be_read(self, pairs: list[KeyValue]) -> None:
         """Both formats keep any bytes."""
-        for style in (json_format(), yaml_format()):
-            self.assertEqual(read(written(style, pairs)), pairs)
+        for export_format in (json_format(), yaml_format()):
+            self.assertEqual(read(written(export_format, pairs)), pairs)
 
     def test_written_by_hand(self) -> None:
         """A mapping of keys to values is enough. In YAML, values are taken as they are written."""
@@ -107,8 +109,8 @@ class RecordTests(SynchronousTestCase):
     def test_saved_by_another_editor(self) -> None:
         """A byte order mark and Windows' line ends do not matter."""
         pairs = [KeyValue(key=b"a", value=b"\xff"), KeyValue(key=b"b", value=b"")]
-        for style in (json_format(), yaml_format()):
-            self.assertEqual(read(codecs.BOM_UTF8 + written(style, pairs).replace(b"\n", b"\r\n")), pairs)
+        for export_format in (json_format(), yaml_format()):
+            self.assertEqual(read(codecs.BOM_UTF8 + written(export_format, pairs).replace(b"\n", b"\r\n")), pairs)
 
     def test_syntax_errors_name_their_line(self) -> None:
         """That also holds beyond the first piece of the file that is read."""

@@ -122,8 +122,8 @@ class PlanExecutor:
         if not plan.parts:
             return
         # If no server can be reached, this fails at once, and it is certain that nothing was changed.
-        probe = pb.RangeRequest(key=plan.units.request(range(1)).compare[0].key, count_only=True)
-        earlier = (await self._channel.unary(methods.RANGE, probe)).header.revision
+        count_request = pb.RangeRequest(key=plan.units.request(range(1)).compare[0].key, count_only=True)
+        earlier = (await self._channel.unary(methods.RANGE, count_request)).header.revision
         for part in plan.parts:
             request, runs = plan.units.request(part), plan.units.runs(part)
             await self._grant_leases(request)
@@ -151,7 +151,7 @@ class PlanExecutor:
 
     async def _commit(self, request: pb.TxnRequest, runs: Mapping[bytes, Sequence[bytes]], earlier: int) -> _Commit:
         """Apply a transaction exactly once."""
-        outcome = TransactionProbe(self._channel, request, self._plan.revision)
+        probe = TransactionProbe(self._channel, request, self._plan.revision)
         try:
             commit = await self._send(request)
         except KVError as error:
@@ -160,7 +160,7 @@ class PlanExecutor:
             is_full = isinstance(error, NoSpaceError)
             if not (is_full or _may_have_happened(error)):
                 raise
-            settle = partial(_find_commit, outcome) if is_full else partial(self._send_again, request, outcome)
+            settle = partial(_find_commit, probe) if is_full else partial(self._send_again, request, probe)
             try:
                 commit = await self._retrying(partial(settle, earlier))
             except KVError as cause:
@@ -172,7 +172,7 @@ class PlanExecutor:
             if is_full and commit is None:
                 raise
         if commit is None:
-            raise PlanStoppedError(self.done, self._plan.count, await self._obstacle(request, outcome))
+            raise PlanStoppedError(self.done, self._plan.count, await self._obstacle(request, probe))
         return commit
 
     async def _send(self, request: pb.TxnRequest) -> _Commit | None:
@@ -187,20 +187,20 @@ class PlanExecutor:
         deleted = {run.key: result.response_delete_range.deleted for run, result in results if run.range_end}
         return _Commit(response.header.revision, deleted)
 
-    async def _send_again(self, request: pb.TxnRequest, outcome: TransactionProbe, earlier: int) -> _Commit | None:
+    async def _send_again(self, request: pb.TxnRequest, probe: TransactionProbe, earlier: int) -> _Commit | None:
         """Resend after a lost response. The first request may still arrive, but the conditions let only one apply."""
         commit = None
-        revision = await outcome.applied_at(earlier)
+        revision = await probe.applied_at(earlier)
         if not revision:
             commit = await self._send(request)
             if commit is None or commit.deleted:  # The condition of a range is also true if the range is empty.
-                revision = await outcome.applied_at(earlier)
+                revision = await probe.applied_at(earlier)
         return _Commit(revision, {}) if revision else commit
 
-    async def _obstacle(self, request: pb.TxnRequest, outcome: TransactionProbe) -> str:
+    async def _obstacle(self, request: pb.TxnRequest, probe: TransactionProbe) -> str:
         """Why a transaction was not applied."""
         try:
-            key = await outcome.changed_key()
+            key = await probe.changed_key()
             if key is not None:
                 return f"somebody else has changed {printable(key)}"
             leased = {operation.request_put.lease: operation.request_put.key for operation in request.success}
@@ -263,8 +263,8 @@ class PlanExecutor:
             await deferLater(reactor, _PAUSE_S)
 
 
-async def _find_commit(outcome: TransactionProbe, earlier: int) -> _Commit | None:
-    revision = await outcome.applied_at(earlier)
+async def _find_commit(probe: TransactionProbe, earlier: int) -> _Commit | None:
+    revision = await probe.applied_at(earlier)
     return _Commit(revision, {}) if revision else None
 
 

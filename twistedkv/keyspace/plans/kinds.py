@@ -74,11 +74,11 @@ class ValueEdit:
     lease: int = 0
 
 
-async def plan_revert(planner: Planner, prefix: bytes, revision: int, choice: KeySelection = EVERYTHING) -> Plan:
+async def plan_revert(planner: Planner, prefix: bytes, revision: int, selection: KeySelection = EVERYTHING) -> Plan:
     """Give keys the values that they had at a revision, and delete those that were created since."""
-    async with aclosing(_sides(planner, prefix, prefix, revision, choice)) as sides:
-        async for state in sides:
-            await planner.set(prefix + state.key, state.left, state.right, is_own_lease=True)
+    async with aclosing(_sides(planner, prefix, prefix, revision, selection)) as sides:
+        async for difference in sides:
+            await planner.set(prefix + difference.key, difference.left, difference.right, is_own_lease=True)
     return await planner.finish()
 
 
@@ -87,49 +87,49 @@ async def plan_revert_to_saved(planner: Planner, saved: PagedKeys, *, is_prefix:
     prefix = saved.prefix
     current = RangeReader(planner.channel, prefix, await planner.begin(prefix), is_prefix=is_prefix)
     async with aclosing(side_by_side(current, saved)) as sides:
-        async for state in sides:
-            await planner.set(prefix + state.key, state.left, state.right, is_own_lease=True)
+        async for difference in sides:
+            await planner.set(prefix + difference.key, difference.left, difference.right, is_own_lease=True)
             await planner.advance(current.count)
     return await planner.finish()
 
 
 async def plan_bring_back(
-    planner: Planner, prefix: bytes, revision: int, choice: KeySelection = EVERYTHING, *, gone_at: int = 0
+    planner: Planner, prefix: bytes, revision: int, selection: KeySelection = EVERYTHING, *, gone_at: int = 0
 ) -> Plan:
     """Create the keys that existed at a revision, and are missing now. Other keys stay as they are.
 
     Args:
         gone_at: the keys must have been missing at this revision, too. So those that were deleted later stay deleted.
     """
-    sides = _sides(planner, prefix, prefix, revision, choice)
+    sides = _sides(planner, prefix, prefix, revision, selection)
     if gone_at:
         sides = missing_in(RangeReader(planner.channel, prefix, gone_at, keys_only=True), sides)
     async with aclosing(sides):
-        async for state in sides:
-            if state.left is None:
-                await planner.set(prefix + state.key, None, state.right, is_own_lease=True)
+        async for difference in sides:
+            if difference.left is None:
+                await planner.set(prefix + difference.key, None, difference.right, is_own_lease=True)
     return await planner.finish()
 
 
-async def plan_copy_over(planner: Planner, source: bytes, target: bytes, choice: KeySelection = EVERYTHING) -> Plan:
+async def plan_copy_over(planner: Planner, source: bytes, target: bytes, selection: KeySelection = EVERYTHING) -> Plan:
     """Give the keys below ``target`` the values of those below ``source``. Only keys that are named are deleted."""
-    async with aclosing(_sides(planner, target, source, 0, choice)) as sides:
-        async for state in sides:
-            if target + state.key and (state.right is not None or choice.names is not None):
-                await planner.set(target + state.key, state.left, state.right, is_own_lease=False)
+    async with aclosing(_sides(planner, target, source, 0, selection)) as sides:
+        async for difference in sides:
+            if target + difference.key and (difference.right is not None or selection.names is not None):
+                await planner.set(target + difference.key, difference.left, difference.right, is_own_lease=False)
     return await planner.finish()
 
 
-async def plan_copy(planner: Planner, source: bytes, target: bytes, choice: KeySelection, *, moves: bool) -> Plan:
+async def plan_copy(planner: Planner, source: bytes, target: bytes, selection: KeySelection, *, moves: bool) -> Plan:
     """Copy or rename keys, but replace none. A key that is renamed keeps its lease."""
-    async with aclosing(_sides(planner, target, source, 0, choice)) as sides:
-        async for state in sides:
-            original, key = state.right, target + state.key
+    async with aclosing(_sides(planner, target, source, 0, selection)) as sides:
+        async for difference in sides:
+            original, key = difference.right, target + difference.key
             if original is None:
                 continue
             if not key:
                 raise RPCError(Code.INVALID_ARGUMENT, f"the new name of {printable(original.key)} would be empty")
-            if state.left is not None:
+            if difference.left is not None:
                 planner.plan.omit(key, OmissionReason.EXISTS)
             elif moves:
                 await _set_together(
@@ -167,9 +167,9 @@ async def plan_import(
         await _plan_other_keys(planner, scope, records, numbers)
     remaining = iter(numbers)
     for _ in range(0, len(numbers), _IMPORT_KEYS):
-        chosen = list(islice(remaining, _IMPORT_KEYS))
-        async with aclosing(_current(planner, [records.key(number) for number in chosen])) as current:
-            for number in chosen:
+        batch_numbers = list(islice(remaining, _IMPORT_KEYS))
+        async with aclosing(_current(planner, [records.key(number) for number in batch_numbers])) as current:
+            for number in batch_numbers:
                 now, wanted = await anext(current), records.take(number)
                 if isinstance(now, OmissionReason):
                     planner.plan.omit(wanted.key, now)
@@ -220,15 +220,15 @@ async def plan_undo(planner: Planner, receipt: PlanReceipt) -> Plan:
         for key in keys:
             together = [key, partners[key]] if key in partners else [key]
             found = [await anext(firsts), await anext(seconds)] if key in partners else [await anext(firsts)]
-            states = [state for state in found if state is not None]
-            if len(states) < len(found):
+            differences = [difference for difference in found if difference is not None]
+            if len(differences) < len(found):
                 _omit_all(planner, together, OmissionReason.FORBIDDEN)
-            elif all(_content(state.left) == _content(state.right) for state in states):
-                planner.plan.same += len(states)
-            elif any(_digest_of(state.left) != receipt.written[state.key] for state in states):
+            elif all(_content(difference.left) == _content(difference.right) for difference in differences):
+                planner.plan.same += len(differences)
+            elif any(_digest_of(difference.left) != receipt.written[difference.key] for difference in differences):
                 _omit_all(planner, together, OmissionReason.CHANGED_SINCE)
             else:
-                await _set_together(planner, *states)
+                await _set_together(planner, *differences)
             await planner.advance(len(keys))
     return await planner.finish()
 
@@ -239,12 +239,12 @@ async def missing_in(
     """The items of the sorted ``sides`` whose keys the reader does not have below its prefix."""
     async with aclosing(sides), aclosing(reader.pairs()) as pairs:
         pair = await anext(pairs, None)
-        async for state in sides:
-            key = reader.prefix + state.key
+        async for difference in sides:
+            key = reader.prefix + difference.key
             while pair is not None and pair.key < key:
                 pair = await anext(pairs, None)
             if pair is None or pair.key != key:
-                yield state
+                yield difference
 
 
 class _Records:
@@ -399,16 +399,19 @@ def _omit_all(planner: Planner, keys: Sequence[bytes], reason: OmissionReason) -
         planner.plan.omit(key, reason)
 
 
-async def _set_together(planner: Planner, *states: KeyDifference) -> None:
+async def _set_together(planner: Planner, *differences: KeyDifference) -> None:
     """Set several keys to the ``right`` sides of their differences, all or none. The keys include their prefixes.
 
     So a key that moves is never under both names, or under neither.
     """
-    decisions = [await planner.decide(state.key, state.left, state.right, is_own_lease=True) for state in states]
+    decisions = [
+        await planner.decide(difference.key, difference.left, difference.right, is_own_lease=True)
+        for difference in differences
+    ]
     reasons = [decision for decision in decisions if isinstance(decision, OmissionReason)]
     changes = [decision for decision in decisions if isinstance(decision, PlannedChange)]
     if reasons:
-        existing = next((state for state in states if state.left is not None), states[0])
+        existing = next((difference for difference in differences if difference.left is not None), differences[0])
         planner.plan.omit(existing.key, reasons[0])
     elif changes:
         planner.add(*changes)
@@ -421,10 +424,10 @@ async def _current(planner: Planner, keys: Sequence[bytes]) -> AsyncGenerator[Fo
         try:
             await planner.begin(keys[first])
         except PermissionDeniedError:
-            planner.access.forbid(keys[first])
+            planner.probe.forbid(keys[first])
             first += 1
             yield OmissionReason.FORBIDDEN
-    async with aclosing(planner.access.read(keys[first:], planner.plan.revision)) as pairs:
+    async with aclosing(planner.probe.read(keys[first:], planner.plan.revision)) as pairs:
         async for pair in pairs:
             yield pair
 
@@ -435,7 +438,7 @@ async def _now_and_before(
     """Each key of a receipt, now on the left, and before the plan on the right; None if it must not be read."""
     async with (
         aclosing(_current(planner, keys)) as current,
-        aclosing(planner.access.read(keys, receipt.revision)) as former,
+        aclosing(planner.probe.read(keys, receipt.revision)) as former,
     ):
         for key in keys:
             now, then = await anext(current), await anext(former)
@@ -457,7 +460,7 @@ async def _named_sides(
             skipped += 1
             here = await anext(current, None)
         rest = names[skipped:]
-        originals = planner.access.read([source + name for name in rest], revision or planner.plan.revision)
+        originals = planner.probe.read([source + name for name in rest], revision or planner.plan.revision)
         async with aclosing(originals):
             for name in rest:
                 there = await anext(originals)
@@ -471,25 +474,25 @@ async def _named_sides(
 
 
 async def _sides(
-    planner: Planner, target: bytes, source: bytes, revision: int, choice: KeySelection
+    planner: Planner, target: bytes, source: bytes, revision: int, selection: KeySelection
 ) -> AsyncGenerator[KeyDifference, None]:
     """The selected keys without their prefixes, each with two sides.
 
     The left side is the key below ``target`` now. The right side is the key below ``source`` at ``revision``, or now if
     that is 0.
     """
-    if choice.names is not None:
-        names = sorted(set(choice.names))
+    if selection.names is not None:
+        names = sorted(set(selection.names))
         async with aclosing(_named_sides(planner, target, source, revision, names)) as keys:
-            async for state in keys:
-                if choice.accepts(state):
-                    yield state
+            async for difference in keys:
+                if selection.accepts(difference):
+                    yield difference
                 await planner.advance(len(names))
         return
     channel, now = planner.channel, await planner.begin(target)
     left, right = RangeReader(channel, target, now), RangeReader(channel, source, revision or now)
     async with aclosing(side_by_side(left, right)) as keys:
-        async for state in keys:
-            if choice.accepts(state):
-                yield state
+        async for difference in keys:
+            if selection.accepts(difference):
+                yield difference
             await planner.advance(max(left.count, right.count))

@@ -90,11 +90,11 @@ class Planner:
     on_change: Callable[[PlannedChange], None] = lambda change: None
     report: Callable[[int, int], None] = lambda done, total: None
     plan: Plan = field(init=False)
-    access: PermissionProbe = field(init=False)
+    probe: PermissionProbe = field(init=False)
 
     def __post_init__(self) -> None:
         self.plan = Plan(units=AtomicUnits(spills=self.limit_bytes is None))
-        self.access = PermissionProbe(self.channel, self.request_bytes)
+        self.probe = PermissionProbe(self.channel, self.request_bytes)
         self._is_alive: dict[int, bool] = {}  # Whether a lease is alive, by its ID.
         self._waiting: list[_Unit] = []
         self._waiting_bytes = 0
@@ -202,7 +202,7 @@ class Planner:
             if not await self._allows_operations(keys):
                 usual = USUAL_TXN_OPS * len(longest) // len(keys)
                 max_units = usual if len(longest) > usual else len(longest) // 2
-            elif not await self.access.fits(units.request_bytes(largest), keys[0]):
+            elif not await self.probe.fits(units.request_bytes(largest), keys[0]):
                 max_bytes = units.request_bytes(largest) // 2
             else:
                 return plan
@@ -226,7 +226,7 @@ class Planner:
         """Move the waiting units into the plan, except those that the server would refuse."""
         units, self._waiting, self._waiting_bytes = self._waiting, [], 0
         has_runs = any(unit.is_next for unit in units) and all(map(_is_deletion, units))
-        if has_runs and await self.access.may_write_range([unit.name for unit in units]):
+        if has_runs and await self.probe.may_write_range([unit.name for unit in units]):
             self._add_runs(units)
         elif units:
             await self._add_each(await self._permitted(units))
@@ -236,15 +236,15 @@ class Planner:
     async def _permitted(self, units: Sequence[_Unit]) -> list[_Unit]:
         """The units for which the user has the permissions. The others are noted as left out."""
         # The two names of a move are tried separately, because the user may lack the keys between their folders.
-        refused = await self.access.unwritable([unit.changes[0].key for unit in units])
-        refused |= await self.access.unwritable([other.key for unit in units for other in unit.changes[1:]])
+        refused = await self.probe.unwritable([unit.changes[0].key for unit in units])
+        refused |= await self.probe.unwritable([other.key for unit in units for other in unit.changes[1:]])
         attached = {
             change.key: change.after.lease
             for unit in units
             for change in unit.changes
             if change.before is None and change.after is not None and change.after.lease and change.key not in refused
         }
-        unusable = await self.access.unusable({lease: key for key, lease in attached.items()})
+        unusable = await self.probe.unusable({lease: key for key, lease in attached.items()})
         refused |= {key for key, lease in attached.items() if lease in unusable}
         permitted = []
         for unit in units:
@@ -257,7 +257,7 @@ class Planner:
     async def _add_each(self, units: Sequence[_Unit]) -> None:
         """Add the units that fit into a request."""
         requests = [_request(unit.changes) for unit in units]
-        max_bytes = await self.access.largest_fitting(set(map(len, requests)), units[0].name) if units else 0
+        max_bytes = await self.probe.largest_fitting(set(map(len, requests)), units[0].name) if units else 0
         for unit, request in zip(units, requests, strict=True):
             if len(request) > max_bytes:
                 self.plan.omit(unit.name, OmissionReason.TOO_LARGE)
