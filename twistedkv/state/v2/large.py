@@ -18,7 +18,7 @@ from twistedkv.state.v2.records import node_key, record_changes
 from twistedkv.state.v2.requests import ValueSet, text_of
 from twistedkv.state.v2.tree import V2Store
 from twistedkv.storage.backend import Bucket
-from twistedkv.storage.mvcc.cleared import ClearedPrefix, Place
+from twistedkv.storage.mvcc.cleared import ClearedPrefix, RecordKey
 from twistedkv.storage.mvcc.store import Store
 
 _SHARDS: Final = 256
@@ -82,7 +82,7 @@ def _divide(keys: list[bytes], directory: str, others: _Removals) -> list[Cleare
     return [ClearedPrefix(prefix, covered)] if covered else []
 
 
-class _Removals(MutableMapping[Place, bytes | None]):
+class _Removals(MutableMapping[RecordKey, bytes | None]):
     """The records of a batch that deletes very many single nodes. A dict would need one long call each time it grows.
 
     Args:
@@ -92,7 +92,7 @@ class _Removals(MutableMapping[Place, bytes | None]):
     def __init__(self, trash: list[Any]) -> None:
         self._trash = trash
         self._removed = [set[bytes]() for _ in range(_SHARDS)]  # The keys in Bucket.DIRECTORY, sharded by their hash.
-        self._others: dict[Place, bytes | None] = {}
+        self._others: dict[RecordKey, bytes | None] = {}
 
     def __del__(self) -> None:
         self._trash.extend(filter(None, self._removed))
@@ -102,21 +102,21 @@ class _Removals(MutableMapping[Place, bytes | None]):
         for key in keys:
             self._shard(key).add(key)
 
-    def __getitem__(self, place: Place) -> bytes | None:
-        bucket, key = place
-        return None if bucket is Bucket.DIRECTORY and key in self._shard(key) else self._others[place]
+    def __getitem__(self, record_key: RecordKey) -> bytes | None:
+        bucket, key = record_key
+        return None if bucket is Bucket.DIRECTORY and key in self._shard(key) else self._others[record_key]
 
-    def __setitem__(self, place: Place, value: bytes | None) -> None:
-        bucket, key = place
+    def __setitem__(self, record_key: RecordKey, value: bytes | None) -> None:
+        bucket, key = record_key
         if bucket is Bucket.DIRECTORY:
             self._shard(key).discard(key)
-        self._others[place] = value
+        self._others[record_key] = value
 
-    def __delitem__(self, place: Place) -> None:
-        self[place] = self[place]
-        del self._others[place]
+    def __delitem__(self, record_key: RecordKey) -> None:
+        self[record_key] = self[record_key]
+        del self._others[record_key]
 
-    def __iter__(self) -> Iterator[Place]:
+    def __iter__(self) -> Iterator[RecordKey]:
         yield from self._others
         yield from ((Bucket.DIRECTORY, key) for shard in self._removed for key in shard)
 

@@ -15,7 +15,8 @@ BUCKET: Final = Bucket.DIRECTORY  # This is the only large bucket.
 # The maximum length of a record's key in that bucket. PostgreSQL's b-tree takes 2,704 bytes.
 MAX_KEY_BYTES: Final = 1000
 
-Place: TypeAlias = tuple[Bucket, bytes]
+RecordKey: TypeAlias = tuple[Bucket, bytes]
+"""The bucket of a record, and its key in that bucket."""
 
 
 class ClearedPrefix(NamedTuple):
@@ -25,13 +26,13 @@ class ClearedPrefix(NamedTuple):
     keys: list[bytes]
 
 
-def places_within(records: Mapping[Place, object], cleared: Sequence[ClearedPrefix]) -> list[Place]:
+def record_keys_within(records: Mapping[RecordKey, object], cleared: Sequence[ClearedPrefix]) -> list[RecordKey]:
     """The buckets and keys of the records that have one of the prefixes."""
     prefixes = _prefixes(cleared)
     return [(bucket, key) for bucket, key in records if bucket is BUCKET and key.startswith(prefixes)]
 
 
-class ClearingRecords(MutableMapping[Place, bytes | None]):
+class ClearingRecords(MutableMapping[RecordKey, bytes | None]):
     """Deletes all records with one of the ``prefixes``, and then writes or deletes the ``others``.
 
     Args:
@@ -40,7 +41,7 @@ class ClearingRecords(MutableMapping[Place, bytes | None]):
     """
 
     def __init__(
-        self, others: MutableMapping[Place, bytes | None], cleared: Sequence[ClearedPrefix], trash: list[Any]
+        self, others: MutableMapping[RecordKey, bytes | None], cleared: Sequence[ClearedPrefix], trash: list[Any]
     ) -> None:
         self.others = others
         self.prefixes = _prefixes(cleared)
@@ -50,21 +51,21 @@ class ClearingRecords(MutableMapping[Place, bytes | None]):
     def __del__(self) -> None:
         self._trash.extend(self._cleared)
 
-    def __getitem__(self, place: Place) -> bytes | None:
-        bucket, key = place
+    def __getitem__(self, record_key: RecordKey) -> bytes | None:
+        bucket, key = record_key
         if bucket is BUCKET and key.startswith(self.prefixes):
-            return self.others.get(place)
-        return self.others[place]
+            return self.others.get(record_key)
+        return self.others[record_key]
 
-    def __setitem__(self, place: Place, value: bytes | None) -> None:
-        self.others[place] = value
+    def __setitem__(self, record_key: RecordKey, value: bytes | None) -> None:
+        self.others[record_key] = value
 
-    def __delitem__(self, place: Place) -> None:
-        del self.others[place]
+    def __delitem__(self, record_key: RecordKey) -> None:
+        del self.others[record_key]
 
-    def __iter__(self) -> Iterator[Place]:
+    def __iter__(self) -> Iterator[RecordKey]:
         deleted = ((BUCKET, key) for cleared in self._cleared for key in cleared.keys)
-        return chain(self.others, (place for place in deleted if place not in self.others))
+        return chain(self.others, (record_key for record_key in deleted if record_key not in self.others))
 
     def __len__(self) -> int:
         return sum(1 for _ in self)

@@ -23,7 +23,7 @@ from twistedkv.pb.rpc_pb2 import RangeRequest
 from twistedkv.scheduling.slices import SLICE, Steps
 from twistedkv.storage.backend import MAX_MAIN, SUB_BITS, SUB_MASK, Batch, Bucket, RevisionRow, last_of
 from twistedkv.storage.mvcc.chunks import NUMBERS, REVISION, EvictedValue, IndexChunk, length
-from twistedkv.storage.mvcc.cleared import ClearedPrefix, ClearingRecords, places_within
+from twistedkv.storage.mvcc.cleared import ClearedPrefix, ClearingRecords, record_keys_within
 from twistedkv.storage.mvcc.fetching import META_COMPACTED as META_COMPACTED
 from twistedkv.storage.mvcc.index import KeyIndex
 from twistedkv.storage.mvcc.ranges import PageTotals, RangeSelection, keys_needed, old_range, select
@@ -292,14 +292,14 @@ class Store:
     def record_all(self, records: MutableMapping[tuple[Bucket, bytes], bytes | None], size_bytes: int) -> None:
         """Like :meth:`record` for very many records, without copying them; do not use ``records`` afterwards."""
         self.batch_bytes += size_bytes + _ROW_BYTES * len(records)
-        for place, value in self.batch.records.items():
-            records.setdefault(place, value)
+        for record_key, value in self.batch.records.items():
+            records.setdefault(record_key, value)
         self.batch.records = records
 
     def clear_records(self, cleared: Sequence[ClearedPrefix]) -> None:
         """Delete all records with these prefixes. They count as rows of a large delete."""
-        for place in places_within(self.batch.records, cleared):
-            self.batch.records[place] = None
+        for record_key in record_keys_within(self.batch.records, cleared):
+            self.batch.records[record_key] = None
         self._cleared += cleared
         weight = self._weight(sum(len(prefix.keys) for prefix in cleared))
         self._later_row_count += weight

@@ -12,7 +12,7 @@ from sqlalchemy import Connection, and_, bindparam, delete, func, select
 from twistedkv.pb.keys import prefix_end
 from twistedkv.storage.backend import RevisionRow
 from twistedkv.storage.checksums import tombstone_checksums
-from twistedkv.storage.mvcc.cleared import BUCKET, MAX_KEY_BYTES, ClearingRecords, Place
+from twistedkv.storage.mvcc.cleared import BUCKET, MAX_KEY_BYTES, ClearingRecords, RecordKey
 from twistedkv.storage.mvcc.spliced import Insertion, SplicedSequence
 from twistedkv.storage.sql.dialect import Dialect
 from twistedkv.storage.sql.schema import buckets, revisions
@@ -57,8 +57,8 @@ def insert_with_tombstones(
 
 
 def clear_prefixes(
-    dialect: Dialect, connection: Connection, records: Mapping[Place, bytes | None], sums: Counter[str]
-) -> Mapping[Place, bytes | None]:
+    dialect: Dialect, connection: Connection, records: Mapping[RecordKey, bytes | None], sums: Counter[str]
+) -> Mapping[RecordKey, bytes | None]:
     """Delete the records that a batch deletes by their prefix. Returns the records that are still to be written.
 
     Args:
