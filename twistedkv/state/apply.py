@@ -268,8 +268,8 @@ class Applier:
             change = request.downgrade_info_set
             self.downgrade = Downgrade(change.ver, True) if change.enabled else Downgrade()
             self.store.record(Bucket.CLUSTER, DOWNGRADE, self.downgrade.to_json())
-            for tell in self._downgrade_observers:
-                tell()
+            for notify in self._downgrade_observers:
+                notify()
         elif request.HasField("authenticate"):
             response = self._login(request.authenticate)
         elif field := auth_field(request):

@@ -63,11 +63,11 @@ class V2Permissions:
             return self
         return V2Permissions(_with(self.read, more.read, "read"), _with(self.write, more.write, "write"))
 
-    def revoked(self, those: V2Permissions | None) -> V2Permissions:
-        """These permissions without ``those``, sorted. Permissions that were not granted are ignored."""
-        if those is None:
+    def revoked(self, other: V2Permissions | None) -> V2Permissions:
+        """These permissions without ``other``, sorted. Permissions that were not granted are ignored."""
+        if other is None:
             return self
-        pairs = ((self.read, those.read), (self.write, those.write))
+        pairs = ((self.read, other.read), (self.write, other.write))
         return V2Permissions(*(tuple(sorted({*(had or ())} - {*(gone or ())})) for had, gone in pairs))
 
     def allow(self, key: str, write: bool, recursive: bool) -> bool:

@@ -369,10 +369,10 @@ class V2Store:
         if parent.children is None:
             raise V2Error(V2Code.NOT_DIR, parent.path, self.index)
         for above in reversed(missing):
-            made = V2Node(above, "", {}, self.index + 1, self.index + 1, PERMANENT)
-            self._attach(made, parent)
+            directory = V2Node(above, "", {}, self.index + 1, self.index + 1, PERMANENT)
+            self._attach(directory, parent)
             self.changed.add(above)
-            parent = made
+            parent = directory
         return parent
 
     def _write(self, action: V2Action, node: V2Node, value: str, expires_ns: int, refresh: bool) -> V2Event:

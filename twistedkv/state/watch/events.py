@@ -97,13 +97,13 @@ class ResponseEncoder:
     def with_events(
         self,
         events: EventList,
-        places: range,
+        positions: range,
         options: WatchOptions,
         header: bytes,
         compacted: int,
         budget: SliceBudget,
     ) -> Steps[list[EncodedResponse]]:
-        """Build the responses for the events at ``places``, at least one. Only fragments divide a revision.
+        """Build the responses for the events at ``positions``, at least one. Only fragments divide a revision.
 
         As in etcd, fragments stay below the limit where possible, and all but the last one are marked.
 
@@ -117,11 +117,11 @@ class ResponseEncoder:
         responses: list[EncodedResponse] = []
         parts: list[bytes] = []
         pieces: list[bytes] = []  # These pieces are joined to form the next part.
-        start, size, joined_size = places.start, 0, 0
+        start, size, joined_size = positions.start, 0, 0
         current, revision_count = revisions[start], 1
-        for place in places:
-            revision = revisions[place]
-            _, pair, previous, deleted = changes[place]
+        for position in positions:
+            revision = revisions[position]
+            _, pair, previous, deleted = changes[position]
             length = len(pair)
             if prev_kv and previous is not None and revision > compacted:
                 if type(previous) is not bytes:
@@ -141,7 +141,7 @@ class ResponseEncoder:
                 revision_count += 1
                 if revision_count > RESPONSE_REVISIONS or (size >= RESPONSE_BYTES and not fragment):
                     responses.append(EncodedResponse(header, _joined(parts, pieces), size, start))
-                    parts, start, size, joined_size, revision_count = [], place, 0, 0, 1
+                    parts, start, size, joined_size, revision_count = [], position, 0, 0, 1
             if fragment and size and len(header) + _ID_AND_FRAGMENT_BYTES + size + length >= self._fragment_bytes:
                 pieces.append(_FRAGMENT)
                 responses.append(EncodedResponse(header, _joined(parts, pieces), size + len(_FRAGMENT), start))

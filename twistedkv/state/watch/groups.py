@@ -156,16 +156,16 @@ class WatchGroups:
             keys = part.deleted_keys[first : first + max(1, budget.size.items // lookup_items)]
             for group in self.by_range.near(keys):
                 options = group.options
-                places = positions_in(keys, options.key, options.range_end)
-                if places and options.deletes:
+                positions = positions_in(keys, options.key, options.range_end)
+                if positions and options.deletes:
                     changes = changes or part.make()
-                    run = changes[first + places.start : first + places.stop]
+                    run = changes[first + positions.start : first + positions.stop]
                     events = found.setdefault(group, EventList([], []))
                     events.revisions += [revision] * len(run)
                     events.changes += run
                     if options.prev_kv and any(type(change.previous) is EvictedValue for change in run):
                         events.lacks_previous = True
-                if budget.spend(1 + len(places) // _COPIES_PER_ITEM):
+                if budget.spend(1 + len(positions) // _COPIES_PER_ITEM):
                     yield
             first += len(keys)
             if budget.spend(len(keys) * lookup_items):

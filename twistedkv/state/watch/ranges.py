@@ -48,11 +48,11 @@ class RangeIndex(Generic[T]):
             self._from_keys.insert(at, key)
             self._from_key_items.insert(at, item)
             return
-        entries, place, entry = self._locate(key, range_end, item)
+        entries, lookup_key, entry = self._locate(key, range_end, item)
         if entry is item:
-            entries.setdefault(place, []).append(item)
+            entries.setdefault(lookup_key, []).append(item)
         else:
-            insort(entries.setdefault(place, []), entry, key=_by_range)
+            insort(entries.setdefault(lookup_key, []), entry, key=_by_range)
             self._other_count += 1
         self._estimate()
 
@@ -62,18 +62,18 @@ class RangeIndex(Generic[T]):
             at = self._from_key_items.index(item, bisect_left(self._from_keys, key))
             del self._from_keys[at], self._from_key_items[at]
             return
-        entries, place, entry = self._locate(key, range_end, item)
-        found = entries[place]
+        entries, lookup_key, entry = self._locate(key, range_end, item)
+        found = entries[lookup_key]
         if entry is item:
             found.remove(item)
         else:
             del found[found.index(entry, bisect_left(found, (key, range_end), key=_by_range))]
             self._other_count -= 1
-        if not entries[place]:
-            del entries[place]
+        if not entries[lookup_key]:
+            del entries[lookup_key]
             for by_length in (self._prefixes, self._others):
-                if not by_length.get(len(place), True):
-                    del by_length[len(place)]
+                if not by_length.get(len(lookup_key), True):
+                    del by_length[len(lookup_key)]
         self._estimate()
 
     def matching(self, key: bytes) -> list[T]:

@@ -99,9 +99,9 @@ class RecentChanges:
         """
         batch: list[ChangeSet] = []
         batch_bytes = 0
-        for place in range(revision - self.first, len(self._taken)):
-            batch.append(self._taken[place])
-            batch_bytes += self._sizes[place]
+        for position in range(revision - self.first, len(self._taken)):
+            batch.append(self._taken[position])
+            batch_bytes += self._sizes[position]
             if batch_bytes >= BATCH_BYTES:
                 break
         return batch

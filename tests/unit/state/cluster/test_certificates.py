@@ -1,4 +1,4 @@
-"""The register of certificates, as part of the state."""
+"""The registry of certificates, as part of the state."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class RegistryTests(SynchronousTestCase):
         self.assertLess(records.keys(), self.stored.keys())
 
     def test_reload_and_snapshot(self) -> None:
-        """The stored records give the same register, with the same versions, which replaces an older one."""
+        """The stored records give the same registry, with the same versions, which replaces an older one."""
         authority, progress, gone = Authority(stage=CLIENTS), Progress(member=1, keys=["cc"]), Issued(key="bb")
         self.change(Record(authority=authority), Record(progress=progress), revocation(SHOP), Record(issued=gone))
         older = CertificateRegistry(self.stored | {})

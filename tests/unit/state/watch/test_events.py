@@ -44,9 +44,9 @@ class EncodingTests(SynchronousTestCase):
         self.budget = SliceBudget(SLICE)
 
     def steps(self, events: EventList, compacted: int = -1, **options: bool) -> Steps[list[EncodedResponse]]:
-        places, header = range(len(events.changes)), self.encoder.header(9, 3)
+        positions, header = range(len(events.changes)), self.encoder.header(9, 3)
         return self.encoder.with_events(
-            events, places, WatchOptions(b"k", b"", **options), header, compacted, self.budget
+            events, positions, WatchOptions(b"k", b"", **options), header, compacted, self.budget
         )
 
     def responses(self, events: EventList, compacted: int = -1, **options: bool) -> list[EncodedResponse]:
