@@ -95,11 +95,11 @@ class LearnerSearch:
             self.promises += 1
         return is_promise
 
-    def accepts(self, learner: int, state: SnapshotMeta) -> bool:
+    def accepts(self, learner: int, meta: SnapshotMeta) -> bool:
         """Whether the log continues a learner's state. If not, that learner is not asked again."""
         if learner not in self._learners:
             return False
-        if state.term and self._node.log.term(state.index) == state.term:
+        if meta.term and self._node.log.term(meta.index) == meta.term:
             return True
         self._learners.remove(learner)
         return False

@@ -498,8 +498,8 @@ class RaftNode(RaftState):
 
     def _maybe_leave_joint(self) -> None:
         """Propose leaving a joint configuration with auto_leave, once the change that started it is applied."""
-        lead, configuration = self._as_leader, self.configuration
-        if lead is not None and configuration.auto_leave and self.log.applied >= lead.pending_conf_index:
+        leader, configuration = self._as_leader, self.configuration
+        if leader is not None and configuration.auto_leave and self.log.applied >= leader.pending_conf_index:
             # The proposal is dropped during a leadership transfer, and repeated after the next applied entry.
             with suppress(ProposalDropped):
-                lead.propose_entries([confchange.encode(raft_pb2.ConfChangeV2())])
+                leader.propose_entries([confchange.encode(raft_pb2.ConfChangeV2())])

@@ -130,14 +130,14 @@ class LendingTests(RecoveringNodeCase):
     def test_majority(self) -> None:
         """Two members wait, and the third lacks their last entry. It gets that entry, and becomes the leader."""
         log = RaftLog([Entry(1, index, b"") for index in (1, 2, 3)])
-        sound = RaftNode(RaftConfig(id=3, random=Random(3)), log, HardState(2, 0, 3), VOTERS, 3)
-        nodes = {1: self.recovering, 2: recovering_node(2), 3: sound}
+        healthy = RaftNode(RaftConfig(id=3, random=Random(3)), log, HardState(2, 0, 3), VOTERS, 3)
+        nodes = {1: self.recovering, 2: recovering_node(2), 3: healthy}
         for _ in range(200):
             for node in nodes.values():
                 node.tick()
                 for message in sent_by(node):
                     nodes[message.to].step(message)
-        self.assertEqual((sound.role, log.slice(4, 4)), (Role.LEADER, [LAST]))
+        self.assertEqual((healthy.role, log.slice(4, 4)), (Role.LEADER, [LAST]))
         self.assertEqual([nodes[1].mode, nodes[2].mode], [RecoveryMode.ASKING, RecoveryMode.ASKING])
 
     def test_only_if_it_helps(self) -> None:

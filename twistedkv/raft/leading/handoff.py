@@ -29,7 +29,7 @@ class LeaderHandoff:
         self._append_probe = append_probe
         self._probe: int | None = None  # The index of the probe entry.
         self._waited_ticks = 0  # The ticks since a quorum has stored the probe.
-        self._last_choice = NO_MEMBER
+        self._last_successor = NO_MEMBER
 
     def tick(self) -> int:
         """Advance the time by one tick. Returns the member that should take over now, or 0."""
@@ -52,8 +52,8 @@ class LeaderHandoff:
         if not proven:
             return NO_MEMBER
         self._probe = None  # If the transfer fails, the next attempt needs a new probe.
-        self._last_choice = max(proven, key=self._rank)
-        return self._last_choice
+        self._last_successor = max(proven, key=self._rank)
+        return self._last_successor
 
     def _working_voters(self) -> list[int]:
         state = self._state
@@ -73,4 +73,4 @@ class LeaderHandoff:
 
     def _rank(self, voter: int) -> tuple[bool, int]:
         """Prefer a voter that has not just failed to take over, and then the one with the longest log."""
-        return voter != self._last_choice, self._state.progress[voter].match
+        return voter != self._last_successor, self._state.progress[voter].match
