@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from tests.support.clients.streams import GatewayStream, GrpcStream, ResponseStream
 from tests.support.clients.v3 import KEEP_ALIVE, OBSERVE, WATCH, CallResult, GatewayClient, GrpcioClient, Rpc
-from tests.support.comparison.operations import Door, Step
+from tests.support.comparison.operations import EntryPoint, Step
 from tests.support.servers.processes import ServerProcess
 from twistedkv.pb import kv_pb2
 from twistedkv.pb import rpc_pb2 as pb
@@ -44,13 +44,13 @@ class FullClient:
 
     def send(self, step: Step) -> CallResult:
         """Make a unary call."""
-        reply = (self.grpc if step.door is Door.GRPC else self._gateway).call(step.request)
+        reply = (self.grpc if step.entry_point is EntryPoint.GRPC else self._gateway).call(step.request)
         self._change(reply.message)
         return reply
 
     def begin(self, step: Step) -> Future[CallResult]:
         """Make a unary call that may block."""
-        if step.door is Door.GRPC:
+        if step.entry_point is EntryPoint.GRPC:
             return self._pool.submit(self.grpc.call, step.request, _PENDING_TIMEOUT_S)
         client = GatewayClient(self.server, _PENDING_TIMEOUT_S)
         self._waiting.append(client)
@@ -68,15 +68,15 @@ class FullClient:
         stream = self.streams[number] = GatewayStream(self.server, WATCH, requests, self._falsify)
         return stream
 
-    def observe(self, number: int, door: Door, request: Message) -> ResponseStream:
+    def observe(self, number: int, entry_point: EntryPoint, request: Message) -> ResponseStream:
         """Observe an election."""
-        stream = self.observers[number] = self._open(door, OBSERVE, request)
+        stream = self.observers[number] = self._open(entry_point, OBSERVE, request)
         return stream
 
-    def keep_alive(self, door: Door, leases: Sequence[int]) -> ResponseStream:
+    def keep_alive(self, entry_point: EntryPoint, leases: Sequence[int]) -> ResponseStream:
         """Open a stream that renews these leases once and ends."""
         requests = [pb.LeaseKeepAliveRequest(ID=lease) for lease in leases]
-        if door is Door.GRPC:
+        if entry_point is EntryPoint.GRPC:
             return GrpcStream(self.grpc, KEEP_ALIVE, requests, ends=True, falsify=self._falsify)
         return GatewayStream(self.server, KEEP_ALIVE, requests, self._falsify)
 
@@ -99,8 +99,8 @@ class FullClient:
         self._pool.shutdown()
         self._gateway.close()
 
-    def _open(self, door: Door, rpc: Rpc, request: Message) -> ResponseStream:
-        if door is Door.GRPC:
+    def _open(self, entry_point: EntryPoint, rpc: Rpc, request: Message) -> ResponseStream:
+        if entry_point is EntryPoint.GRPC:
             return GrpcStream(self.grpc, rpc, [request], ends=True, falsify=self._falsify)
         return GatewayStream(self.server, rpc, [request], self._falsify)
 
